@@ -82,6 +82,10 @@ impl ClusterVersion {
     pub const BACKUP_HISTORY: Self = Self(23);
     /// Keeps idempotency records small, and scans independent of destroyed keys and revoked tokens.
     pub const BOUNDED_STATE: Self = Self(23);
+    /// Reserves no address in a range of Kubernetes pods.
+    pub const POD_RANGES: Self = Self(23);
+    /// Lets a JWT rule name callers by a hash of their subject.
+    pub const HASHED_SUBJECTS: Self = Self(23);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

@@ -15,6 +15,7 @@ use crate::record::{
     Reservation, SealKind, SealRecord, SealedRecord, UsageCounter,
 };
 use crate::rules::numbering::next_key_version;
+use crate::rules::pod_ranges;
 
 impl From<HsmRefusal> for Stop {
     fn from(refusal: HsmRefusal) -> Self {
@@ -125,6 +126,11 @@ impl Apply<'_> {
         let nodes = NodeRecord::all(self.state)?;
         let held = instance.addresses_to_avoid(self.state, &nodes)?;
         instance.reserve_sites(&mut connection.access.sites, &nodes, &held)?;
+        let pod_ranges = pod_ranges(self.state)?;
+        let sites = connection.access.sites.iter_mut();
+        sites
+            .filter(|site| pod_ranges.contains(&site.vswitch))
+            .for_each(|site| site.addresses.clear());
         if !instance.is_hsm_assigned(&connection.access) {
             // A cluster administrator has connected it elsewhere, which replaces the assignment
             // unless that was withdrawn.

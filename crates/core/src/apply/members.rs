@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
-use crate::address::Move;
+use crate::address::{Addresses, Move};
 use crate::admission::{AdmissionOrder, Approval};
 use crate::clock::UnixMs;
 use crate::command::StandingChange;
 use crate::id::{NodeId, Revision};
 use crate::network::{Network, members};
 use crate::outcome::{Applied, Refusal};
-use crate::record::{
-    Admission, ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, RecoveryRecord,
-};
-use crate::rules::{moved, reserved};
+use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, RecoveryRecord};
+use crate::rules::{blocking_instances, moved, reserved};
 use crate::state::{Fault, Read};
 use crate::topology::{NodeRole, Standing, check_join, check_voters};
 
@@ -95,9 +93,8 @@ impl Apply<'_> {
             return Err(Refusal::NotAdmitted.into());
         }
         let recorded = NodeRecord::all(self.state)?;
-        let wanted = [node.placement.client_address.ip(), node.placement.peer_address.ip()];
-        if let Some(held) = reserved(&InstanceRecord::holding_addresses(self.state, wanted)?, &node)
-        {
+        let holders = blocking_instances(self.state, [&Addresses::of(&node)])?;
+        if let Some(held) = reserved(&holders, &node) {
             return Err(held.into());
         }
         check_join(&recorded, node.role, &node.placement).map_err(Refusal::Misplaced)?;
@@ -113,8 +110,7 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::ADDRESSES)?;
-        let wanted = moves.iter().flat_map(|one| [one.to.client.ip(), one.to.peer.ip()]);
-        let holders = InstanceRecord::holding_addresses(self.state, wanted)?;
+        let holders = blocking_instances(self.state, moves.iter().map(|one| &one.to))?;
         let mut nodes =
             moved(&members(self.state)?, &holders, moves).map_err(|(_, refusal)| refusal)?;
         for node in &mut nodes {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::pod_ranges;
 use crate::external::{Connectivity, ExternalRefusal};
 use crate::hsm::{ADDRESSES_PER_VSWITCH, Site, reserve_addresses};
 use crate::instance::{InstanceRefusal, KeyCount, Placement, PlacementRequest, Subnet, has_data};
@@ -28,7 +29,7 @@ impl Placement {
         let (network, members) = (Network::current(state)?, network::members(state)?);
         let vswitches = wanted.vswitches.iter().filter_map(|name| network.vswitch(name));
         let held = instance.held_by_others(state, vswitches.map(|(_, found)| found.cidr.0))?;
-        Ok(Self::choose(instance, wanted, &network, &members, held))
+        Ok(Self::choose(instance, wanted, &network, &members, held, &pod_ranges(state)?))
     }
 
     fn choose(
@@ -37,6 +38,7 @@ impl Placement {
         network: &Network,
         members: &[NodeRecord],
         held: Vec<IpAddr>,
+        pod_ranges: &[VswitchName],
     ) -> Result<Self, Refusal> {
         let PlacementRequest { vpc, vswitches, may_move } = wanted;
         if let Some(present) = &instance.settings.placement {
@@ -66,6 +68,7 @@ impl Placement {
             if !has_data(members, &found.zone) {
                 return Err(Refusal::NoDataZone(found.zone.clone()));
             }
+            let needed = if pod_ranges.contains(name) { 0 } else { needed };
             let addresses: Vec<_> = found.cidr.free(&taken).take(needed).collect();
             match (needed - addresses.len()) as u64 {
                 0 => Ok(Subnet { zone: found.zone.clone(), vswitch: name.clone(), addresses }),

@@ -22,12 +22,13 @@ impl Network {
             }
             NetworkEdit::DeleteVpc(name) => InstanceRecord::holding(state, Holding::Vpc(name), 1),
             NetworkEdit::DeleteVswitch(name) => {
-                let Some((_, vswitch)) = self.vswitch(name) else { return Ok(Vec::new()) };
+                let Some((vpc, vswitch)) = self.vswitch(name) else { return Ok(Vec::new()) };
                 let held = InstanceRecord::addresses_near(state, [vswitch.cidr.0])?.into_iter();
                 let inside = held.filter(|(address, _)| vswitch.cidr.contains(*address));
                 match inside.map(|(_, holder)| holder).min() {
                     Some(first) => Ok(Vec::from_iter(InstanceRecord::load(state, &first)?)),
-                    None => Ok(Vec::new()),
+                    // An instance in a pod range holds no address.
+                    None => InstanceRecord::holding(state, Holding::Vpc(vpc), usize::MAX),
                 }
             }
             NetworkEdit::SetRegion(_)
@@ -107,9 +108,13 @@ impl Network {
                     .iter()
                     .find(|node| is_of(node, &name, cidr))
                     .map(|node| format!("node {}", node.id));
-                let instance = instances
-                    .iter()
-                    .find(|instance| instance.addresses().any(|address| cidr.contains(address)));
+                let instance = instances.iter().find(|instance| {
+                    let mut subnets =
+                        instance.settings.placement.iter().flat_map(|place| &place.subnets);
+                    instance.addresses().any(|address| cidr.contains(address))
+                        || subnets
+                            .any(|subnet| subnet.vswitch == name && subnet.addresses.is_empty())
+                });
                 if let Some(user) =
                     node.or_else(|| instance.map(|instance| format!("instance {}", instance.name)))
                 {

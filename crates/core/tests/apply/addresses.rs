@@ -84,3 +84,38 @@ fn moves_and_host_names_need_their_cluster_version() {
     };
     assert_eq!(Command::JoinNode { node: Box::new(node) }.min_version(), ClusterVersion::ADDRESSES);
 }
+
+#[test]
+fn pod_range_has_no_reservations_from_version_23() {
+    use twinkeep_core::record::InstanceRecord;
+
+    use super::costs::{edit_instance, enable, tenant};
+
+    let mut cluster = cluster();
+    let raise = |cluster: &mut Node, to| {
+        let expected = ClusterRecord::load(&cluster.state, &()).unwrap().unwrap().revision;
+        applied(cluster, Command::RaiseVersion { to, expected });
+    };
+    let move_pod = |cluster: &mut Node, ip| {
+        let peer_host = Some("kms-a-0.kms-nodes.twinkeep.svc.cluster.local".parse().unwrap());
+        let NodeRecord { id: node, revision: expected, .. } = stored(cluster, 4);
+        let moves = vec![Move { node, to: Addresses { peer_host, ..at(ip) }, expected }];
+        matches!(cluster.apply_one(Command::MoveNodes { moves }), Outcome::Applied(_))
+    };
+    let reserve = |cluster: &mut Node, number| {
+        cluster.apply_one(create_instance(&format!("tenant-{number}"), tenant(number)));
+        cluster.apply_one(edit_instance(cluster, number, enable()));
+        let instance = InstanceRecord::load(&cluster.state, &tenant(number)).unwrap().unwrap();
+        instance.addresses().map(|address| address.to_string()).collect::<Vec<_>>()
+    };
+    raise(&mut cluster, ClusterVersion::ACCESS_RULES);
+    assert!(move_pod(&mut cluster, "127.0.1.9"));
+    assert_eq!(reserve(&mut cluster, 1), ["127.0.1.254", "127.0.2.254"]);
+    assert!(!move_pod(&mut cluster, "127.0.1.254"));
+
+    raise(&mut cluster, ClusterVersion::POD_RANGES);
+    assert!(move_pod(&mut cluster, "127.0.1.254"));
+    assert_eq!(reserve(&mut cluster, 2), ["127.0.2.253"]);
+    let host = refused(&mut cluster, &[(2, "127.0.2.254")]).to_string();
+    assert!(host.contains("belongs to instance"), "{host}");
+}

@@ -14,8 +14,8 @@ use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::network::members;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record};
-use twinkeep_core::rules::moved;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::rules::{blocking_instances, moved};
 use twinkeep_core::state::Fault;
 use twinkeep_core::topology::Standing;
 use twinkeep_pipeline::ports::ControlPlane as _;
@@ -190,8 +190,7 @@ async fn record(
         return Ok(());
     }
     let members = members(&assembly.state.latest())?;
-    let wanted = moves.iter().flat_map(|one| [one.to.client.ip(), one.to.peer.ip()]);
-    let instances = InstanceRecord::holding_addresses(&assembly.state.latest(), wanted)?;
+    let instances = blocking_instances(&assembly.state.latest(), moves.iter().map(|one| &one.to))?;
     // One refused move must not hold up the others.
     while let Err((node, refusal)) = moved(&members, &instances, &moves) {
         problems.push(format!("the new address of node {node} is not recorded: {refusal}"));

@@ -252,9 +252,11 @@ impl Show for Described {
         }
         line("region", region)?;
         for Zone { zone, vswitch, addresses, nodes, healthy_nodes } in zones {
+            let reserved =
+                if addresses.is_empty() { "no address".to_owned() } else { addresses.join(" ") };
             let place = vswitch
                 .as_ref()
-                .map(|vswitch| format!("; vSwitch {vswitch}, reserved {}", addresses.join(" ")))
+                .map(|vswitch| format!("; vSwitch {vswitch}, reserved {reserved}"))
                 .unwrap_or_default();
             line("zone", &format!("{zone}: {healthy_nodes} of {nodes} nodes healthy{place}"))?;
         }
