@@ -154,10 +154,12 @@ impl Console {
         let cookie = cookies(parts, ATTEMPT_COOKIE).pop().unwrap_or_default();
         let attempt = provider.resume(&cookie, query.raw("state"))?;
         query.check_repeats(|_| false)?;
-        if query.has("error") {
-            return Err(sso::refusal(query.raw("error")));
-        }
         self.count_attempt(peer)?;
+        if query.has("error") {
+            let (code, description) = (query.raw("error"), query.raw("error_description"));
+            sso::log_refusal(code, description);
+            return Err(sso::refusal(code, description));
+        }
         let token = provider.redeem(&attempt, query.raw("code"), &self.redirect_uri()).await?;
         let (session, value) = self.authenticate(token, peer).await?;
         // A redirect would continue the provider's navigation, which carries no Strict cookie.

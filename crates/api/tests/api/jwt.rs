@@ -230,6 +230,78 @@ async fn two_issuers_cannot_have_nested_prefixes() {
     }
 }
 
+fn with_rules(signer: &Signer, name: &str, rules: Value) -> Value {
+    let keys = json!({"keys": [signer.jwk()]}).to_string();
+    issuer(
+        json!({"name": name, "issuer": format!("https://{name}.invalid"), "jwks": keys, "rules": rules}),
+    )
+}
+
+#[tokio::test]
+async fn documented_rules_accept_each_providers_default_claims() {
+    const GUIDE: &str = include_str!("../../../../docs/guides/single-sign-on.md");
+    const UUID: &str = "f81d4fae-7dec-11d0-a765-00a0c91e6bf6";
+    let (node, signer) = (Json::start().await, Signer::new("one"));
+    let entra = "AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ";
+    for (provider, claims, name) in [
+        ("Keycloak", json!({"sub": UUID, "groups": ["/kms-users"]}), UUID),
+        (
+            "Okta",
+            json!({"sub": "00uid4BxXw6I6TV4m0g3"}),
+            "964acb5ff88185435e9812c394113ceb681d8eb2",
+        ),
+        ("Entra ID", json!({"sub": entra, "oid": UUID}), UUID),
+        (
+            "Google",
+            json!({"sub": "107691503500061507151", "hd": "example.com"}),
+            "107691503500061507151",
+        ),
+    ] {
+        let row =
+            GUIDE.split_once(&format!("### {provider}")).unwrap().1.split("```").nth(1).unwrap();
+        let option = |flag: &str| row.split_once(flag)?.1.split_whitespace().next();
+        let condition = option("--claim").and_then(|claim| claim.split_once('='));
+        let condition = condition.map(|(name, pattern)| json!({"name": name, "pattern": pattern}));
+        let caller = option("--caller").unwrap().trim_matches('\'');
+        let rules = json!([{"claims": Vec::from_iter(condition), "caller": caller}]);
+        node.ok("admin", "PutJwtIssuer", with_rules(&signer, "issuer", rules)).await;
+        assert_eq!(who(&node, &signer.bearer(claims)).await, format!("sso.{name}"), "{provider}");
+    }
+}
+
+#[tokio::test]
+async fn hashed_subjects_never_share_a_name() {
+    let (node, signer) = (Json::start().await, Signer::new("one"));
+    let body = |name, callers: &[&str]| {
+        with_rules(&signer, name, callers.iter().map(|caller| json!({"caller": caller})).collect())
+    };
+    let hashed = "sso.{sub|sha256}";
+    node.ok("admin", "PutJwtIssuer", body("issuer", &[hashed, hashed])).await;
+    let mut names = std::collections::BTreeSet::new();
+    let long = "a".repeat(2000);
+    for subject in ["ann", "Ann", "ann ", "a@b", "a_b", "\u{212a}", "K", &long, &long[1..]] {
+        let name = who(&node, &signer.bearer(json!({"sub": subject, "sub|sha256": "x"}))).await;
+        assert!(name.starts_with("sso.") && names.insert(name), "{subject}");
+    }
+    for subject in [json!(null), json!(""), json!(1), json!(["ann"])] {
+        assert_eq!(who(&node, &signer.bearer(json!({"sub": subject}))).await, INVALID);
+    }
+    for (refused, words) in [
+        (body("issuer", &[hashed, "sso.{sub}"]), "two identities"),
+        (body("issuer", &["sso.x.{sub|sha256}", "sso.{sub}"]), "two identities"),
+        (body("other", &[hashed]), "two identities"),
+        (body("other", &["sso.{sub}"]), "two identities"),
+        (body("other", &["x.{email|sha256}"]), "only `sub`"),
+        (body("other", &["prefix-with-25-character.{sub|sha256}"]), "at most 24"),
+    ] {
+        node.fails("admin", "PutJwtIssuer", refused, "INVALID_FIELD", words).await;
+    }
+    let apart = body("other", &["okta.{sub|sha256}"]);
+    node.ok("admin", "PutJwtIssuer", apart.clone()).await;
+    crate::access_rules::set_version(&node, twinkeep_core::record::ClusterVersion::ACCESS_RULES);
+    node.fails("admin", "PutJwtIssuer", apart, "CLUSTER_VERSION_TOO_LOW", "23").await;
+}
+
 /// An OpenID provider on loopback. Without keys it answers with a redirect.
 struct Provider {
     url: String,

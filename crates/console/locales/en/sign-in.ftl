@@ -22,6 +22,7 @@ sign-in-sso = Use single sign-on
 sign-in-wrong-state = This sign-in has expired or was started elsewhere. Sign in again.
 sign-in-wrong-claim = The provider's ID token is not for this sign-in: its `{ $claim }` claim does not match.
 sign-in-provider-refused = The identity provider refused the sign-in with `{ $code }`. Try again, or ask the provider's admin.
+sign-in-provider-explained = The identity provider refused the sign-in with `{ $code }`: { $description }
 sign-in-provider-failed = The identity provider cannot be used. The console's log has the cause. You can still sign in with a token.
 
 ## Refused requests

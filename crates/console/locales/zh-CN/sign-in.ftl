@@ -24,6 +24,7 @@ sign-in-sso = 使用单点登录
 sign-in-wrong-state = 本次登录已过期或由别处发起，请重新登录。
 sign-in-wrong-claim = 身份提供商的 ID 令牌不属于本次登录：`{ $claim }` 声明不匹配。
 sign-in-provider-refused = 身份提供商拒绝了登录（`{ $code }`）。请重试或联系其管理员。
+sign-in-provider-explained = 身份提供商拒绝了登录（`{ $code }`）：{ $description }
 sign-in-provider-failed = 无法使用身份提供商，原因请查看控制台日志。您仍可使用令牌登录。
 
 ## Refused requests

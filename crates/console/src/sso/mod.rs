@@ -17,6 +17,7 @@ use ring::hmac;
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_outbound::{Client, Limits, trusting};
+use twinkeep_pki::text::plain;
 use url::Url;
 use zeroize::Zeroizing;
 
@@ -27,6 +28,7 @@ use crate::sign_in::refused;
 use crate::view::now_ms;
 
 const LIMITS: Limits = Limits { time: Duration::from_secs(10), response_bytes: 256 << 10 };
+const DESCRIPTION_CHARS_MAX: usize = 512;
 
 /// A team console's registration at an OpenID Connect provider.
 pub struct Registration {
@@ -125,7 +127,10 @@ impl Provider {
         let response = self.send(request).await.map_err(failed)?;
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         if let Some(error) = body["error"].as_str() {
-            return Err(refusal(error));
+            let description = body["error_description"].as_str().unwrap_or_default();
+            // Not shown: unlike the callback, this response is not meant for the user.
+            log_refusal(error, &self.registration.redact(description, &[code, &attempt.verifier]));
+            return Err(refusal(error, ""));
         }
         let token = body["id_token"].as_str().ok_or_else(|| {
             failed(format!("the token endpoint returned {} and no ID token", response.status()))
@@ -187,6 +192,16 @@ impl Registration {
         request.body(form.finish().into()).map_err(|error| error.to_string())
     }
 
+    /// Removes the secrets of a token request from a response that quotes them.
+    fn redact(&self, text: &str, grant: &[&str]) -> String {
+        let secrets =
+            self.client_secret.iter().map(|secret| secret.as_str()).chain(grant.iter().copied());
+        secrets.filter(|secret| !secret.is_empty()).fold(text.to_owned(), |text, secret| {
+            let encoded: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
+            text.replace(secret, "[redacted]").replace(&encoded, "[redacted]")
+        })
+    }
+
     /// Checks the claims of an ID token (OpenID Connect Core, 3.1.3.7).
     fn check(&self, token: &str, nonce: &str) -> Result<()> {
         // No session starts before a node has verified the signature of this same token.
@@ -220,9 +235,24 @@ pub(crate) fn fuzz(text: &str) {
     assert!(registration.check(text, text).is_err());
 }
 
-/// Reports the provider's error code, such as `access_denied`.
-pub(crate) fn refusal(code: &str) -> Problem {
-    refused(t!("sign-in-provider-refused", code = format!("{code:.64}")))
+/// Reports the provider's error code, such as `access_denied`, and its description.
+pub(crate) fn refusal(code: &str, description: &str) -> Problem {
+    let code = format!("{code:.64}");
+    refused(match one_line(description) {
+        text if text.is_empty() => t!("sign-in-provider-refused", code = code),
+        text => t!("sign-in-provider-explained", code = code, description = text),
+    })
+}
+
+/// Logs the provider's error for the console's operator.
+pub(crate) fn log_refusal(code: &str, description: &str) {
+    let (code, description) = (one_line(code), one_line(description));
+    tracing::error!(code, description, "the identity provider refused a sign-in");
+}
+
+fn one_line(text: &str) -> String {
+    let words: Vec<_> = text.split_whitespace().collect();
+    plain(&format!("{:.DESCRIPTION_CHARS_MAX$}", words.join(" ")))
 }
 
 /// Logs the cause, which may name internal hosts, instead of showing it to a stranger.

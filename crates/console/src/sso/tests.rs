@@ -71,6 +71,15 @@ fn client_secret_is_sent_as_the_provider_asks_and_only_over_tls() {
     assert!(request(Some("a"), None, "http://sso.invalid").is_err());
 }
 
+#[test]
+fn error_description_is_one_bounded_line_without_secrets() {
+    let shown =
+        refusal("access_denied", &format!("AADSTS50105:\r\nno role{}", "x".repeat(9000))).message;
+    assert!(shown.contains("AADSTS50105: no role") && shown.len() < 700, "{shown}");
+    let logged = registration(Some("a+b")).redact("bad a+b, a%2Bb or c0de", &["c0de", ""]);
+    assert_eq!(logged, "bad [redacted], [redacted] or [redacted]");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 

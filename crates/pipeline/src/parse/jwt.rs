@@ -3,6 +3,7 @@
 //! Only asymmetric algorithms are accepted, and only with the issuer's configured keys: a token's
 //! own `jwk`, `jku` and `x5u` are never used.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -25,6 +26,11 @@ const KEYS_MAX: usize = 32;
 const SUBJECT_CHARS_MAX: usize = 1024;
 /// How far the issuer's clock may be ahead.
 const CLOCK_SKEW_MS: u64 = 60_000;
+/// In a caller template, stands for a hash of `sub`. No other claim can be hashed: OpenID Connect
+/// guarantees only for `sub` that two users never share a value.
+const HASHED_SUBJECT: &str = "sub|sha256";
+/// Bytes of that hash in a caller's name.
+const SUBJECT_HASH_BYTES: usize = 20;
 
 const fn invalid(why: &'static str) -> Unauthenticated {
     Unauthenticated::Signature(why)
@@ -240,8 +246,8 @@ impl<'a> Unverified<'a> {
             .iter()
             .find(matches)
             .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
-        let caller = expand(&rule.caller, |name| text(claim(&claims, name)?)).ok_or(invalid(
-            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or has a character that is not allowed there, or the name is over 64 characters; an admin can give this identity a fixed name with `twinkeep access put-jwt-issuer --rules-file`",
+        let caller = expand(&rule.caller, |name| name_part(&claims, name)).ok_or(invalid(
+            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or has a character that is not allowed there, or the name is over 64 characters; an admin can use `{sub|sha256}` in the rule, or give this identity a fixed name with `twinkeep access put-jwt-issuer --rules-file`",
         ))?;
         let subject = claims["sub"].as_str().unwrap_or_default();
         Ok(Claims {
@@ -279,6 +285,26 @@ fn texts(value: Option<&Value>) -> impl Iterator<Item = String> {
         .filter_map(text)
 }
 
+/// Returns the text for `{name}` in a caller template.
+fn name_part(claims: &Value, name: &str) -> Option<String> {
+    if name == HASHED_SUBJECT {
+        claims["sub"].as_str().filter(|subject| !subject.is_empty()).map(subject_hash)
+    } else {
+        text(claim(claims, name)?)
+    }
+}
+
+fn subject_hash(subject: &str) -> String {
+    let hash = digest(&SHA256, subject.as_bytes());
+    hash.as_ref().iter().take(SUBJECT_HASH_BYTES).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Tells whether a caller template has `{sub|sha256}`.
+#[must_use]
+pub fn hashes_subject(template: &str) -> bool {
+    template.contains(&format!("{{{HASHED_SUBJECT}}}"))
+}
+
 /// Fills in a caller template. A value may not contain the character that follows it, or two
 /// identities could share one name.
 fn expand(template: &str, value_of: impl Fn(&str) -> Option<String>) -> Option<CallerName> {
@@ -307,6 +333,11 @@ pub fn check_template(template: &str) -> Result<(), &'static str> {
         return Err(
             "start with a fixed prefix that ends in `.`, `-` or `_`, as in `oidc.{sub}`, so that no token can name another caller",
         );
+    }
+    if template.contains("|sha256}") {
+        let hash_only = |name: &str| (name == HASHED_SUBJECT).then(|| subject_hash(""));
+        return expand(template, hash_only).map(drop).ok_or(
+"only `sub` can be hashed; write `{sub|sha256}` with no other claim, and at most 24 further characters of a-z, 0-9, `-`, `.` and `_`");
     }
     let is_valid = template.len() <= 512
         && ["0", "1"]

@@ -10,7 +10,7 @@ use twinkeep_core::record::{ClusterVersion, Record as _, Token};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::parse::jwt::{KeySet, check_template};
+use twinkeep_pipeline::parse::jwt::{KeySet, check_template, hashes_subject};
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
@@ -132,6 +132,29 @@ fn nests(outer: &JwtIssuer, inner: &JwtIssuer) -> bool {
     prefixes.any(|prefix| fixed().any(|text| text != prefix && text.starts_with(prefix)))
 }
 
+/// Refuses a template of `other` that could give a second identity the name of a hashed subject
+/// of `hashing`: by a claim whose value is that hash, or by the same `sub` at another provider.
+fn check_hashes_apart(hashing: &JwtIssuer, other: &JwtIssuer) -> Result<(), Invalid> {
+    fn templates(issuer: &JwtIssuer) -> impl Iterator<Item = (&str, &str)> {
+        issuer
+            .rules
+            .iter()
+            .filter_map(|rule| Some((rule.caller.split_once('{')?.0, rule.caller.as_str())))
+    }
+    for (own, hashed) in templates(hashing).filter(|(_, template)| hashes_subject(template)) {
+        for (prefix, template) in templates(other) {
+            let is_same = template == hashed && other.issuer == hashing.issuer;
+            if !is_same && (prefix.starts_with(own) || own.starts_with(prefix)) {
+                let problem = format!(
+                    "`{hashed}` and another rule's `{template}` could give two identities the same name; choose prefixes that do not start alike"
+                );
+                return Err(Invalid::Text { field: "issuer.rules.caller", problem });
+            }
+        }
+    }
+    Ok(())
+}
+
 fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::JwtIssuer {
     let claim = |(name, pattern): &(String, Glob)| v1::JwtClaim {
         name: name.clone(),
@@ -179,6 +202,10 @@ impl Credentials {
             if issuer.rules.iter().any(|rule| rule.default_instance.is_some()) {
                 self.changes.cluster_from(ClusterVersion::ACCESS_RULES)?;
             }
+            if issuer.rules.iter().any(|rule| hashes_subject(&rule.caller)) {
+                self.changes.cluster_from(ClusterVersion::HASHED_SUBJECTS)?;
+                check_hashes_apart(issuer, issuer)?;
+            }
             call.audit_record().describe_change(|fields| fields.jwt_issuer(issuer));
             Box::pin(load(Arc::clone(&self.ports.outbound), issuer))
                 .await
@@ -189,6 +216,12 @@ impl Credentials {
             let all = JwtIssuers::load(&*self.changes.control().view(), &())?;
             let mut others =
                 all.iter().flat_map(|all| &all.issuers).filter(|(other, _)| *other != name);
+            if let Some(issuer) = issuer {
+                for (_, (other, _)) in others.clone() {
+                    check_hashes_apart(issuer, other)?;
+                    check_hashes_apart(other, issuer)?;
+                }
+            }
             if let Some((other, _)) = others.find(|(_, (other, _))| {
                 issuer.is_some_and(|issuer| nests(issuer, other) || nests(other, issuer))
             }) {

@@ -17,7 +17,7 @@ use crate::node::{Json, base64};
 
 const DENIED: &str = "PERMISSION_DENIED";
 
-fn set_version(node: &Json, version: ClusterVersion) {
+pub(crate) fn set_version(node: &Json, version: ClusterVersion) {
     node.control.write(|state| {
         ClusterRecord { version, ..ClusterRecord::load(state, &()).unwrap().unwrap() }.store(state)
     });

@@ -54,7 +54,7 @@ pub(crate) struct Put {
     /// Map each service account to the caller NAME.NAMESPACE.ACCOUNT.
     #[arg(long, group = "mapping")]
     kubernetes: bool,
-    /// Map tokens to this caller. {CLAIM} is replaced by a claim's value, as in `oidc.{sub}`.
+    /// Map tokens to this caller. {CLAIM} is replaced by a claim's value, as in `oidc.{sub}`. `{sub|sha256}` gives a valid name for any subject.
     #[arg(long, group = "mapping", value_name = "TEMPLATE")]
     caller: Option<String>,
     /// Accept only tokens with this claim; `*` matches any text. If repeated, all must match.
