@@ -97,9 +97,18 @@ async fn lose_leaders_zone(cluster: &Cluster, network: &Network) -> anyhow::Resu
     let key_id = create_fail_closed(&app, cluster.new_key()?).await?;
     cluster.until_caught_up().await?;
     let lost = cluster.until_mode(ReplicationMode::Sync).await?.zone.clone();
-    let peers = app.diagnose(v1::DiagnoseRequest::default()).await?.peers;
-    let witness = peers.iter().find(|peer| peer.node_id == WITNESS).context("no witness")?;
-    ensure!(u128::from(witness.round_trip_us) >= ROUND_TRIP.as_micros(), "{witness:?}");
+    // A node needs a few seconds of samples.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let witness = loop {
+        let peers = app.diagnose(v1::DiagnoseRequest::default()).await?.peers;
+        let witness =
+            peers.into_iter().find(|peer| peer.node_id == WITNESS).context("no witness")?;
+        if u128::from(witness.round_trip_us) >= ROUND_TRIP.as_micros() {
+            break witness;
+        }
+        ensure!(Instant::now() < deadline, "{witness:?}");
+        sleep(ROUND_TRIP).await;
+    };
     ensure!(witness.timing_profile == "wide-area", "{witness:?}");
 
     let stop = AtomicBool::new(false);

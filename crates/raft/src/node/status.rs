@@ -55,7 +55,7 @@ pub struct Member {
 pub struct PeerStatus {
     /// The age of the response.
     pub ago: Duration,
-    /// The round-trip time of the call.
+    /// The shortest round-trip time of the latest calls; zero until there are enough.
     pub round_trip: Duration,
     /// Whether the peer was sealed.
     pub is_sealed: bool,

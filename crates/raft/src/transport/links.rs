@@ -24,6 +24,7 @@ use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
 
 use super::ballot::Ballot;
 use super::coalesce::Wakeup;
+use super::round_trips::RoundTrips;
 use super::{NodeIdentity, wire};
 use crate::boot::{Boot, RejectedResponse};
 use crate::codec::Malformed;
@@ -109,7 +110,7 @@ impl Purpose {
 pub struct PeerInfo {
     /// When the response arrived.
     pub at: Instant,
-    /// The round-trip time of the call.
+    /// The shortest round-trip time of the latest calls; zero until there are enough.
     pub round_trip: Duration,
     /// How far the peer's wall clock is ahead of ours, in milliseconds; half the round trip is
     /// taken off.
@@ -222,6 +223,7 @@ impl PeerLinks {
                 contact: Mutex::default(),
                 channels: Mutex::default(),
                 reading: Mutex::default(),
+                round_trips: Mutex::default(),
                 response: Mutex::default(),
                 heartbeat: Mutex::default(),
                 ballot: Mutex::default(),
@@ -330,6 +332,7 @@ pub(crate) struct Peer {
     contact: Mutex<Option<Contact>>,
     channels: Mutex<[Option<Dialled>; 4]>,
     reading: Mutex<Option<PeerInfo>>,
+    round_trips: Mutex<RoundTrips>,
     /// Its last response to this node as leader.
     response: Mutex<Option<LastResponse>>,
     /// The newest heartbeat that it has acknowledged: the leader's vote, and the send time.
@@ -573,9 +576,10 @@ impl Peer {
         let (at, now_ms) = (Instant::now(), links.clock.unix_ms());
         let travelled = u64::try_from((at - sent).as_millis() / 2).unwrap_or(u64::MAX);
         let theirs = response.unix_ms.saturating_add(travelled);
+        let round_trip = self.round_trips.lock().add(at - sent);
         *self.reading.lock() = Some(PeerInfo {
             at,
-            round_trip: at - sent,
+            round_trip,
             clock_ahead_ms: theirs.cast_signed().saturating_sub(now_ms.cast_signed()),
             own_unix_ms: now_ms,
             applied_index: response.applied_index,

@@ -18,6 +18,7 @@ mod cancellation;
 mod client;
 mod coalesce;
 mod links;
+mod round_trips;
 mod server;
 mod snapshot_in;
 mod snapshot_out;
