@@ -47,6 +47,16 @@ def agent(token):
 @contextmanager
 def haproxy(token):
     config = (REPOSITORY / "deploy/haproxy/haproxy.cfg").read_text().replace("/etc/haproxy", "callers")
+    # The package is only unpacked, so its account and directory do not exist.
+    Path("jail").mkdir(exist_ok=True)
+    for packaged, local in [
+        ("user haproxy", "uid 65534"),
+        ("group haproxy", "gid 65534"),
+        ("chroot /var/lib/haproxy", "chroot jail"),
+        ("log /dev/log local0", "log stderr local0 emerg"),
+    ]:
+        assert packaged in config, packaged
+        config = config.replace(packaged, local)
     addresses = (nodes()[index] for index in (0, 2, 1, 3))
     Path("haproxy.cfg").write_text(re.sub(r"10\.66\.\d\.\d+", lambda _: next(addresses), config))
     env = {"LD_LIBRARY_PATH": ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-*")))}
