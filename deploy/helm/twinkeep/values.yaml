@@ -3,7 +3,7 @@
 image:
   # Required. Push the image of `make package` to your own registry.
   repository: ""
-  # Default: the chart's appVersion.
+  # A tag, or a digest such as sha256:0123…. Default: the chart's appVersion.
   tag: ""
   pullSecrets: []
 
@@ -15,6 +15,9 @@ zones:
   w: { topologyZone: "", cidr: "" }
 vpc: vpc-main
 clusterDomain: cluster.local
+
+# Refuse unknown keys in `config`, and before an upgrade, check the configuration in a pod with the new image.
+checkConfig: true
 
 # For all nodes.
 nodeSelector: {}

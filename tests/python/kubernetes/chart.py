@@ -1,12 +1,14 @@
 """Helm and a real kube-apiserver accept the chart."""
 
 import json
+import subprocess
 import tomllib
 from pathlib import Path
 
 import yaml
 from apiserver import URL, apiserver, etcd, kube
-from harness import REPOSITORY, eventually, example, run
+from harness import ENV, REPOSITORY, background, eventually, example, run
+from pods import annotation_files
 
 CHART = REPOSITORY / "deploy/helm/twinkeep"
 EXTRAS = (
@@ -14,6 +16,7 @@ EXTRAS = (
     ",console.tlsSecretName=console,console.rootConfigMapName=kms-root"
 )
 CREDENTIAL = "--set data.secretName=unseal,data.config.unseal.credential=credential"
+HELM = f"helm --kube-apiserver {URL} --kube-ca-file api.crt --kube-token test -n twinkeep"
 Path("prod.yaml").write_text(example("operations/helm.md", "yaml"))
 
 
@@ -33,9 +36,32 @@ def check_bad_values_name_their_key():
         ("data.replicas=0", "/data/replicas"),
         ("data.replica=1", "'replica' not allowed"),
         ("data.config.node.zone=b", "data.config.node.zone: the chart sets"),
+        ("data.config.api.key-cache-mb=512", "data.config.api.key-cache-mb: unknown key"),
         ("console.enabled=true", "console.url"),
     ]:
         assert words in run(f"helm template kms -f prod.yaml --set {value}", CHART, code=1), value
+
+
+def check_copy_of_the_chart_renders():
+    run("cp -r", CHART, "copy")
+    assert "alert:" in run(f"helm template kms copy -f prod.yaml {EXTRAS}")
+
+
+def check_image_can_be_a_digest():
+    digest = "sha256:" + "0" * 64
+    for values in [
+        f"image.repository=r:5000/kms@{digest}",
+        f"image.repository=r:5000/kms,image.tag={digest}",
+    ]:
+        assert f'"r:5000/kms@{digest}"' in run(f"helm template kms -f prod.yaml --set {values}", CHART)
+
+
+def check_liveness_probes_avoid_the_callers_ports():
+    for tag, port in [("", "metrics"), ("0.3.0", "peer")]:
+        text = run(f"helm template kms -f prod.yaml --set image.tag={tag}", CHART)
+        for owner in (o for o in yaml.safe_load_all(text) if o["kind"] == "StatefulSet"):
+            assert port in str(owner["spec"]["template"]["spec"]["containers"][0]["livenessProbe"])
+        assert ("check-config" in text) == (not tag)
 
 
 def define(kind):
@@ -62,15 +88,48 @@ def selected(labels):
     return {pod["metadata"]["name"] for pod in items("api", f"pods?labelSelector={selector}")}
 
 
+def upgrade(options):
+    """Upgrades the release, and runs its hook as a kubelet would. Returns the hook's errors."""
+    with background("helm", f"{HELM} upgrade kms {CHART} -f prod.yaml {options}") as helm:
+        query = "pods?fieldSelector=metadata.name=kms-check-config,status.phase=Pending"
+        [pod] = eventually(lambda: items("api", query))
+        for name, text in annotation_files(pod, pod["spec"]["volumes"][0]).items():
+            Path(name).write_text(text)
+        command = [word.replace("/etc/twinkeep/", "") for word in pod["spec"]["containers"][0]["command"]]
+        done = subprocess.run(command, env=ENV, capture_output=True, text=True)
+        pod["status"]["phase"] = "Failed" if done.returncode else "Succeeded"
+        kube("/api/v1/namespaces/twinkeep/pods/kms-check-config/status", pod, "PUT")
+        assert helm.wait(300) == done.returncode
+        return done.stderr
+
+
+def refused_upgrades_change_nothing():
+    before = items("api", "configmaps"), items("apis/apps", "statefulsets")
+    assert "key-cache-mib" in upgrade("--set data.config.api.key-cache-mib=0")
+    assert "log.filter" in upgrade("--set witness.config.log.filter=a=b")
+    for key, value in [("data.storage", "1024Gi"), ("storageClassName", "fast")]:
+        error = run(f"{HELM} upgrade kms -f prod.yaml --set vpc=other,{key}={value}", CHART, code=1)
+        assert f"{key}: StatefulSet kms-a" in error, error
+    assert before == (items("api", "configmaps"), items("apis/apps", "statefulsets"))
+
+
+def volumes_grow_after_their_statefulsets_are_deleted():
+    for zone in "ab":
+        kube(f"/apis/apps/v1/namespaces/twinkeep/statefulsets/kms-{zone}", {}, "DELETE")
+    # The second upgrade finds the size as 1Ti.
+    for _ in range(2):
+        run(f"{HELM} upgrade kms -f prod.yaml --set data.storage=1024Gi,checkConfig=false", CHART)
+
+
 def check_apiserver_accepts_the_objects_and_their_pods_are_restricted():
-    helm = f"helm --kube-apiserver {URL} --kube-ca-file api.crt --kube-token test -n twinkeep"
     with etcd(), apiserver():
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         kube("/api/v1/namespaces", {"metadata": {"name": "twinkeep", "labels": labels}})
         define("PodMonitor")
         define("PrometheusRule")
-        run(f"{helm} install kms -f prod.yaml", CHART)
-        run(f"{helm} upgrade kms -f prod.yaml {EXTRAS} {CREDENTIAL} --set image.pullSecrets={{pull}}", CHART)
+        run(f"{HELM} install kms -f prod.yaml", CHART)
+        refused_upgrades_change_nothing()
+        assert not upgrade(f"{EXTRAS} {CREDENTIAL} --set image.pullSecrets={{pull}}")
 
         # The standard is enforced only on pods, and no controller creates them here.
         for owner in items("apis/apps", "statefulsets") + items("apis/apps", "deployments"):
@@ -88,3 +147,4 @@ def check_apiserver_accepts_the_objects_and_their_pods_are_restricted():
         assert all(selected(o["spec"]["selector"]["matchLabels"]) == voters for o in [budget, monitor])
         alerts, _ = items("apis/monitoring.coreos.com", "prometheusrules")
         assert alerts["spec"] == yaml.safe_load((REPOSITORY / "deploy/observability/alerts.yml").read_text())
+        volumes_grow_after_their_statefulsets_are_deleted()

@@ -27,7 +27,7 @@ def render(pods, options=""):
 def start_zone(pods, workloads, zone, offset):
     spec = workloads[f"kms-{zone}"]
     for index in range(spec["replicas"]):
-        pods.start(f"kms-{zone}-{index}", spec["template"]["spec"], FIRST_ADDRESS[zone] + offset + index)
+        pods.start(f"kms-{zone}-{index}", spec["template"], FIRST_ADDRESS[zone] + offset + index)
 
 
 def admit_new_nodes():
@@ -90,6 +90,7 @@ def check_cluster_encrypts_and_survives_the_loss_of_each_zone():
         start_zone(pods, workloads, "a", 6)
         for name in ["kms-a-0", "kms-a-1"]:
             eventually(lambda name=name: pods.passes(name, "liveness"))
+            eventually(lambda name=name: run(f"curl -skf https://{name}.{DOMAIN}:7103/healthz"))
             assert not pods.passes(name, "readiness")
             for share in [1, 2, 3]:
                 run(f"{OPS} unseal --from prod/shares/share-{share}.txt {name}.{DOMAIN}:7100")
@@ -121,7 +122,7 @@ def check_cluster_encrypts_and_survives_the_loss_of_each_zone():
         Path("trusted.pem").write_text(root + Path("tls.crt").read_text())
         pods.files["console"] = {name: Path(name).read_text() for name in ["tls.crt", "tls.key"]}
         pods.files["kms-root"] = {"endpoint-root.pem": root}
-        pods.start("console", workloads["kms-console"]["template"]["spec"], 60)
+        pods.start("console", workloads["kms-console"]["template"], 60)
         eventually(lambda: pods.passes("console", "readiness"))
         assert "Sign in" in curl("console", "--no-fail https://console.test:8443/")
         for name in ["kms.twinkeep.svc", "kms.example.com"]:

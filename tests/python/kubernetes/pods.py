@@ -34,6 +34,12 @@ def build_image():
     return options
 
 
+def annotation_files(pod, volume):
+    """Returns the files of a downward API volume."""
+    fields = {f"metadata.annotations['{key}']": text for key, text in pod["metadata"]["annotations"].items()}
+    return {item["path"]: fields[item["fieldRef"]["fieldPath"]] for item in volume["downwardAPI"]["items"]}
+
+
 class Pods:
     def __init__(self):
         self.options, self.running = build_image(), {}
@@ -62,12 +68,13 @@ class Pods:
             self.kill(name)
         run(f"docker network rm {NETWORK}")
 
-    def start(self, name, spec, number):
+    def start(self, name, template, number):
+        spec = template["spec"]
         [container], user = spec["containers"], spec["securityContext"]
         host = f"{name}.{DOMAIN}"
         self.running[name], self.addresses[host] = container, f"{PREFIX}.{number}"
         Path("hosts").write_text("".join(f"{ip} {host}\n" for host, ip in self.addresses.items()))
-        options = [self.mount(name, spec, mount) for mount in container["volumeMounts"]]
+        options = [self.mount(name, template, mount) for mount in container["volumeMounts"]]
         for variable in container.get("env", []):
             assert "value" in variable or variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
             options.append(f"--env={variable['name']}={variable.get('value', name)}")
@@ -81,15 +88,17 @@ class Pods:
             *container["command"],
         )
 
-    def mount(self, pod, spec, mount):
+    def mount(self, pod, template, mount):
         """Prepares a volume with the owner and modes that `fsGroup` gives it."""
+        spec = template["spec"]
         path, group = Path("volumes", pod, mount["name"]).absolute(), spec["securityContext"]["fsGroup"]
         path.mkdir(parents=True, exist_ok=True)
         os.chown(path, 0, group)
         path.chmod(0o2775)
         for volume in (volume for volume in spec["volumes"] if volume["name"] == mount["name"]):
-            source = volume.get("configMap") or volume["secret"]
-            for name, text in self.files[source.get("name") or source["secretName"]].items():
+            source = volume.get("downwardAPI") or volume.get("configMap") or volume["secret"]
+            owner = source.get("name") or source.get("secretName")
+            for name, text in (self.files[owner] if owner else annotation_files(template, volume)).items():
                 (path / name).write_text(text)
                 (path / name).chmod(source.get("defaultMode", 0o644))
         return f"--volume={path}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"

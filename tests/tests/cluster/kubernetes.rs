@@ -63,6 +63,22 @@ async fn slow_apiserver_reads_secrets_after_an_undone_key_change_and_a_restore()
     run_with_cluster("encryption.undo", &[PYTHON, APISERVER]).await
 }
 
+/// Symbolic links would break a copy of the chart.
+#[test]
+fn chart_has_current_copies_of_the_alert_rules() -> anyhow::Result<()> {
+    let deploy = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy"));
+    for name in ["alerts.yml", "rules.yml"] {
+        let copy = deploy.join("helm/twinkeep/rules").join(name);
+        let is_current =
+            std::fs::read(&copy)? == std::fs::read(deploy.join("observability").join(name))?;
+        ensure!(
+            is_current && !copy.is_symlink(),
+            "run `cp deploy/observability/{name} deploy/helm/twinkeep/rules/`"
+        );
+    }
+    Ok(())
+}
+
 #[test]
 fn slow_helm_and_apiserver_accept_the_chart() -> anyhow::Result<()> {
     if isolated_with(&[PYTHON, HELM, APISERVER])? { run("chart") } else { Ok(()) }

@@ -1,4 +1,5 @@
-//! Generates `docs/reference/configuration.md` from the configuration's schema.
+//! Generates `docs/reference/configuration.md` and the Helm chart's list of keys from
+//! the configuration's schema.
 
 use schemars::schema_for;
 use serde_json::Value;
@@ -43,12 +44,14 @@ fn configuration_reference_is_current() {
     // The example shows the default of every key that is not required.
     let defaults = serde_json::to_value(example_values()).unwrap();
     let mut page = INTRODUCTION.to_owned();
+    let mut keys = String::new();
     for (section, node) in properties(&schema) {
         page += &format!("\n## {section}\n\n{}\n\n", description(node));
         page += "| key | type | default | description |\n|---|---|---|---|\n";
         let table = resolve(&schema, node);
         let required = table["required"].as_array().map(Vec::as_slice).unwrap_or_default();
         for (key, node) in properties(table) {
+            keys += &format!("{section}.{key}\n");
             let default = match &defaults[section][key] {
                 _ if required.contains(&key.into()) => "required".to_owned(),
                 Value::Null => "unset".to_owned(),
@@ -62,9 +65,14 @@ fn configuration_reference_is_current() {
         }
     }
 
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+    check_current("docs/reference/configuration.md", &page);
+    check_current("deploy/helm/twinkeep/config-keys.txt", &keys);
+}
+
+fn check_current(file: &str, page: &str) {
+    let path = format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("TWINKEEP_BLESS").is_some() {
-        std::fs::write(path, &page).unwrap();
+        std::fs::write(&path, page).unwrap();
     }
     let stored = std::fs::read_to_string(path).unwrap();
     assert!(stored == page, "run `TWINKEEP_BLESS=1 cargo test -p twinkeep-server reference`");

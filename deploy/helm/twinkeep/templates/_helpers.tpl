@@ -44,9 +44,22 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
+{{/* Release 0.3 has no `check-config`, and no health checks on the metrics port. */}}
+{{- define "twinkeep.isImage03" -}}
+{{- regexFind "^v?0[.]3[.]" (.Values.image.tag | default "") }}
+{{- end }}
+
 {{- define "twinkeep.container" -}}
 {{- $repository := required "image.repository: name the repository that you pushed the image to" .Values.image.repository -}}
-image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion }}
+{{- $image := print $repository (hasPrefix "sha256:" $tag | ternary "@" ":") $tag }}
+{{- if contains "@sha256:" $repository }}
+{{- if .Values.image.tag }}
+{{- fail "image.tag: image.repository already has a digest; remove either" }}
+{{- end }}
+{{- $image = $repository }}
+{{- end -}}
+image: {{ quote $image }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
   allowPrivilegeEscalation: false

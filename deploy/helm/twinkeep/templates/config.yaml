@@ -19,36 +19,9 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "twinkeep.labels" . | nindent 4 }}
 data:
-  {{- range $node := $nodes }}
-  {{- $config := deepCopy (get $.Values .role).config }}
-  {{- $generated := dict
-    "node" (dict
-      "data-dir" "/var/lib/twinkeep/data" "role" .role "zone" .zone
-      "vpc" $.Values.vpc "vswitch" (print "vsw-" .zone) "cidr" (get $.Values.zones .zone).cidr
-      "client-address" (print .host ":7100") "peer-address" (print .host ":7101"))
-    "join" (dict "pass-file" "/var/lib/twinkeep/bootstrap/node.pass")
-    "metrics" (dict "address" (print .host ":7102")) }}
-  {{- if eq .role "data" }}
-  {{- $_ := set $generated "https" (dict "address" (print .host ":7103")) }}
-  {{- $service := printf "%s.%s.svc" $.Release.Name $.Release.Namespace }}
-  {{- $names := concat (list $service (print $service "." $.Values.clusterDomain)) (dig "api" "dns-names" list $config) }}
-  {{- $config = mergeOverwrite $config (dict "api" (dict "dns-names" (uniq $names))) }}
-  {{- end }}
-  {{- range $section, $table := $generated }}
-  {{- range $key, $_ := $table }}
-  {{- if hasKey (get $config $section | default dict) $key }}
-  {{- fail (printf "%s.config.%s.%s: the chart sets this key; remove it" $node.role $section $key) }}
-  {{- end }}
-  {{- end }}
-  {{- end }}
-  {{ .pod }}.toml: |
-    {{- range $section, $table := mergeOverwrite $config $generated }}
-    [{{ $section }}]
-    {{- range $key, $value := $table }}
-    {{- /* toToml would write the integers of a values file as floats. */}}
-    {{ $key }} = {{ toJson $value | replace "{address}" $node.host }}
-    {{- end }}
-    {{- end }}
+  {{- /* Pods that the chart of 0.3.0 created read these files. */}}
+  {{- range $nodes }}
+  {{ .pod }}.toml: | {{- include "twinkeep.config" (list $ .) | trim | nindent 4 }}
   {{- end }}
   cluster.toml: |
     # For `twinkeep cluster bootstrap`. Add [operators]. Node configuration belongs in the chart's values, not here.

@@ -2,7 +2,15 @@
 {{- $isData := ne $name "w" }}
 {{- $role := ternary "data" "witness" $isData }}
 {{- $values := get $.Values $role }}
-{{- $alive := ternary "httpGet: { scheme: HTTPS, port: https, path: /healthz }" "tcpSocket: { port: peer }" $isData }}
+{{- $files := include "twinkeep.configFiles" (list $ $name) | fromYaml }}
+{{- include "twinkeep.checkStorage" (list $ $name $role) }}
+{{- /* The metrics port shares no connections or threads with callers. */}}
+{{- $alive := "httpGet: { scheme: HTTP, port: metrics, path: /healthz }" }}
+{{- $ready := replace "/healthz" "/readyz" $alive }}
+{{- if include "twinkeep.isImage03" $ }}
+{{- $alive = "tcpSocket: { port: peer }" }}
+{{- $ready = ternary "httpGet: { scheme: HTTPS, port: https, path: /readyz }" $alive $isData }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -25,7 +33,7 @@ spec:
       labels: {{- include "twinkeep.nodeLabels" $ | nindent 8 }}
         twinkeep/zone: {{ $name }}
         twinkeep/role: {{ $role }}
-      annotations: {{ toJson $.Values.podAnnotations }}
+      annotations: {{- merge $files.annotations $.Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "twinkeep.pod" $ | nindent 6 }}
       terminationGracePeriodSeconds: 60
@@ -76,7 +84,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 10
           readinessProbe:
-            {{ replace "/healthz" "/readyz" $alive }}
+            {{ $ready }}
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
@@ -88,8 +96,7 @@ spec:
             - { name: secret, mountPath: /run/secrets/twinkeep, readOnly: true }
             {{- end }}
       volumes:
-        - name: config
-          configMap: { name: {{ $.Release.Name }} }
+        - {{ toJson $files.volume }}
         {{- with $values.secretName }}
         - name: secret
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
