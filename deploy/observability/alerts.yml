@@ -308,6 +308,15 @@ groups:
         annotations:
           summary: The rotation of a database password is overdue
           runbook_url: docs/runbook.md#rotation-overdue
+      - alert: TwinkeepRotationLoginFailing
+        expr: max(twinkeep_api_rotation_problem_secrets{job="twinkeep", problem="login"}) > 0
+        # Longer than the time between two checks, so that a database's restart does not alert.
+        for: 7m
+        labels:
+          severity: warning
+        annotations:
+          summary: The login check of a database password keeps failing
+          runbook_url: docs/runbook.md#rotation-login
       - alert: TwinkeepScheduledWorkFails
         expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", task!="rotate-secret", outcome="failed"}[5m])) > 0
         for: 15m

@@ -295,6 +295,7 @@ tests:
       - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="failing"}', values: '1 1 0 2x17' }
       - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="paused"}', values: '1 1 0 2x17' }
       - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="overdue"}', values: '1 1 0 2x17' }
+      - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="login"}', values: '1x5 0 1x13' }
       - { series: 'twinkeep_api_scheduled_tasks_total{job="twinkeep", node="a1", task="rotate-secret", outcome="failed"}', values: '0+2x20' }
     alert_rule_test:
       - { eval_time: 6m, alertname: TwinkeepRotationFailing, exp_alerts: [] }
@@ -314,6 +315,12 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations: { summary: The rotation of a database password is overdue, runbook_url: docs/runbook.md#rotation-overdue }
+      - { eval_time: 5m, alertname: TwinkeepRotationLoginFailing, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: TwinkeepRotationLoginFailing
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: The login check of a database password keeps failing, runbook_url: docs/runbook.md#rotation-login }
 
   - name: snapshots stop while two nodes have an old state
     interval: 1m

@@ -1,4 +1,4 @@
-"""Password rotation. Only tests/tests/cli/slow_databases.rs runs this file, with a cluster and a database."""
+"""Password rotation. Only tests/tests/cli/slow_databases/ runs this file, with a cluster and a database."""
 
 import json
 import os

@@ -1854,6 +1854,7 @@ fn secret_rotation_keeps_its_encoding() {
         failure: Some(RotationFailure { count: 13, message: "m".into(), retry_ms: 14 }),
         is_paused: false,
         needs_check: true,
+        login_failure: None,
     };
     let secret = Secret {
         instance,
@@ -1882,6 +1883,15 @@ fn secret_rotation_keeps_its_encoding() {
         claims: [(name("a"), name("s"))].into(),
     };
     let uses = AdminUses { instance, secret: name("root"), connections: [name("c")].into() };
+    let failure = twinkeep_core::secret::LoginFailure {
+        since_ms: 15,
+        message: "m".into(),
+        rejected_by: Some(revision),
+    };
+    let mut failing = secret.clone();
+    failing.rotation.as_mut().unwrap().login_failure = Some(failure.clone());
+    let steps = [Some(failure), None].map(RotationStep::Login);
+    check("secret-login-check", &(steps, RotationDue::of(&failing), failing.rotation));
     let due = RotationDue::of(&secret).unwrap();
     check_bytes(
         "secret-rotation-rows",

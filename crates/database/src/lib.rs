@@ -3,6 +3,7 @@
 //! Every connection passes the outbound allow-list and verifies the server's certificate. Statements contain a password's
 //! verifier, never the password, because servers log statements.
 
+mod check;
 mod error;
 mod mariadb;
 mod postgres;
@@ -11,6 +12,7 @@ mod session;
 
 use std::time::Duration;
 
+pub use self::check::Check;
 pub use self::error::Error;
 pub use self::server::Server;
 pub use self::session::Session;

@@ -1,6 +1,6 @@
 //! A logged-in connection to either engine.
 
-use crate::{CALL_MAX, Engine, Error, Login, mariadb, postgres, short_hash};
+use crate::{CALL_MAX, Check, Engine, Error, Login, mariadb, postgres, short_hash};
 
 /// A logged-in connection. Dropping it releases its locks.
 pub struct Session {
@@ -28,12 +28,12 @@ impl Session {
         Self { engine, driver }
     }
 
-    /// Checks that this session may change other accounts.
+    /// Tests a condition of a rotation.
     ///
     /// # Errors
-    /// [`Error::Rejected`] names the missing privilege.
-    pub async fn check_administrator(&mut self) -> Result<(), Error> {
-        call!(&mut self.driver, check_administrator())
+    /// [`Error::Rejected`] names the cause and the remedy.
+    pub async fn check(&mut self, check: Check<'_>) -> Result<(), Error> {
+        call!(&mut self.driver, check(check))
     }
 
     /// Takes an advisory lock until the session ends.

@@ -60,6 +60,7 @@ const JOBS: &[(&str, JobFn)] = &[
     ("instances", |node| node.run_instance_tasks().boxed()),
     ("secret-deletion", |node| node.delete_secrets().boxed()),
     ("secret-rotation", |node| node.rotate_secrets().boxed()),
+    ("secret-logins", |node| node.check_logins().boxed()),
     ("snapshots", |node| node.save_snapshots().boxed()),
     ("continuous-backup", |node| node.ship_log().boxed()),
     ("root-metrics", |node| node.report_root().boxed()),

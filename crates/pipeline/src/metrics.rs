@@ -178,7 +178,7 @@ pub fn describe() {
     );
     describe_gauge!(
         ROTATION_PROBLEM_SECRETS,
-        "Secrets whose rotation needs attention, by `problem`: `failing`, `paused` or `overdue`"
+        "Secrets whose rotation needs attention, by `problem`: `failing`, `paused`, `overdue` or `login`"
     );
     describe_histogram!(
         ROTATION_SECONDS,

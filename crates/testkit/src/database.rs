@@ -93,9 +93,67 @@ pub struct Database {
 impl Database {
     /// Starts a server with [`DATABASE`] and [`ADMIN`]. Reports a skip if the engine is not installed.
     pub fn start(kind: Kind) -> Result<Option<Self>> {
-        let Some(environment) = kind.environment() else { return Ok(None) };
+        kind.environment().map(|environment| Self::start_in(kind, environment)).transpose()
+    }
+
+    /// As [`Self::start`], with PostgreSQL 17.
+    pub fn start_postgres_17() -> Result<Option<Self>> {
+        let programs = Kind::Postgres.unpacked().with_file_name("postgresql-17").join("bin");
+        if !programs.exists() {
+            println!("skipped: needs PostgreSQL 17, which `make test-full` installs");
+            return Ok(None);
+        }
+        let path = format!("{}:{}", programs.display(), std::env::var("PATH")?);
+        Self::start_in(Kind::Postgres, [("PATH", path), ("LD_LIBRARY_PATH", String::new())])
+            .map(Some)
+    }
+
+    /// Starts an asynchronous replica with the same certificate. Restarts a MariaDB primary.
+    pub fn start_replica(&mut self) -> Result<Self> {
+        let mut replica = Self::stopped(self.kind, self.environment.clone())?;
+        let (from, port) = (self.folder.path().display().to_string(), self.port);
+        run(&mut replica.command("sh -e"), &format!("cp -p {from}/*.pem {from}/*.key ."))?;
+        if self.kind == Kind::Postgres {
+            let copy = format!("pg_basebackup -D data -R -N -c fast -U root -h {from} -p {port}");
+            run(&mut replica.command(&copy), "")?;
+            replica.restart()?;
+            return Ok(replica);
+        }
+        let position = self.sql(
+            "GRANT REPLICATION SLAVE ON *.* TO replica IDENTIFIED BY 'replica';
+             SELECT @@gtid_binlog_pos; SHUTDOWN",
+        )?;
+        self.server.take().context("the server is stopped")?.wait()?;
+        run(&mut replica.command(&format!("cp -a {from}/data .")), "")?;
+        self.restart()?;
+        replica.restart()?;
+        replica.sql(&format!("SET GLOBAL gtid_slave_pos = '{position}';
+             CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'replica',
+                 MASTER_PASSWORD = 'replica', MASTER_USE_GTID = slave_pos;
+             START SLAVE"))?;
+        Ok(replica)
+    }
+
+    /// Exchanges the addresses of two servers, as a failover moves a virtual address.
+    pub fn swap_addresses(&mut self, other: &mut Self) -> Result<()> {
+        self.stop().and(other.stop())?;
+        std::mem::swap(&mut self.port, &mut other.port);
+        self.restart().and(other.restart())
+    }
+
+    /// Returns the engine.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    fn stopped(kind: Kind, environment: [(&'static str, String); 2]) -> Result<Self> {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut this = Self { kind, environment, folder: TempDir::new()?, port, server: None };
+        Ok(Self { kind, environment, folder: TempDir::new()?, port, server: None })
+    }
+
+    fn start_in(kind: Kind, environment: [(&'static str, String); 2]) -> Result<Self> {
+        let mut this = Self::stopped(kind, environment)?;
         run(&mut this.command("sh -e"), CERTIFICATES)?;
         this.initialize()?;
         this.restart()?;
@@ -110,7 +168,7 @@ impl Database {
                  GRANT ALL ON {DATABASE}.* TO {ADMIN} WITH GRANT OPTION"
             ),
         })?;
-        Ok(Some(this))
+        Ok(this)
     }
 
     fn initialize(&self) -> Result<()> {
@@ -231,7 +289,8 @@ impl Database {
             Kind::MariaDb => self.mariadb("mariadbd")?,
         };
         if self.kind == Kind::MariaDb {
-            server.args(["--bind-address=127.0.0.1", "--general-log"]);
+            server.args(["--bind-address=127.0.0.1", "--general-log", "--log-bin=binlog"]);
+            server.arg(format!("--server-id={}", self.port));
             let files = [
                 ("socket", "socket"),
                 ("general-log-file", "server.log"),

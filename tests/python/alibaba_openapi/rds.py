@@ -1,4 +1,4 @@
-"""Creates and rotates Rds secrets, and prints the new logins. slow_databases.rs provides the database."""
+"""Creates and rotates Rds secrets, and prints the new logins. slow_databases/ provides the database."""
 
 import json
 import os

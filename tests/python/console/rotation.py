@@ -1,4 +1,4 @@
-"""Database connections and rotation. slow_databases.rs provides the database."""
+"""Database connections and rotation. slow_databases/ provides the database."""
 
 import json
 import os

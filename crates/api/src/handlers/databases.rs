@@ -13,6 +13,7 @@ use twinkeep_core::secret::{
     Secret, SecretCount,
 };
 use twinkeep_core::state::Read;
+use twinkeep_database::Check;
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -29,6 +30,7 @@ use twinkeep_proto::v1;
 
 use super::convert::durability;
 use super::crypto::Crypto;
+use super::secrets::RotationTarget;
 
 const CA_BYTES_MAX: usize = 16 << 10;
 const NOT_ASSIGNED: &str = "address: only a cluster admin can change a connection's address, or \
@@ -161,11 +163,22 @@ impl Connections {
             field: "admin_secret",
             problem: problem.to_owned(),
         })?;
-        let mut session =
-            self.ports.databases.connect(&put.database, admin.login()).await.map_err(failed)?;
-        let checked = session.check_administrator().await;
-        session.close().await;
-        checked.map_err(failed)
+        let mut accounts = put.database.accounts.clone();
+        let old = DatabaseConnection::load(
+            &*self.ports.control.view(),
+            &(put.instance, put.name.clone()),
+        )?;
+        // After a failover, one account's problem must not keep the others from the new primary.
+        if let Some(old) = old.filter(|old| old.database.address != put.database.address) {
+            accounts.retain(|account| !old.claims.contains_key(account));
+        }
+        let names: Vec<_> = accounts.iter().map(AccountName::as_str).collect();
+        let checks = [
+            Check::Server,
+            Check::Administrator,
+            Check::Accounts { names: &names, interval: None },
+        ];
+        self.ports.databases.test_login(&put.database, admin.login(), &checks).await.map_err(failed)
     }
 
     /// Refuses a new account that another instance rotates, and so has the password of. Listing an
@@ -222,7 +235,14 @@ impl Put {
         if !is_assigned && !call.sees(Resource::Cluster) {
             return Err(CallError::NotAssigned(NOT_ASSIGNED));
         }
-        self.admin(call)?;
+        if let Some(admin) = self.admin(call)?
+            && let Some(rotation) = &admin.resource().rotation
+        {
+            let (secret, connection) =
+                (&admin.resource().name, &load(view, instance, &rotation.connection)?);
+            RotationTarget { secret, connection, accounts: &rotation.accounts }
+                .check_admin_of(&name, &self.database)?;
+        }
         // The leader will send these passwords to the new address.
         for secret in old.iter().filter(|old| !has_address(old)).flat_map(|old| old.claims.values())
         {

@@ -12,5 +12,6 @@ pub use super::keys::{
 pub use super::material::random_id;
 pub use super::objects::{EncryptionCounter, ObjectFactory, Pending, WORK_MAX, propose};
 pub use super::secrets::{
-    ROTATION_PROBLEMS, generate_password, is_clone, rotations_until, scan_rotations,
+    ROTATION_PROBLEMS, RotationTarget, SecretValues, connect_with_either, generate_password,
+    is_clone, rotations_until, scan_rotations, unusable,
 };

@@ -147,6 +147,7 @@ FINDING_ROOT_KEY_OLD = The root key is due for rotation
 FINDING_ROOT_REWRAP_STALLED = Re-wrapping has stalled
 FINDING_ROOT_REWRAPPING = Records are being re-wrapped
 FINDING_ROTATION_FAILING = Secret rotation is failing
+FINDING_ROTATION_LOGIN = A database login check is failing
 FINDING_ROTATION_OVERDUE = Secret rotation is overdue
 FINDING_ROTATION_PAUSED = Secret rotation is paused
 FINDING_SECRET_KEY_EXPIRES = Key material that secrets use expires soon

@@ -29,6 +29,9 @@ impl Apply<'_> {
                 self.change_connection((instance, name), database, expected, cluster)
             }
             RotationChange::Step { instance, name, expected, step } => {
+                if matches!(step, RotationStep::Login(_)) {
+                    needs_version(cluster, ClusterVersion::LOGIN_CHECKS)?;
+                }
                 let context = self.version_context(instance, &name, cluster)?;
                 match Secret::load(self.state, &(instance, name))? {
                     Some(secret) if self.is_next_step(&secret, expected, &step)? => {
@@ -50,6 +53,9 @@ impl Apply<'_> {
         use RotationTask::{Check, Retire, Rotate};
         let rotation = secret.rotation.as_deref().filter(|_| secret.deletion_ms.is_none());
         let Some(rotation) = rotation.filter(|one| one.index == index) else { return Ok(false) };
+        if matches!(step, RotationStep::Login(_)) {
+            return Ok(rotation.expects_login());
+        }
         let Some((task, _)) = rotation.next_task() else { return Ok(false) };
         Ok(match (step, task, rotation.phase) {
             (RotationStep::Store(key, _), Rotate, Phase::Idle) => *key == secret.key,
@@ -82,7 +88,11 @@ impl Apply<'_> {
                 (next_revision(secret.revision)?, context.now_ms);
         }
         let rotation = secret.rotation_mut()?;
-        (rotation.index, rotation.changed_ms) = (self.index, context.wall_ms);
+        rotation.index = self.index;
+        // A login check is no progress, and must not hide that a rotation is overdue.
+        if !matches!(step, RotationStep::Login(_)) {
+            rotation.changed_ms = context.wall_ms;
+        }
         match step {
             RotationStep::Store(key, value) => {
                 self.check_secret_key(secret.instance, key)?;
@@ -101,6 +111,7 @@ impl Apply<'_> {
                     (Previous::RetiredAt(context.wall_ms), None);
             }
             RotationStep::Checked => (rotation.needs_check, rotation.failure) = (false, None),
+            RotationStep::Login(failure) => rotation.login_failure = failure,
             RotationStep::Fail { message, is_undone } => {
                 if is_undone && rotation.phase == Phase::Setting {
                     rotation.phase = Phase::Stored;
@@ -193,6 +204,7 @@ pub fn pause_rotations(state: &mut dyn Write, now: UnixMs) -> Result<(), Fault> 
             let Some(rotation) = &mut secret.rotation else { continue };
             (rotation.is_paused, rotation.needs_check) = (true, true);
             (rotation.request, rotation.failure, rotation.changed_ms) = (None, None, now);
+            rotation.login_failure = None;
             // A rotation that was lost may have made the other account the current one.
             rotation.mark_previous_served();
             store_indexed(state, &secret, before);

@@ -144,6 +144,7 @@ by_variant! {
     }
     RotationStep {
         Store | Confirm | Finish | Retire | Checked | Fail => SECRET_ROTATION,
+        Login => LOGIN_CHECKS,
     }
 
     Canceller { Starter | Approver => ROOT_ROTATION, }

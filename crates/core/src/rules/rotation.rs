@@ -83,6 +83,7 @@ impl Secret {
             failure: None,
             is_paused: false,
             needs_check: false,
+            login_failure: None,
         };
         // An earlier version may have the other account's password.
         if self.versions_added > 1 {
@@ -95,7 +96,10 @@ impl Secret {
     pub(crate) fn schedule_rotation(&mut self, new: Intervals, now: UnixMs) -> Result<(), Refusal> {
         let rotation = self.end_backoff(now)?;
         // A tool that applies its settings to a restored copy must not resume rotation there.
-        rotation.is_paused &= new != Intervals::default();
+        if new == Intervals::default() {
+            rotation.is_paused = false;
+            rotation.login_failure.iter_mut().for_each(|failure| failure.rejected_by = None);
+        }
         rotation.interval_s = new.interval_s.unwrap_or(rotation.interval_s);
         rotation.min_interval_s = new.min_interval_s.unwrap_or(rotation.min_interval_s);
         Ok(())
@@ -166,7 +170,7 @@ impl Secret {
         self.set_stage(Stage::current(), pending)?;
         let rotation = self.rotation_mut()?;
         (rotation.phase, rotation.request) = (Phase::Idle, None);
-        (rotation.failure, rotation.needs_check) = (None, false);
+        (rotation.failure, rotation.login_failure, rotation.needs_check) = (None, None, false);
         rotation.completed = rotation.completed.saturating_add(1);
         rotation.last_ms = context.wall_ms;
         rotation.mark_previous_served();

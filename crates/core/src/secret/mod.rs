@@ -21,7 +21,8 @@ pub use self::index::{KeySecretCount, SecretCount, SecretDue, SecretInstances};
 pub use self::journal::JournalEntry;
 pub use self::metadata::{CUSTOM_METADATA_MAX, Metadata, MetadataChange};
 pub use self::rotation::{
-    Phase, Previous, RotationDue, RotationFailure, RotationRequest, RotationTask, SecretRotation,
+    LoginFailure, Phase, Previous, RotationDue, RotationFailure, RotationRequest, RotationTask,
+    SecretRotation,
 };
 pub use self::rotation_change::{
     Intervals, RotationChange, RotationEdit, RotationRefusal, RotationSetup, RotationStep,

@@ -3,7 +3,7 @@
 
 use super::{AccountName, Secret, SecretName, Stage, Version, VersionId};
 use crate::clock::UnixMs;
-use crate::id::InstanceId;
+use crate::id::{InstanceId, Revision};
 use crate::name::ConnectionName;
 use crate::record::Record;
 use crate::state::Table;
@@ -59,6 +59,9 @@ pub struct SecretRotation {
     /// Whether no login has succeeded since a restore.
     #[n(13)]
     pub needs_check: bool,
+    /// Why the periodic login check fails. Needs cluster version 23.
+    #[n(14)]
+    pub login_failure: Option<LoginFailure>,
 }
 
 /// The progress of a rotation.
@@ -115,10 +118,25 @@ pub struct RotationFailure {
     pub retry_ms: UnixMs,
 }
 
+/// A failure of the periodic login check.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LoginFailure {
+    /// When the check began to fail.
+    #[n(0)]
+    pub since_ms: UnixMs,
+    /// The cause, without any password.
+    #[n(1)]
+    pub message: String,
+    /// The revision of the connection that rejected the password. The check does not send the
+    /// password there again, because databases lock an account after repeated failures.
+    #[n(2)]
+    pub rejected_by: Option<Revision>,
+}
+
 /// The leader's work on a rotating secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RotationTask {
-    /// Tests the login after a restore.
+    /// Tests the login. It is due after a restore.
     Check,
     /// Runs the revocation barrier for the previous version.
     Retire,
@@ -148,6 +166,13 @@ impl SecretRotation {
             }
         }
         Some((RotationTask::Rotate, self.next_rotation_ms()?))
+    }
+
+    /// Tells whether the database should have the current version's password.
+    #[must_use]
+    pub fn expects_login(&self) -> bool {
+        let may_be_replaced = self.phase == Phase::Setting;
+        !(may_be_replaced || self.is_paused || self.needs_check)
     }
 
     /// Returns the earliest time of the next rotation, if one is planned.
@@ -208,8 +233,8 @@ impl Secret {
     }
 }
 
-/// A rotating secret that has a task or is paused. Row of the cluster table: `rotation-due/`, time,
-/// instance id, name.
+/// A rotating secret that has a task, is paused or fails its login check. Row of the cluster table:
+/// `rotation-due/`, time, instance id, name.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct RotationDue {
     /// When the task is due; the highest time if there is no task.
@@ -233,6 +258,9 @@ pub struct RotationDue {
     /// Whether the rotation is paused.
     #[n(6)]
     pub is_paused: bool,
+    /// When the login check began to fail. Needs cluster version 23.
+    #[n(7)]
+    pub login_failed_ms: Option<UnixMs>,
 }
 
 impl RotationDue {
@@ -244,14 +272,17 @@ impl RotationDue {
     pub fn of(secret: &Secret) -> Option<Self> {
         let rotation = secret.rotation.as_ref().filter(|_| secret.deletion_ms.is_none())?;
         let at_ms = rotation.next_task().map(|(_, at_ms)| at_ms);
+        let login_failed_ms = rotation.login_failure.as_ref().map(|failure| failure.since_ms);
+        let has_problem = rotation.is_paused || login_failed_ms.is_some();
         Some(Self {
-            at_ms: at_ms.or(rotation.is_paused.then_some(UnixMs::MAX))?,
+            at_ms: at_ms.or(has_problem.then_some(UnixMs::MAX))?,
             instance: secret.instance,
             name: secret.name.clone(),
             connection: rotation.connection.clone(),
             changed_ms: rotation.changed_ms,
             is_failing: rotation.failure.is_some(),
             is_paused: rotation.is_paused,
+            login_failed_ms,
         })
     }
 }

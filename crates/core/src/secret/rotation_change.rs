@@ -1,6 +1,6 @@
 //! Commands for database connections and rotation, and their refusals. Needs cluster version 21.
 
-use super::{AccountName, Database, RotationRequest, SecretName, Value};
+use super::{AccountName, Database, LoginFailure, RotationRequest, SecretName, Value};
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
 use crate::name::ConnectionName;
 
@@ -83,6 +83,9 @@ pub enum RotationStep {
         #[n(1)]
         is_undone: bool,
     },
+    /// The periodic login check has another result. Needs cluster version 23.
+    #[n(7)]
+    Login(#[n(0)] Option<LoginFailure>),
 }
 
 /// A caller's change to the rotation of a secret.
@@ -91,7 +94,8 @@ pub enum RotationEdit {
     /// Sets up rotation.
     #[n(1)]
     SetUp(#[n(0)] RotationSetup),
-    /// Changes the intervals. Without any interval, it resumes a paused rotation.
+    /// Changes the intervals. Without any interval, it resumes a paused rotation and a stopped
+    /// login check.
     #[n(2)]
     Schedule(#[n(0)] Intervals),
     /// Requests a rotation, and resumes a paused one.

@@ -1,6 +1,7 @@
 //! MariaDB. A user name has one account for each host pattern, and an administrator changes all of them.
 //! A login proves the password of only one, so they must all have the same password.
 
+mod checks;
 mod parse;
 mod wire;
 
@@ -49,20 +50,6 @@ impl Session {
         Ok(Self { connection: Box::new(connection), user: login.account.into() })
     }
 
-    pub(crate) async fn check_administrator(&mut self) -> Result<(), Error> {
-        let grants = self.connection.query("SHOW GRANTS").await?;
-        let mut global = grants.iter().filter_map(|line| line.split_once(" ON *.* TO "));
-        let may_alter =
-            global.any(|(list, _)| list.contains("CREATE USER") || list.contains("ALL PRIVILEGES"));
-        match self.hosts("", "TRUE").await {
-            Ok(_) if may_alter => Ok(()),
-            Ok(_) | Err(Error::Rejected(_)) => Err(Error::Rejected(
-                "the administrator account needs CREATE USER on *.* and SELECT on mysql.*".into(),
-            )),
-            Err(error) => Err(error),
-        }
-    }
-
     pub(crate) async fn lock(&mut self, key: i64) -> Result<(), Error> {
         let query = format!("SELECT GET_LOCK('twinkeep_{key:x}', {})", LOCK_WAIT.as_secs());
         if self.connection.query(&query).await? == ["1"] { Ok(()) } else { Err(Error::Locked) }
@@ -73,6 +60,7 @@ impl Session {
         if !self.hosts(new.account, "TRUE").await?.is_empty() {
             return Ok(());
         }
+        self.check_server().await?;
         let mut renames = Vec::new();
         for host in self.existing_hosts(like).await? {
             let draft = account(&format!("twinkeep_{:x}", short_hash(new.account)), &host);
@@ -114,8 +102,12 @@ impl Session {
     }
 
     pub(crate) async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error> {
+        // `read_only` does not stop an administrator with all privileges, and a switchover may have
+        // happened since the caller's check.
+        self.check_server().await?;
         let verifier = verifier(login);
-        let statement = if login.account == self.user {
+        // SET PASSWORD needs no privilege, but changes only the host that logged in.
+        let statement = if login.account == self.user && self.own_hosts().await?.len() == 1 {
             format!("SET PASSWORD = {verifier}")
         } else {
             let change = |host: &String| {

@@ -1,5 +1,7 @@
 //! Parsers for what a MariaDB server sends.
 
+/// The capability flag that only MariaDB clears.
+const CLIENT_MYSQL: u32 = 1;
 /// The capability flag for TLS.
 pub(crate) const CLIENT_SSL: u32 = 0x800;
 /// Length of a packet's [`Header`].
@@ -23,16 +25,20 @@ pub(crate) fn header(bytes: &[u8]) -> Option<Header> {
 
 /// The server's first packet.
 pub(crate) struct Greeting {
+    pub(crate) is_mysql: bool,
     pub(crate) has_tls: bool,
     pub(crate) nonce: Vec<u8>,
 }
 
 /// Parses protocol 10's handshake. This packet precedes TLS, so anyone on the network can have sent it.
 pub(crate) fn greeting(packet: &[u8]) -> Option<Greeting> {
-    let after_version = packet.strip_prefix(&[10])?.splitn(2, |byte| *byte == 0).nth(1)?;
-    let fields: &[u8; 43] = after_version.first_chunk()?;
+    let mut parts = packet.strip_prefix(&[10])?.splitn(2, |byte| *byte == 0);
+    let version = String::from_utf8_lossy(parts.next()?);
+    let fields: &[u8; 43] = parts.next()?.first_chunk()?;
     let capabilities = u32::from(u16::from_le_bytes([fields[13], fields[14]]));
     Some(Greeting {
+        // A server can be given another version text, and a proxy can send other flags.
+        is_mysql: capabilities & CLIENT_MYSQL != 0 && !version.contains("MariaDB"),
         has_tls: capabilities & CLIENT_SSL != 0,
         nonce: [&fields[4..12], &fields[31..]].concat(),
     })
@@ -80,6 +86,15 @@ pub(crate) fn regrant(line: &str, from: &str, to: &str) -> Option<String> {
         tail = options.map_or("", |at| &tail[at..]);
     }
     Some(format!("{head}{to}{tail}"))
+}
+
+/// Returns the password lifetime in a row of SHOW CREATE USER: 0 for unlimited, `None` for the
+/// server's default.
+pub(crate) fn lifetime_days(statement: &str) -> Option<u32> {
+    match statement.rsplit_once(" PASSWORD EXPIRE ")?.1 {
+        "NEVER" => Some(0),
+        clause => clause.strip_prefix("INTERVAL ")?.strip_suffix(" DAY")?.parse().ok(),
+    }
 }
 
 /// Quotes an account with backticks, whose meaning does not depend on `sql_mode`.
@@ -130,6 +145,14 @@ mod tests {
             let head = format!("GRANT SELECT ON `shop`.`{table}` TO ");
             let line = format!("{head}{from} IDENTIFIED BY PASSWORD '*AB' REQUIRE SSL");
             prop_assert_eq!(regrant(&line, &from, &to), Some(format!("{head}{to} REQUIRE SSL")));
+        }
+
+        #[test]
+        fn only_the_last_clause_is_a_lifetime(user in "(`| PASSWORD EXPIRE |NEVER|INTERVAL 1 DAY){1,4}", days: u32) {
+            let with = |clause: &str| lifetime_days(&format!("CREATE USER {}{clause}", account(&user, "%")));
+            prop_assert_eq!(with(""), None);
+            prop_assert_eq!(with(" PASSWORD EXPIRE NEVER"), Some(0));
+            prop_assert_eq!(with(&format!(" PASSWORD EXPIRE INTERVAL {days} DAY")), Some(days));
         }
 
         #[test]

@@ -34,6 +34,8 @@ const EOF: u8 = 0xfe;
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
 /// Too many connections, shutdown in progress, connection killed.
 const UNAVAILABLE: [u16; 3] = [1040, 1053, 1927];
+/// The password has expired. Such a session cannot take the lock or check the server.
+const EXPIRED: [u16; 2] = [1820, 1862];
 
 pub(super) struct Connection<S = Box<TlsStream<Socket>>> {
     stream: S,
@@ -49,6 +51,11 @@ impl Connection {
     pub(super) async fn open(server: &Server) -> Result<(Self, Vec<u8>), Error> {
         let mut plain = Connection::new(server.dial().await?, 0);
         let greeting = parse::greeting(&plain.read().await?).ok_or_else(malformed)?;
+        if greeting.is_mysql {
+            return Err(Error::Rejected(
+                "MySQL is not supported; the server must be MariaDB".into(),
+            ));
+        }
         if !greeting.has_tls {
             return Err(Error::no_tls());
         }
@@ -186,6 +193,13 @@ fn proof(password: &str, nonce: &[u8]) -> Vec<u8> {
 }
 
 fn server_error(code: u16, message: &str) -> Error {
+    if EXPIRED.contains(&code) {
+        return Error::Rejected(
+            "the password has expired; set it again in the database, or run \
+             `twinkeep secret rotate --force` with a working administrator secret"
+                .into(),
+        );
+    }
     let text = sanitize(&format!("MariaDB error {code}: {message}"));
     if UNAVAILABLE.contains(&code) { Error::Unavailable(text) } else { Error::Rejected(text) }
 }

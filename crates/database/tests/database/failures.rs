@@ -45,12 +45,14 @@ async fn unlisted_address_is_not_dialed() -> Result<()> {
 #[tokio::test]
 async fn no_login_is_sent_without_tls() -> Result<()> {
     let greeting_without_tls = [&[45, 0, 0, 0, 10][..], &[0; 44]].concat();
+    let mysql = [&b"\x32\0\0\0\x0a8.4.3\0"[..], &[0xff; 43]].concat();
     for (engine, response, expected) in [
         (Postgres, &b"N"[..], "does not offer TLS"),
         (Postgres, b"H", "not valid for PostgreSQL"),
         (MariaDb, &greeting_without_tls, "does not offer TLS"),
         (MariaDb, b"\xff\xff\xff\0", "not valid for MariaDB"),
         (MariaDb, b"\x07\0\0\0\xff\x10\x04full", "MariaDB error 1040: full"),
+        (MariaDb, &mysql, "MySQL is not supported"),
         (MariaDb, b"", "did not respond within 5s"),
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").await?;

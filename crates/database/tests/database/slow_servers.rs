@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use twinkeep_database::{Engine, Error, IDLE_MAX, Server};
+use twinkeep_database::{Check, Engine, Error, IDLE_MAX, Server};
 use twinkeep_testkit::database::{ADMIN, ADMIN_PASSWORD, DATABASE, Database, Kind};
 
 use crate::{assert_fails, login, server};
@@ -61,7 +61,10 @@ async fn mariadb() -> Result<()> {
         Ok(lines.lines().map(|line| line.replace(user, "")).collect())
     };
     assert_eq!(grants("copy")?, grants("app")?);
-    db.sql("REVOKE UPDATE ON mysql.* FROM keeper")?;
+    db.sql(
+        "REVOKE UPDATE ON mysql.* FROM keeper; DROP USER app@'10.%';
+         GRANT SELECT (User, Host) ON mysql.global_priv TO PUBLIC",
+    )?;
     common_checks(&mut db, &server).await
 }
 
@@ -143,12 +146,12 @@ async fn names_are_only_names(db: &Database, server: &Server) -> Result<()> {
 
 async fn only_an_administrator_changes_other_accounts(server: &Server) -> Result<()> {
     let mut app = server.connect(login("app", "hidden")).await?;
-    assert_fails(app.check_administrator().await, "the administrator account needs CREATE");
+    assert_fails(app.check(Check::Administrator).await, "the administrator account needs CREATE");
     assert!(matches!(app.set_password(login(ADMIN, "hidden")).await, Err(Error::Rejected(_))));
     let mut admin = server.connect(login(ADMIN, ADMIN_PASSWORD)).await?;
     assert_fails(admin.set_password(login("absent", "hidden")).await, "does not exist");
     assert_fails(server.test_login(login("absent", "hidden")).await, "no such account");
-    Ok(admin.check_administrator().await?)
+    Ok(admin.check(Check::Administrator).await?)
 }
 
 async fn idle_session_loses_its_lock_and_cannot_write(server: &Server) -> Result<()> {

@@ -13,10 +13,11 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 
 fn finding(problem: &RotationProblem) -> Option<Finding> {
     let RotationProblem { kind, count, instance_ids, secrets } = problem;
-    let code = match kind.as_str() {
-        "failing" => "rotation-failing",
-        "paused" => "rotation-paused",
-        "overdue" => "rotation-overdue",
+    let (code, summary) = match kind.as_str() {
+        "failing" => ("rotation-failing", "rotation is failing"),
+        "paused" => ("rotation-paused", "rotation is paused"),
+        "overdue" => ("rotation-overdue", "rotation is overdue"),
+        "login" => ("rotation-login", "the database login check is failing"),
         _ => return None,
     };
     let noun = if *count == 1 { "secret" } else { "secrets" };
@@ -28,7 +29,7 @@ fn finding(problem: &RotationProblem) -> Option<Finding> {
     let hint =
         Remedy::from("`twinkeep secret describe NAME` shows the cause").see("runbook.md", code);
     Some(
-        warning(code, format!("rotation is {kind} for {count} {noun}{which}"), hint)
+        warning(code, format!("{summary} for {count} {noun}{which}"), hint)
             .with_instances(instance_ids),
     )
 }

@@ -235,6 +235,9 @@ pub enum CallError {
          each other out; remove that rotation first"
     )]
     DatabaseAccountShared(AccountName, InstanceId),
+    /// A rotation would leave a connection without a working administrator.
+    #[error("rotating secret {0} would lock out the administrator of database connection {1}: {2}")]
+    LocksOutAdministrator(SecretName, twinkeep_core::name::ConnectionName, &'static str),
     /// The value of a secret that a rotation needs has the wrong shape.
     #[error("secret {0} is not a database credential: {1}")]
     NotACredential(SecretName, &'static str),

@@ -153,6 +153,7 @@ impl Coded for CallError {
             Self::NotAssigned(_) => R::NotAssigned,
             Self::HsmUserInUse { .. } | Self::DatabaseAccountShared(..) => R::InUse,
             Self::Database(..) => R::DatabaseRejected,
+            Self::LocksOutAdministrator(..) => R::RotationState,
             Self::NotACredential(..) | Self::RotationNeedsZone(_) | Self::RotationFailed(_) => {
                 R::RotationFailed
             }

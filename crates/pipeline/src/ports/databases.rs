@@ -1,7 +1,7 @@
 //! The databases whose passwords secrets rotate.
 
 use twinkeep_core::secret::{Database, DatabaseEngine};
-use twinkeep_database::{Engine, Error, Login};
+use twinkeep_database::{Check, Engine, Error, Login};
 
 /// Connects to databases. Every call has a deadline, and no error contains a password.
 #[async_trait::async_trait]
@@ -9,8 +9,18 @@ pub trait Databases: Send + Sync {
     /// Tests the address and TLS, without a credential.
     async fn probe(&self, database: &Database) -> Result<(), Error>;
 
-    /// Logs in and disconnects.
-    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error>;
+    /// Logs in, tests conditions and disconnects.
+    async fn test_login(
+        &self,
+        database: &Database,
+        login: Login<'_>,
+        checks: &[Check<'_>],
+    ) -> Result<(), Error> {
+        let mut session = self.connect(database, login).await?;
+        let checked = session.check(checks).await;
+        session.close().await;
+        checked
+    }
 
     /// Opens a session.
     async fn connect(
@@ -24,8 +34,8 @@ pub trait Databases: Send + Sync {
 /// statements of the session that holds it.
 #[async_trait::async_trait]
 pub trait DatabaseSession: Send {
-    /// Checks that the session may change other accounts.
-    async fn check_administrator(&mut self) -> Result<(), Error>;
+    /// Tests conditions in order, until one fails.
+    async fn check(&mut self, checks: &[Check<'_>]) -> Result<(), Error>;
 
     /// Takes an exclusive lock until the session ends.
     async fn lock(&mut self, name: &str) -> Result<(), Error>;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twinkeep_core::secret::Database;
-use twinkeep_database::{Error, Login, Server, Session};
+use twinkeep_database::{Check, Error, Login, Server, Session};
 use twinkeep_outbound::Guard;
 use twinkeep_pipeline::ports::{DatabaseSession, Databases, driver};
 
@@ -25,10 +25,6 @@ impl Databases for SqlDatabases {
         self.server(database)?.probe().await
     }
 
-    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error> {
-        self.server(database)?.test_login(login).await
-    }
-
     async fn connect(
         &self,
         database: &Database,
@@ -42,8 +38,11 @@ struct SqlSession(Session);
 
 #[tonic::async_trait]
 impl DatabaseSession for SqlSession {
-    async fn check_administrator(&mut self) -> Result<(), Error> {
-        self.0.check_administrator().await
+    async fn check(&mut self, checks: &[Check<'_>]) -> Result<(), Error> {
+        for check in checks {
+            self.0.check(*check).await?;
+        }
+        Ok(())
     }
 
     async fn lock(&mut self, name: &str) -> Result<(), Error> {

@@ -75,7 +75,7 @@ impl Operations {
         let counter = Arc::new(EncryptionCounter::new(Arc::clone(&ports.control)));
         let crypto = Crypto::new(Arc::clone(&counter), &ports);
         Arc::new(Self {
-            secrets: Secrets::new(crypto.clone(), &ports),
+            secrets: Secrets::new(crypto.clone(), &ports, Arc::clone(&caches)),
             connections: Connections::new(crypto.clone(), &ports),
             policies: Policies::new(&ports),
             credentials: Credentials::new(&ports),

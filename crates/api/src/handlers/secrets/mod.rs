@@ -1,14 +1,17 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
+mod administrator;
 mod folders;
 mod password;
 mod patch;
+mod preflight;
 mod problems;
 mod put;
 mod re_encrypt;
 mod read;
 mod rotate;
 mod rotation_policy;
+mod values;
 mod versions;
 mod write;
 
@@ -21,15 +24,18 @@ use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::InstanceRef;
-use twinkeep_pipeline::ports::{Databases, Ports};
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::state::Caches;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 
+pub use self::administrator::{RotationTarget, connect_with_either};
 pub use self::password::generate as generate_password;
 pub(super) use self::problems::rotation_problems;
 pub use self::problems::{ROTATION_PROBLEMS, rotations_until, scan_rotations};
 pub use self::rotation_policy::is_clone;
+pub use self::values::{SecretValues, unusable};
 use super::convert;
 use super::crypto::Crypto;
 use super::keys::Keys;
@@ -40,18 +46,20 @@ pub(crate) struct Secrets {
     crypto: Crypto,
     keys: Keys,
     clock: Arc<dyn Clock>,
-    databases: Arc<dyn Databases>,
+    ports: Ports,
+    caches: Arc<Caches>,
     stop: CancellationToken,
 }
 
 impl Secrets {
-    pub(crate) fn new(crypto: Crypto, ports: &Ports) -> Self {
+    pub(crate) fn new(crypto: Crypto, ports: &Ports, caches: Arc<Caches>) -> Self {
         Self {
             changes: Changes::new(ports),
             crypto,
             keys: Keys::new(ports),
             clock: Arc::clone(&ports.clock),
-            databases: Arc::clone(&ports.databases),
+            ports: ports.clone(),
+            caches,
             stop: ports.stop.clone(),
         }
     }

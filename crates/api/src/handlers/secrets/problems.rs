@@ -23,12 +23,13 @@ const NAMED_MAX: usize = 20;
 type Test = fn(&RotationDue, UnixMs) -> bool;
 
 /// The kinds of problem, each with its name.
-pub const ROTATION_PROBLEMS: [(&str, Test); 3] = [
+pub const ROTATION_PROBLEMS: [(&str, Test); 4] = [
     ("failing", |entry, _| entry.is_failing),
     ("paused", |entry, _| entry.is_paused),
     ("overdue", |entry, now| {
         now.saturating_sub(entry.at_ms.max(entry.changed_ms)) > OVERDUE_AFTER_MS
     }),
+    ("login", |entry, _| entry.login_failed_ms.is_some()),
 ];
 
 /// The secrets with one kind of problem.

@@ -113,8 +113,11 @@ impl Handle<op::GetSecretValue> for Secrets {
             instance_id: secret.instance.to_string(),
             version: Some(shown),
             revision: secret.revision.get(),
-            rotation: shown_rotation(secret)
-                .map(|rotation| v1::SecretRotation { last_error: String::new(), ..rotation }),
+            rotation: shown_rotation(secret).map(|rotation| v1::SecretRotation {
+                last_error: String::new(),
+                login_error: String::new(),
+                ..rotation
+            }),
             state_age_ms: 0,
             state_index: 0,
         })

@@ -133,7 +133,7 @@ pub(super) fn shown_rotation(secret: &Secret) -> Option<v1::SecretRotation> {
         Phase::Setting => v1::SecretRotationStep::Setting,
     };
     let next_ms = rotation.next_rotation_ms().filter(|_| secret.deletion_ms.is_none());
-    let failure = rotation.failure.as_ref();
+    let (failure, login) = (rotation.failure.as_ref(), rotation.login_failure.as_ref());
     Some(v1::SecretRotation {
         connection: rotation.connection.to_string(),
         accounts: rotation.accounts.iter().map(ToString::to_string).collect(),
@@ -147,5 +147,7 @@ pub(super) fn shown_rotation(secret: &Secret) -> Option<v1::SecretRotation> {
         last_error: failure.map(|failure| failure.message.clone()).unwrap_or_default(),
         paused: rotation.is_paused,
         waiting_reason: String::new(),
+        login_error: login.map(|failure| failure.message.clone()).unwrap_or_default(),
+        login_failed_unix_ms: login.map_or(0, |failure| failure.since_ms),
     })
 }

@@ -1,14 +1,16 @@
-//! UpdateSecretRotationPolicy, and the tests that precede the setup of a rotation.
+//! UpdateSecretRotationPolicy, and the validation of a new rotation.
+
+use std::time::Duration;
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::{InstanceId, ValueId};
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
-    AccountName, Database, Intervals, Precondition, RotationEdit, RotationRefusal, RotationSetup,
-    SecretEdit, SecretName, SecretRotation, VALUE_BYTES_MAX,
+    AccountName, Intervals, Precondition, RotationEdit, RotationRefusal, RotationSetup, SecretEdit,
+    SecretName, SecretRotation, VALUE_BYTES_MAX,
 };
-use twinkeep_database::{Error as DatabaseError, Login};
+use twinkeep_database::Login;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::database_credential::{
@@ -19,7 +21,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
-use super::{Named, Secrets, shown};
+use super::{Named, RotationTarget, Secrets, shown};
 use crate::handlers::convert::durability;
 use crate::handlers::databases;
 
@@ -140,36 +142,15 @@ impl Secrets {
                 password: policy.second_password,
             }),
         );
-        for login in logins {
-            let tested = self.prove_password(&connection.database, login).await;
-            tested.map_err(CallError::database("the login test"))?;
-        }
+        let target = RotationTarget { secret, connection: &connection, accounts: &accounts };
+        let interval = Duration::from_secs(policy.intervals.interval_s.unwrap_or(0).into());
+        self.test_database(target, &logins, interval).await?;
         Ok(RotationSetup {
             connection: connection.name,
             accounts,
             intervals: policy.intervals,
             tested,
         })
-    }
-
-    /// Tests a login, and that it depends on the password. The wrong password comes first, so that
-    /// the right one resets the database's count of failed logins.
-    async fn prove_password(
-        &self,
-        database: &Database,
-        login: Login<'_>,
-    ) -> Result<(), DatabaseError> {
-        let wrong = Login { password: "twinkeep-expects-this-login-to-fail", ..login };
-        match self.databases.test_login(database, wrong).await {
-            Err(DatabaseError::WrongPassword(_)) => {
-                self.databases.test_login(database, login).await
-            }
-            Err(error) => Err(error),
-            Ok(()) => Err(DatabaseError::Rejected(format!(
-                "the database accepts any password for `{}`; require password authentication",
-                login.account
-            ))),
-        }
     }
 }
 

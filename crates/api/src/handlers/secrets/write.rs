@@ -9,8 +9,8 @@ use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, KeyRecord};
 use twinkeep_core::secret::{
-    NewSecret, Precondition, RECOVERY_DAYS, RotationSetup, Secret, SecretChange, SecretCount,
-    SecretEdit, SettingsChange,
+    NewSecret, Precondition, RECOVERY_DAYS, RotationRefusal, RotationSetup, Secret, SecretChange,
+    SecretCount, SecretEdit, SettingsChange,
 };
 use twinkeep_core::tag::TAGS_MAX;
 use twinkeep_pipeline::change::{Effect, unexpected_outcome};
@@ -328,8 +328,17 @@ impl Handle<op::DeleteSecret> for Secrets {
                 .into());
             }
         };
-        let write = Write::Edit(named, Precondition::default(), edit);
-        let (secret, reached) = self.write(call, request, ready(Ok(write))).await?;
+        let write = async move {
+            if !request.keep_if_rotating {
+                return Ok(Write::Edit(named, Precondition::default(), edit));
+            }
+            let secret = named.authorize(call)?.resource().clone();
+            if secret.rotation.is_some() {
+                return Err(RotationRefusal::Rotating(secret.name.clone()).into());
+            }
+            Ok(Write::Patch(named, Precondition::default(), edit, secret))
+        };
+        let (secret, reached) = self.write(call, request, write).await?;
         let Effect { effective_everywhere, pending_in } =
             self.changes.everywhere_for_all_keys(call, reached).await?;
         Ok(v1::DeleteSecretResponse {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use twinkeep_core::secret::Database;
-use twinkeep_database::{Error, Login};
+use twinkeep_database::{Check, Error, Login};
 use twinkeep_pipeline::ports::{DatabaseSession, Databases};
 
 /// The only account that may change others.
@@ -25,6 +25,7 @@ pub(crate) struct State {
     pub(crate) fault: Option<(usize, Fault)>,
     /// Whether any password logs in.
     pub(crate) trusts_all: bool,
+    pub(crate) is_replica: bool,
     /// Connections to this address wait.
     pub(crate) hanging: Option<String>,
 }
@@ -71,7 +72,11 @@ impl Databases for FakeDatabase {
         self.run("probe", &database.address, |_| Ok(()))
     }
 
-    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error> {
+    async fn connect(
+        &self,
+        database: &Database,
+        login: Login<'_>,
+    ) -> Result<Box<dyn DatabaseSession>, Error> {
         while self.0.lock().hanging.as_ref() == Some(&database.address) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -80,15 +85,7 @@ impl Databases for FakeDatabase {
             // As PostgreSQL does if pg_hba.conf names roles.
             None => Err(Error::Rejected("no pg_hba.conf entry".to_owned())),
             Some(_) => Err(Error::WrongPassword(login.account.to_owned())),
-        })
-    }
-
-    async fn connect(
-        &self,
-        database: &Database,
-        login: Login<'_>,
-    ) -> Result<Box<dyn DatabaseSession>, Error> {
-        self.test_login(database, login).await?;
+        })?;
         let account = login.account.to_owned();
         Ok(Box::new(Session { database: self.clone(), account, lock: None, is_broken: false }))
     }
@@ -121,12 +118,15 @@ impl Session {
 
 #[tonic::async_trait]
 impl DatabaseSession for Session {
-    async fn check_administrator(&mut self) -> Result<(), Error> {
-        if self.account == ADMIN {
-            Ok(())
-        } else {
-            Err(Error::Rejected("not an administrator".to_owned()))
-        }
+    async fn check(&mut self, checks: &[Check<'_>]) -> Result<(), Error> {
+        let is_replica = self.database.0.lock().is_replica;
+        checks.iter().try_for_each(|check| match check {
+            Check::Server if is_replica => Err(Error::Rejected("a replica".to_owned())),
+            Check::Administrator if self.account != ADMIN => {
+                Err(Error::Rejected("not an administrator".to_owned()))
+            }
+            _ => Ok(()),
+        })
     }
 
     async fn lock(&mut self, name: &str) -> Result<(), Error> {

@@ -5,6 +5,7 @@ mod admin_secret;
 mod credential;
 mod engine;
 mod exposure;
+mod lockouts;
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ pub(crate) struct SetRotation {
     /// With two accounts, the least time that the previous version keeps working. Initially 1h.
     #[arg(long, group = "change", value_name = "DURATION", value_parser = seconds)]
     min_interval: Option<u32>,
-    /// Resume after a restore. Any other change resumes too.
+    /// Resume a rotation that a restore paused, and a login check that has stopped. A new interval alone resumes neither.
     #[arg(long, group = "change")]
     resume: bool,
     /// Make it an ordinary secret. Its versions and the database are not changed.
@@ -84,7 +84,16 @@ impl SetRotation {
             remove: self.remove,
             ..Default::default()
         };
-        let response = client.update_secret_rotation_policy(request).await?;
+        let resume = v1::UpdateSecretRotationPolicyRequest {
+            name: request.name.clone(),
+            instance_id: request.instance_id.clone(),
+            ..Default::default()
+        };
+        let mut response = client.update_secret_rotation_policy(request).await?;
+        // Only a call without intervals resumes.
+        if self.resume && self.interval.or(self.min_interval).is_some() {
+            response = client.update_secret_rotation_policy(resume).await?;
+        }
         Changed::of(response.secret, response.durability)
     }
 }
@@ -142,6 +151,8 @@ pub(super) struct RotationView {
     last_error: String,
     paused: bool,
     waiting_reason: String,
+    login_error: String,
+    login_failed: Option<String>,
 }
 
 impl RotationView {
@@ -160,11 +171,13 @@ impl RotationView {
             last_error: rotation.last_error,
             paused: rotation.paused,
             waiting_reason: rotation.waiting_reason,
+            login_error: rotation.login_error,
+            login_failed: date(rotation.login_failed_unix_ms),
         }
     }
 
     /// Returns labels and their texts, which may be empty.
-    pub(super) fn lines(&self) -> [(&'static str, String); 8] {
+    pub(super) fn lines(&self) -> [(&'static str, String); 9] {
         let mut schedule = match self.interval_seconds {
             0 => "on request".to_owned(),
             seconds => format!("every {}", period(seconds)),
@@ -174,6 +187,10 @@ impl RotationView {
         }
         let error =
             (self.failures > 0).then(|| format!("attempt {}: {}", self.failures, self.last_error));
+        let login = self
+            .login_failed
+            .as_ref()
+            .map(|since| format!("check failing since {since}: {}", self.login_error));
         [
             ("rotation", schedule),
             ("  connection", self.connection.clone()),
@@ -183,6 +200,7 @@ impl RotationView {
             ("  next", self.next_rotation.clone().unwrap_or_default()),
             ("  waiting", self.waiting_reason.clone()),
             ("  error", error.unwrap_or_default()),
+            ("  login", login.unwrap_or_default()),
         ]
     }
 }

@@ -28,7 +28,11 @@ fn href(page: &str, secret: &v1::Secret, version: &str) -> String {
 fn state(secret: &v1::Secret) -> Cell {
     match &secret.rotation {
         _ if secret.deletion_unix_ms != 0 => Cell::badge(Tone::Bad, t!("secrets-pending-deletion")),
-        Some(rotation) if rotation.failures > 0 || rotation.paused => rotation::status(rotation),
+        Some(rotation)
+            if rotation.failures > 0 || rotation.paused || rotation.login_failed_unix_ms != 0 =>
+        {
+            rotation::status(rotation)
+        }
         _ => Cell::badge(Tone::Good, t!("secrets-active")),
     }
 }
@@ -283,10 +287,18 @@ mod tests {
 
     #[test]
     fn secret_is_not_green_while_its_rotation_needs_action() {
-        for (failures, paused, tone) in
-            [(0, false, Tone::Good), (1, false, Tone::Bad), (0, true, Tone::Warn)]
-        {
-            let rotation = Some(v1::SecretRotation { failures, paused, ..Default::default() });
+        for (failures, paused, login_failed_unix_ms, tone) in [
+            (0, false, 0, Tone::Good),
+            (1, false, 0, Tone::Bad),
+            (0, true, 0, Tone::Warn),
+            (0, false, 1, Tone::Bad),
+        ] {
+            let rotation = Some(v1::SecretRotation {
+                failures,
+                paused,
+                login_failed_unix_ms,
+                ..Default::default()
+            });
             let badge = state(&v1::Secret { rotation, ..Default::default() });
             assert!(matches!(badge, Cell::Badge(shown, _) if shown == tone), "{failures} {paused}");
         }

@@ -15,6 +15,9 @@ const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)
 
 pub(super) fn status(rotation: &v1::SecretRotation) -> Cell {
     match rotation.step() {
+        _ if rotation.login_failed_unix_ms != 0 => {
+            Cell::badge(Tone::Bad, t!("rotation-login-failing"))
+        }
         _ if rotation.failures > 0 => Cell::badge(Tone::Bad, t!("rotation-failing")),
         _ if rotation.paused => Cell::badge(Tone::Warn, t!("rotation-paused")),
         Step::Idle => Cell::badge(Tone::Good, t!("rotation-ready")),
@@ -48,6 +51,10 @@ pub(super) fn card(r: &Request<'_>, secret: &v1::Secret) -> Card {
         (t!("rotation-last"), time(rotation.last_rotation_unix_ms)),
         (t!("rotation-next"), time(rotation.next_rotation_unix_ms)),
     ]];
+    if rotation.login_failed_unix_ms != 0 {
+        let heading = t!("rotation-login-failing").to_owned();
+        blocks.push(Block::Note(Tone::Bad, heading, sentence(&rotation.login_error)));
+    }
     if rotation.failures > 0 {
         let heading = t!("rotation-failures", count = rotation.failures);
         blocks.push(Block::Note(Tone::Bad, heading, sentence(&rotation.last_error)));

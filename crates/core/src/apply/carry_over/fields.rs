@@ -164,7 +164,7 @@ compared! {
         connection | accounts | interval_s | min_interval_s: other "rotation",
         // A restore pauses every rotation.
         index | phase | request | previous | completed | last_ms | changed_ms: ignored,
-        failure | is_paused | needs_check: ignored,
+        failure | is_paused | needs_check | login_failure: ignored,
     }
     DatabaseConnection { database: access, instance | name | revision | claims: ignored }
 }

@@ -134,5 +134,6 @@ pub(super) async fn patch(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let (instance_id, name) = target(call)?;
-    done(rpc!(call, DeleteSecretRequest { instance_id, name, force: true }))
+    // Vault's clients cannot see that a secret holds the only copy of a database's password.
+    done(rpc!(call, DeleteSecretRequest { instance_id, name, force: true, keep_if_rotating: true }))
 }

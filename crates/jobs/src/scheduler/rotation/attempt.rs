@@ -4,20 +4,22 @@
 //! database lock and then had its step confirmed by a quorum. A former leader either still holds
 //! the lock, so that nobody else proceeds, or has lost the session that its statement needs.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use metrics::{Counter, counter, histogram};
 use tonic::Code;
-use twinkeep_api::maintenance::{generate_password, is_clone, load_connection, propose, random_id};
+use twinkeep_api::maintenance::{
+    RotationTarget, SecretValues, connect_with_either, generate_password, is_clone,
+    load_connection, propose, unusable,
+};
 use twinkeep_audit::call::ATTEMPTED;
-use twinkeep_core::id::RequestId;
+use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::secret::{
-    DatabaseConnection, Phase, RotationChange, RotationDue, RotationRefusal, RotationStep,
-    RotationTask, Secret, SecretRefusal, SecretRotation,
+    AccountName, DatabaseConnection, Phase, RotationChange, RotationDue, RotationRefusal,
+    RotationStep, RotationTask, Secret, SecretRotation,
 };
-use twinkeep_database::Error as DatabaseError;
+use twinkeep_database::{Check, Error as DatabaseError};
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::error::{CallError, VaultError, failure};
@@ -31,11 +33,10 @@ use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::Scheduler;
-use super::values::{Values, unusable};
 use crate::supervisor::isolated;
 
 /// Most bytes of a stored error message.
-const MESSAGE_BYTES_MAX: usize = 1024;
+pub(super) const MESSAGE_BYTES_MAX: usize = 1024;
 /// Ends an attempt that waits for the cluster. Nothing is recorded.
 const DEFERRED: CallError = CallError::ConcurrentChange;
 
@@ -75,14 +76,14 @@ impl Scheduler {
     }
 }
 
-struct Attempt<'a> {
+pub(super) struct Attempt<'a> {
     node: &'a Scheduler,
-    values: Values<'a>,
+    pub(super) values: SecretValues<'a>,
     task: RotationTask,
     /// As of this attempt's last step. It is never read again, so any other node's step makes the
     /// next one of this attempt fail.
-    secret: Secret,
-    connection: DatabaseConnection,
+    pub(super) secret: Secret,
+    pub(super) connection: DatabaseConnection,
     /// Whether the holder of the lock has found that the database lacks the pending password.
     is_undone: bool,
 }
@@ -97,22 +98,23 @@ impl<'a> Attempt<'a> {
         let Some((task, _)) = secret.rotation.as_ref().and_then(|one| one.next_task()) else {
             return Ok(None);
         };
-        Ok(Some(Self {
+        Self::new(node, &secret, &due.connection, task).map(Some)
+    }
+
+    pub(super) fn new(
+        node: &'a Scheduler,
+        secret: &Secret,
+        connection: &ConnectionName,
+        task: RotationTask,
+    ) -> Result<Self, CallError> {
+        Ok(Self {
             node,
-            values: Values {
-                node,
-                request: RequestId::from_bytes(random_id()?),
-                keys: BTreeSet::new(),
-            },
+            values: SecretValues::new(&node.ports, &node.caches)?,
             task,
-            secret: Secret::clone(&secret),
-            connection: load_connection(
-                &*node.ports.control.view(),
-                due.instance,
-                &due.connection,
-            )?,
+            secret: secret.clone(),
+            connection: load_connection(&*node.ports.control.view(), secret.instance, connection)?,
             is_undone: false,
-        }))
+        })
     }
 
     async fn run(&mut self) -> Result<(), CallError> {
@@ -164,6 +166,7 @@ impl<'a> Attempt<'a> {
         if self.rotation().phase != Phase::Setting {
             self.check_instance()?;
             self.check_zones().map_err(|_| DEFERRED)?;
+            self.target().check_admin_uses(&*self.node.ports.control.view())?;
         }
         let value = self.values.decrypt(&self.secret, self.secret.current()?).await?;
         let current = Credential::parse(&value).map_err(unusable(&self.secret))?;
@@ -188,7 +191,7 @@ impl<'a> Attempt<'a> {
             password: Zeroizing::new(generate_password(&format).await?),
         };
         let value = pending.merged_into(value).map_err(unusable(&self.secret))?;
-        let encrypted = self.values.encrypt(&self.secret, &value).await?;
+        let encrypted = self.values.encrypt(&self.secret, &value, &self.node.counter).await?;
         self.step(RotationStep::Store(self.secret.key, encrypted)).await?;
         Ok(pending)
     }
@@ -199,37 +202,25 @@ impl<'a> Attempt<'a> {
         current: &Credential,
         pending: &Credential,
     ) -> Result<Box<dyn DatabaseSession>, CallError> {
-        let Some(name) = &self.connection.database.admin else {
-            let pending = (self.rotation().phase == Phase::Setting).then_some(pending);
-            return self
-                .connect_with(current, pending)
-                .await
-                .map_err(CallError::database("the login with the current version"));
+        let (databases, database) = (&*self.node.ports.databases, &self.connection.database);
+        let is_setting = self.rotation().phase == Phase::Setting;
+        let Some(name) = &database.admin else {
+            return connect_with_either(
+                databases,
+                database,
+                current,
+                is_setting.then_some(pending),
+            )
+            .await
+            .map_err(CallError::database("the login with the current version"));
         };
-        let admin = self.node.caches.records.secret(self.secret.instance, name)?;
-        let admin = admin.ok_or_else(|| SecretRefusal::Missing(name.clone()))?;
-        let current = self.values.credential(&admin, admin.current()?).await?;
-        let pending = match admin.pending() {
-            Some(pending) => Some(self.values.credential(&admin, pending).await?),
-            None => None,
-        };
-        self.connect_with(&current, pending.as_ref())
+        let (current, pending) = self.values.administrator(self.secret.instance, name).await?;
+        if !is_setting {
+            self.target().check_admin_account(&current.account)?;
+        }
+        connect_with_either(databases, database, &current, pending.as_ref())
             .await
             .map_err(CallError::database("the administrator's login"))
-    }
-
-    async fn connect_with(
-        &self,
-        first: &Credential,
-        second: Option<&Credential>,
-    ) -> Result<Box<dyn DatabaseSession>, DatabaseError> {
-        let (databases, database) = (&self.node.ports.databases, &self.connection.database);
-        match (databases.connect(database, first.login()).await, second) {
-            (Err(DatabaseError::WrongPassword(_)), Some(second)) => {
-                databases.connect(database, second.login()).await
-            }
-            (result, _) => result,
-        }
     }
 
     async fn rotate_in(
@@ -243,8 +234,12 @@ impl<'a> Attempt<'a> {
         if self.rotation().phase == Phase::Setting && self.is_set(pending).await? {
             return self.finish().await;
         }
+        // A replica may lack a password that its primary has.
+        let checked = session.check(&[Check::Server]).await;
+        checked.map_err(CallError::database("the check of the server"))?;
         self.is_undone = true;
         self.check_zones()?;
+        self.check_accounts(session, pending).await?;
         // If someone else has changed the password, a reset could lock out their applications.
         if !self.rotation().is_forced() {
             self.test(current)
@@ -262,6 +257,21 @@ impl<'a> Attempt<'a> {
         self.finish().await
     }
 
+    /// A forced rotation needs only what makes its password work now: a leak cannot wait.
+    async fn check_accounts(
+        &self,
+        session: &mut dyn DatabaseSession,
+        pending: &Credential,
+    ) -> Result<(), CallError> {
+        let is_forced = self.rotation().is_forced();
+        let accounts =
+            self.rotation().accounts.iter().filter(|one| !is_forced || **one == pending.account);
+        let names: Vec<_> = accounts.map(AccountName::as_str).collect();
+        let check =
+            Check::Accounts { names: &names, interval: (!is_forced).then(|| self.interval()) };
+        session.check(&[check]).await.map_err(CallError::database("the check of the accounts"))
+    }
+
     /// Sets and tests the pending password. After a failure, the current one must keep working.
     async fn set(
         &mut self,
@@ -276,12 +286,26 @@ impl<'a> Attempt<'a> {
         let set = session.set_password(pending.login()).await;
         self.is_undone = matches!(set, Err(DatabaseError::Rejected(_)));
         set.map_err(CallError::database("setting the new password"))?;
-        let tested = self.test(pending).await;
+        let tested = self.prove(session, pending).await;
         // A forced rotation must not bring back a password that was lost or leaked.
         if tested.is_err() && pending.account == current.account && !self.rotation().is_forced() {
             self.is_undone = session.set_password(current.login()).await.is_ok();
         }
         tested.map_err(CallError::database("the login with the new password"))
+    }
+
+    /// Proves that every host of the account has the new password, and that an administrator can
+    /// still administer.
+    async fn prove(
+        &self,
+        session: &mut dyn DatabaseSession,
+        pending: &Credential,
+    ) -> Result<(), DatabaseError> {
+        session
+            .check(&[Check::Accounts { names: &[pending.account.as_str()], interval: None }])
+            .await?;
+        let check = self.target().is_admin_secret().then_some(Check::Administrator);
+        self.test_with(pending, check.as_slice()).await
     }
 
     async fn finish(&mut self) -> Result<(), CallError> {
@@ -305,7 +329,7 @@ impl<'a> Attempt<'a> {
         self.step(RotationStep::Fail { message, is_undone: self.is_undone }).await.and(audited)
     }
 
-    async fn step(&mut self, step: RotationStep) -> Result<(), CallError> {
+    pub(super) async fn step(&mut self, step: RotationStep) -> Result<(), CallError> {
         let (instance, name) = (self.secret.instance, self.secret.name.clone());
         let change = RotationChange::Step { instance, name, expected: self.rotation().index, step };
         match propose(&self.node.ports, change).await? {
@@ -316,7 +340,19 @@ impl<'a> Attempt<'a> {
     }
 
     async fn test(&self, credential: &Credential) -> Result<(), DatabaseError> {
-        self.node.ports.databases.test_login(&self.connection.database, credential.login()).await
+        self.test_with(credential, &[]).await
+    }
+
+    pub(super) async fn test_with(
+        &self,
+        credential: &Credential,
+        checks: &[Check<'_>],
+    ) -> Result<(), DatabaseError> {
+        self.node
+            .ports
+            .databases
+            .test_login(&self.connection.database, credential.login(), checks)
+            .await
     }
 
     /// Tells whether an earlier attempt has set the pending password.
@@ -331,7 +367,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Fails while applications could not read a new password, or its audit record could be lost.
-    fn check_instance(&self) -> Result<(), CallError> {
+    pub(super) fn check_instance(&self) -> Result<(), CallError> {
         let (Scheduler { ports, caches, .. }, id) = (self.node, self.secret.instance);
         let instance = caches.records.instance(id)?.ok_or(Refusal::NoInstance(id))?;
         instance.check_active()?;
@@ -349,12 +385,17 @@ impl<'a> Attempt<'a> {
             .map_or(Ok(()), |zone| Err(CallError::RotationNeedsZone(zone)))
     }
 
-    async fn audit(&self, outcome: &'static str, error: Option<&str>) -> Result<(), CallError> {
+    pub(super) async fn audit(
+        &self,
+        outcome: &'static str,
+        error: Option<&str>,
+    ) -> Result<(), CallError> {
         let operation = match self.task {
             RotationTask::Check => "SecretLoginCheck",
             RotationTask::Retire | RotationTask::Rotate => "SecretRotation",
         };
-        let version = self.secret.pending().map_or_else(|| self.secret.current(), Ok)?;
+        let pending = self.secret.pending().filter(|_| self.task != RotationTask::Check);
+        let version = pending.map_or_else(|| self.secret.current(), Ok)?;
         let mut details = vec![
             ("secret", self.secret.name.as_str()),
             ("secret-version", version.id.as_str()),
@@ -377,7 +418,19 @@ impl<'a> Attempt<'a> {
             .await
     }
 
-    fn rotation(&self) -> &SecretRotation {
+    fn target(&self) -> RotationTarget<'_> {
+        RotationTarget {
+            secret: &self.secret.name,
+            connection: &self.connection,
+            accounts: &self.rotation().accounts,
+        }
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        Duration::from_secs(self.rotation().interval_s.into())
+    }
+
+    pub(super) fn rotation(&self) -> &SecretRotation {
         self.secret.rotation.as_ref().expect("an attempt holds only secrets that rotate")
     }
 }

@@ -4,8 +4,8 @@
 //! hangs cannot keep others from rotating.
 
 mod attempt;
+mod logins;
 mod problems;
-mod values;
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Password rotation against real databases, through the CLI, other clients and the guide.
 
+mod lockouts;
+
 use std::sync::mpsc;
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,7 +11,7 @@ use twinkeep_tests::{Cluster, eventually, in_private_network, program, tools};
 
 use crate::{terraform, tutorial};
 
-const GUIDE: &str = include_str!("../../../docs/guides/database-rotation.md");
+const GUIDE: &str = include_str!("../../../../docs/guides/database-rotation.md");
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
 const PASSWORD: &str = "initial-password";
 const LOG_FILTER: &str = "info,openraft=error,tokio_postgres=trace";
@@ -22,17 +24,24 @@ struct Rig {
 
 impl Rig {
     async fn start(kind: Kind, programs: &[&str]) -> Result<Option<Self>> {
+        Self::start_with(|| Database::start(kind), programs).await
+    }
+
+    async fn start_with(
+        database: impl FnOnce() -> Result<Option<Database>>,
+        programs: &[&str],
+    ) -> Result<Option<Self>> {
         if !in_private_network(&[programs, &["jq", "openssl"]].concat())? {
             return Ok(None);
         }
-        let Some(db) = Database::start(kind)? else { return Ok(None) };
+        let Some(db) = database()? else { return Ok(None) };
         let cluster =
             Cluster::small_with(&["--sdk-credentials", "--log-filter", LOG_FILTER]).await?;
         std::fs::write(
             cluster.path("db.pem"),
             format!("\u{feff}{}", db.ca_pem().replace('\n', "\r\n")),
         )?;
-        let (engine, address) = (kind.name(), db.address());
+        let (engine, address) = (db.kind().name(), db.address());
         let create = format!(
             "twinkeep --as admin database create rm-test --instance main --engine {engine} --address {address} --database {DATABASE}"
         );
@@ -69,14 +78,17 @@ impl Rig {
     }
 
     async fn add_secret(&self, secret: &str, account: &str, options: &str) -> Result<()> {
+        self.add_plain_secret(secret, account).await?;
+        self.cluster.succeeds(&set_up(secret, options)).map(drop)
+    }
+
+    async fn add_plain_secret(&self, secret: &str, account: &str) -> Result<()> {
         self.add_account(account).await?;
         let value = serde_json::json!({ "username": account, "password": PASSWORD, "port": 7 });
         std::fs::write(self.cluster.path("value.json"), value.to_string())?;
-        let script = format!(
-            "twinkeep secret create {secret} --file value.json
-             twinkeep secret set-rotation {secret} --connection rm-test {options}"
-        );
-        self.cluster.succeeds(&script).map(drop)
+        self.cluster
+            .succeeds(&format!("twinkeep secret create {secret} --file value.json"))
+            .map(drop)
     }
 
     /// Reads a secret, logs in with it and runs statements. Returns the account and password.
@@ -155,6 +167,9 @@ impl Rig {
         self.cluster.succeeds("for name in shop odd; do twinkeep secret set-rotation $name --remove; done
             twinkeep --as admin database update rm-test --instance main --no-admin-secret --remove-account shop_clone")?;
         self.cluster.until_caught_up().await?;
+        if self.db.kind() == Kind::MariaDb {
+            self.db.sql("GRANT SELECT (User, Host) ON mysql.global_priv TO PUBLIC")?;
+        }
         self.add_secret("single", "单'\\", "--interval 90d").await?;
         self.rotate("single", 1)?;
         self.use_secret("single", "SELECT 1")?;
@@ -164,6 +179,10 @@ impl Rig {
         ensure!(!shown.contains("shop_clone") && !shown.contains("db/admin"), "{shown}");
         Ok(())
     }
+}
+
+fn set_up(secret: &str, options: &str) -> String {
+    format!("twinkeep secret set-rotation {secret} --connection rm-test {options}")
 }
 
 async fn command_line(kind: Kind) -> Result<()> {

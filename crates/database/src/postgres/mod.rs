@@ -1,5 +1,7 @@
 //! PostgreSQL, through tokio-postgres.
 
+mod checks;
+
 use std::error::Error as _;
 
 use bytes::BytesMut;
@@ -16,8 +18,14 @@ use crate::error::sanitize;
 use crate::server::Socket;
 use crate::{CALL_MAX, Error, IDLE_MAX, LOCK_WAIT, Login, Server};
 
+/// An acknowledged password must survive a crash of the server. Only `remote_apply` is stronger than
+/// `on`: synchronous standbys then accept the password at once.
+const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') <> 'remote_apply'";
+
 pub(crate) struct Session {
     client: Client,
+    user: String,
     /// Owns the socket, and is aborted on drop.
     connection: JoinSet<Result<(), tokio_postgres::Error>>,
 }
@@ -45,8 +53,6 @@ fn session_options() -> String {
         "role=none",
         // Otherwise the database's owner could run code as the administrator.
         "search_path=pg_catalog,pg_temp",
-        // An acknowledged password must survive a crash of the server.
-        "synchronous_commit=on",
         "default_transaction_read_only=off",
         &format!("lock_timeout={}", LOCK_WAIT.as_millis()),
         &format!("statement_timeout={}", CALL_MAX.as_millis()),
@@ -73,16 +79,7 @@ impl Session {
         };
         let mut connection = JoinSet::new();
         connection.spawn(driver);
-        Ok(Self { client, connection })
-    }
-
-    pub(crate) async fn check_administrator(&self) -> Result<(), Error> {
-        let query =
-            "SELECT FROM pg_roles WHERE rolname = session_user AND (rolsuper OR rolcreaterole)";
-        match self.client.execute(query, &[]).await? {
-            0 => Err(Error::Rejected("the administrator account needs CREATEROLE".into())),
-            _ => Ok(()),
-        }
+        Ok(Self { client, user: login.account.into(), connection })
     }
 
     pub(crate) async fn lock(&self, key: i64) -> Result<(), Error> {
@@ -100,6 +97,7 @@ impl Session {
         }
         // The new role acts as the original, which therefore owns the tables that either creates.
         let mut statements = vec![
+            COMMIT_DURABLY.to_owned(),
             format!("CREATE ROLE {role} LOGIN IN ROLE {original} PASSWORD {}", verifier(new)),
             format!("ALTER ROLE {role} SET role = {}", escape_literal(like)),
         ];
@@ -118,21 +116,32 @@ impl Session {
             let (scope, setting): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
             let Some((name, value)) = setting.split_once('=') else { continue };
             let alter = format!("ALTER ROLE {to_quoted} {scope} SET {}", escape_identifier(name));
-            let value = escape_literal(value);
+            let literal = escape_literal(value);
             statements.push(match name {
                 // SET would take the whole list for one element.
                 "search_path" | "temp_tablespaces" => {
-                    format!("SELECT pg_catalog.set_config('{name}', {value}, true); {alter} FROM CURRENT; RESET {name}")
+                    format!("SELECT pg_catalog.set_config('{name}', {literal}, true); {alter} FROM CURRENT; RESET {name}")
                 }
-                _ => format!("{alter} = {value}"),
+                // FROM CURRENT would need the privilege to read these settings.
+                "session_preload_libraries" | "local_preload_libraries" if !value.is_empty() => {
+                    format!("{alter} = {}", self.list_literals(value).await?)
+                }
+                _ => format!("{alter} = {literal}"),
             });
         }
         Ok(statements)
     }
 
+    /// Rewrites a stored list, such as `a, "b,c"`, as literals: `'a', 'b,c'`.
+    async fn list_literals(&self, list: &str) -> Result<String, Error> {
+        let query = r#"SELECT string_agg(quote_literal(coalesce(replace(m[1], '""', '"'), btrim(m[2]))), ', ')
+            FROM regexp_matches($1, '"((?:[^"]|"")*)"|([^", ][^",]*)', 'g') m"#;
+        Ok(self.client.query_one(query, &[&list]).await?.try_get(0)?)
+    }
+
     pub(crate) async fn set_password(&self, login: Login<'_>) -> Result<(), Error> {
         let role = escape_identifier(login.account);
-        let statement = format!("ALTER ROLE {role} PASSWORD {}", verifier(login));
+        let statement = format!("{COMMIT_DURABLY}; ALTER ROLE {role} PASSWORD {}", verifier(login));
         Ok(self.client.batch_execute(&statement).await?)
     }
 

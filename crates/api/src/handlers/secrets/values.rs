@@ -3,37 +3,67 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use twinkeep_api::maintenance::{is_exposed, random_id, rotate_if_exposed};
-use twinkeep_core::id::{KeyId, RequestId, ValueId};
+use twinkeep_core::id::{InstanceId, KeyId, RequestId, ValueId};
 use twinkeep_core::key::Algorithm;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, SealedBlob};
 use twinkeep_core::root::RootState;
-use twinkeep_core::secret::{Secret, SecretRefusal, Value, Version, VersionState};
+use twinkeep_core::secret::{Secret, SecretName, SecretRefusal, Value, Version, VersionState};
 use twinkeep_crypto::{Call, KeyHandle, generate_data_key, secret_value};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::parse::database_credential::Credential;
-use twinkeep_pipeline::ports::Backend;
+use twinkeep_pipeline::ports::{Backend, Ports};
 use twinkeep_pipeline::recheck::check_enabled;
+use twinkeep_pipeline::state::Caches;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_xks::Attribution;
 use zeroize::Zeroizing;
 
-use super::Scheduler;
+use crate::handlers::keys::{is_exposed, rotate_if_exposed};
+use crate::handlers::material::random_id;
+use crate::handlers::objects::EncryptionCounter;
 
 /// The keys of secrets, for one attempt.
-pub(super) struct Values<'a> {
-    pub(super) node: &'a Scheduler,
-    pub(super) request: RequestId,
+pub struct SecretValues<'a> {
+    ports: &'a Ports,
+    caches: &'a Caches,
+    /// Identifies the attempt to external key managers, and in audit records.
+    pub request: RequestId,
     /// The keys that the attempt has used or tried to use, for its audit records.
-    pub(super) keys: BTreeSet<KeyId>,
+    pub keys: BTreeSet<KeyId>,
 }
 
-impl<'a> Values<'a> {
-    pub(super) async fn credential(
+impl<'a> SecretValues<'a> {
+    /// Starts an attempt.
+    pub fn new(ports: &'a Ports, caches: &'a Caches) -> Result<Self, CallError> {
+        Ok(Self {
+            ports,
+            caches,
+            request: RequestId::from_bytes(random_id()?),
+            keys: BTreeSet::new(),
+        })
+    }
+
+    /// Returns an administrator secret's current credential, and its pending one during a rotation.
+    pub async fn administrator(
+        &mut self,
+        instance: InstanceId,
+        name: &SecretName,
+    ) -> Result<(Credential, Option<Credential>), CallError> {
+        let admin = self.caches.records.secret(instance, name)?;
+        let admin = admin.ok_or_else(|| SecretRefusal::Missing(name.clone()))?;
+        let current = self.credential(&admin, admin.current()?).await?;
+        match admin.pending() {
+            Some(pending) => Ok((current, Some(self.credential(&admin, pending).await?))),
+            None => Ok((current, None)),
+        }
+    }
+
+    /// Returns the account and password of a version.
+    pub async fn credential(
         &mut self,
         secret: &Secret,
         version: &Version,
@@ -41,13 +71,14 @@ impl<'a> Values<'a> {
         Credential::parse(&self.decrypt(secret, version).await?).map_err(unusable(secret))
     }
 
-    pub(super) async fn decrypt(
+    /// Returns the value of a version.
+    pub async fn decrypt(
         &mut self,
         secret: &Secret,
         version: &Version,
     ) -> Result<Zeroizing<Vec<u8>>, CallError> {
-        let records = &self.node.caches.records;
-        if version.state_at(self.node.ports.clock.unix_ms()) != VersionState::Active {
+        let records = &self.caches.records;
+        if version.state_at(self.ports.clock.unix_ms()) != VersionState::Active {
             return Err(
                 SecretRefusal::VersionDeleted(secret.name.clone(), version.id.clone()).into()
             );
@@ -66,13 +97,15 @@ impl<'a> Values<'a> {
         Ok(secret_value::decrypt(&data_key, &binding, value.ciphertext.as_bytes())?)
     }
 
-    pub(super) async fn encrypt(
+    /// Encrypts a new value under the secret's key.
+    pub async fn encrypt(
         &mut self,
         secret: &Secret,
         plaintext: &[u8],
+        counter: &EncryptionCounter,
     ) -> Result<Value, CallError> {
         let key = self.enabled_key(secret.key)?;
-        let primary = self.node.caches.records.primary(&key)?;
+        let primary = self.caches.records.primary(&key)?;
         self.check_may_encrypt(&primary).await?;
         let (backend, call, handle) = self.open(&key, &primary).await?;
         let id = ValueId::from_bytes(random_id()?);
@@ -81,7 +114,7 @@ impl<'a> Values<'a> {
         let data_key =
             generate_data_key(&**backend, call, &handle, secret_value::KEY_BYTES, &context).await?;
         if primary.backend == BackendKind::Pkcs11 {
-            self.node.counter.count(&primary)?;
+            counter.count(&primary)?;
         }
         let (data_key, ciphertext) = secret_value::encrypt(data_key, &binding, plaintext)?;
         Ok(Value {
@@ -93,7 +126,7 @@ impl<'a> Values<'a> {
 
     /// Defers the attempt until the key has a durable version that no compromise exposed.
     async fn check_may_encrypt(&self, primary: &KeyVersionRecord) -> Result<(), CallError> {
-        let Scheduler { ports, caches, .. } = self.node;
+        let (ports, caches) = (self.ports, self.caches);
         let exposed_before = RootState::current(&*ports.control.view())?.exposed_before;
         if primary.backend == BackendKind::Software
             && exposed_before.is_some_and(|index| is_exposed(primary, index))
@@ -108,10 +141,9 @@ impl<'a> Values<'a> {
 
     fn enabled_key(&mut self, id: KeyId) -> Result<Cached<KeyRecord>, CallError> {
         self.keys.insert(id);
-        let key =
-            self.node.caches.records.key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
-        check_enabled(&key, &*self.node.ports.clock)?;
-        self.node.caches.usage.note(&key);
+        let key = self.caches.records.key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
+        check_enabled(&key, &*self.ports.clock)?;
+        self.caches.usage.note(&key);
         Ok(key)
     }
 
@@ -120,7 +152,7 @@ impl<'a> Values<'a> {
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<(Backend<'a>, Call, KeyHandle), CallError> {
-        let Scheduler { ports, caches, .. } = self.node;
+        let (ports, caches) = (self.ports, self.caches);
         let backend = ports.backends.of(&*caches.records.instance_of(key)?, || Attribution {
             caller: CallerName::parse("cluster").expect("the name is valid"),
             operation: "RotateSecret",
@@ -133,6 +165,6 @@ impl<'a> Values<'a> {
 }
 
 /// Returns the error for a value that is not a database credential.
-pub(super) fn unusable(secret: &Secret) -> impl Fn(&'static str) -> CallError {
+pub fn unusable(secret: &Secret) -> impl Fn(&'static str) -> CallError {
     |problem| CallError::NotACredential(secret.name.clone(), problem)
 }
