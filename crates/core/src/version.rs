@@ -82,12 +82,12 @@ impl ClusterVersion {
     pub const BACKUP_HISTORY: Self = Self(23);
     /// Keeps idempotency records small, and scans independent of destroyed keys and revoked tokens.
     pub const BOUNDED_STATE: Self = Self(23);
-    /// Records the result of the periodic login check of rotating secrets.
-    pub const LOGIN_CHECKS: Self = Self(23);
     /// Reserves no address in a range of Kubernetes pods.
     pub const POD_RANGES: Self = Self(23);
     /// Lets a JWT rule name callers by a hash of their subject.
     pub const HASHED_SUBJECTS: Self = Self(23);
+    /// Records the result of the periodic login check of rotating secrets.
+    pub const LOGIN_CHECKS: Self = Self(23);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

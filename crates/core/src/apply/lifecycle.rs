@@ -165,10 +165,13 @@ impl Apply<'_> {
             LifecycleEdit::SetMinVersions(change) => {
                 let transit = key.lifecycle.transit.ok_or(LifecycleRefusal::NotTransit(id))?;
                 let changed = transit.with(change, key.primary);
-                key.lifecycle.transit =
-                    Some(changed.ok_or(LifecycleRefusal::MinVersions(key.primary))?);
-                if changed != Some(transit) {
-                    Stamp::MinVersions.set(self.state, &id, self.signed_ms)?;
+                let changed = changed.ok_or(LifecycleRefusal::MinVersions(key.primary))?;
+                key.lifecycle.transit = Some(changed);
+                if changed.min_decryption != transit.min_decryption {
+                    Stamp::MinDecryption.set(self.state, &id, self.signed_ms)?;
+                }
+                if changed.min_encryption != transit.min_encryption {
+                    Stamp::MinEncryption.set(self.state, &id, self.signed_ms)?;
                 }
             }
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,

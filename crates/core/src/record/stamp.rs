@@ -14,12 +14,14 @@ use crate::state::{Fault, Read, Write};
 pub(crate) enum Stamp {
     /// A key was disabled or enabled.
     KeyState = 1,
-    /// A transit key's minimum versions changed.
-    MinVersions = 2,
+    /// A transit key's minimum decryption version changed.
+    MinDecryption = 2,
     /// A JWT issuer was added, removed or given other keys.
     JwtIssuer = 3,
     /// The record of a revoked AccessKey or client key was deleted.
     Revoked = 4,
+    /// A transit key's minimum encryption version changed.
+    MinEncryption = 5,
 }
 
 impl Stamp {

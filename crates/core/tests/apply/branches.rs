@@ -163,6 +163,7 @@ fn renewal_in_another_branch_does_not_escape_a_revocation() {
         succeeds(node, CredentialChange::Renew { new, old }.into());
     });
     assert!(valid_credentials(&restore(&renewed, &[&revoked]).0).is_empty());
+    assert!(valid_credentials(&restore(&revoked, &[&renewed]).0).is_empty());
     assert!(valid_credentials(&restore(&start, &[&revoked, &renewed]).0).is_empty());
 }
 
@@ -182,6 +183,25 @@ fn certificate_of_another_ca_with_the_same_number_is_lost() {
     assert!(valid_credentials(&restored).is_empty());
     assert_eq!(
         shown(&carried.review),
-        ["cluster: its CAs changed", "certificate: lost: created after the point (caller app)"]
+        ["cluster: its CAs changed", "certificate: lost: absent at the point (caller app)"]
+    );
+}
+
+#[test]
+fn review_invents_no_deletion_and_lists_losses_before_returning_keys() {
+    let mut point = raised(ClusterVersion::NEWEST);
+    let sibling = branch(&point, 2, |node| {
+        add(node, certificate(1), "app");
+        succeeds(node, create_key(3));
+    });
+    succeeds(&mut point, create_key(2));
+    let (_, carried) = restore(&point, &[&branch(&point, 1, |_| ()), &sibling]);
+    assert_eq!(
+        shown(&carried.review),
+        [
+            "certificate: issued after the point, and valid (caller app)",
+            "key: lost: absent at the point",
+            "key: restored, but deleted or never created there"
+        ]
     );
 }

@@ -145,8 +145,8 @@ fn later_certificates_get_records_and_later_tokens_are_lost() {
         shown(&carried.review),
         [
             "certificate: issued after the point, and valid (caller app)",
-            "certificate: lost: created after the point (caller app)",
-            "token: lost: created after the point (caller app)",
+            "certificate: lost: absent at the point (caller app)",
+            "token: lost: absent at the point (caller app)",
         ]
     );
     let stored = Credential::of_caller(&node.state, &caller("app"), 0, 9).unwrap();
@@ -255,10 +255,10 @@ fn later_resources_are_listed_as_lost() {
     assert_eq!(
         review,
         [
-            "instance: lost: created after the point",
+            "instance: lost: absent at the point",
             "key: lost: version 3",
-            "key: lost: created after the point",
-            "secret: lost: created after the point",
+            "key: lost: absent at the point",
+            "secret: lost: absent at the point",
         ]
     );
 }
@@ -329,7 +329,7 @@ fn later_roles_policies_and_secret_versions_are_only_listed() {
             "key: its policy changed",
             "network rule: its sources changed",
             "secret: its policy changed",
-            "audit destination: lost: created after the point (file:///a)",
+            "audit destination: lost: absent at the point (file:///a)",
             "caller: roles: lacks auditor on the cluster",
             "secret: versions: lacks v2",
             "caller: its default instances changed",
@@ -364,7 +364,7 @@ fn differences_that_widen_access_come_first() {
             "key: its deletion protection changed",
             "key: tags: has again share=partner",
             "record: changed",
-            "token: lost: created after the point (caller app)",
+            "token: lost: absent at the point (caller app)",
             "key: its description changed"
         ]
     );

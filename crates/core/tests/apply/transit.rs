@@ -102,3 +102,17 @@ fn restore_raises_minimums_again_up_to_the_primary_version() {
     assert_eq!(minimum(node), 3);
     assert!(shown(&carried.review).iter().any(|item| item.contains("version 3 is usable again")));
 }
+
+#[test]
+fn change_of_one_minimum_in_another_branch_does_not_undo_the_other() {
+    let start = &mut raised(ClusterVersion::NEWEST);
+    succeeds(start, import());
+    let first = branches::branch(start, 1, |node| set_minimum(node, 3));
+    let second = branches::branch(start, 2, |node| {
+        let edit =
+            LifecycleEdit::SetMinVersions(MinVersions { decryption: None, encryption: Some(2) });
+        let expected = node.key(2).revision;
+        succeeds(node, LifecycleChange::Edit { key: KEY, edit, expected }.into());
+    });
+    assert_eq!(minimum(&branches::restore(&second, &[&first]).0), 3);
+}

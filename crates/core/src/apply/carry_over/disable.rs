@@ -10,7 +10,8 @@ use crate::apply::Apply;
 use crate::key::KeyState::{Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::record::stamp::Stamp;
 use crate::record::{ClusterVersion, KeyRecord, Record};
-use crate::state::Fault;
+use crate::state::{Fault, Read};
+use crate::transit::Transit;
 
 pub(super) fn apply_again(
     apply: &mut Apply<'_>,
@@ -30,21 +31,26 @@ pub(super) fn apply_again(
         let Some(before) = KeyRecord::load(apply.state, &id)? else { continue };
         let item = Item::new("key", &id).within(before.instance);
         let mut key = before.clone();
-        let last = |setting: &Setting<'_>| {
-            let branch = setting.changed_last(apply.state, branches, |state, _| {
+        let last = |setting: &Setting<'_>, point: &dyn Read| {
+            let branch = setting.changed_last(point, branches, |state, _| {
                 Ok(KeyRecord::load(state, &id)?.map(|key| key.updated_ms))
             })?;
             let key = branch.map(|branch| KeyRecord::load(branch.state, &id)).transpose()?;
             Ok::<_, Fault>(branch.zip(key.flatten()))
         };
-        let state = Setting(Stamp::KeyState, &id);
-        let minimum = Setting(Stamp::MinVersions, &id);
-        let last_state = last(&state)?;
-        if let Some(old) = key.lifecycle.transit
-            && let Some((branch, later)) = last(&minimum)?
-            && let Some(later) = later.lifecycle.transit
-        {
-            if later.oldest_encrypting() > key.primary {
+        for stamp in [Stamp::MinDecryption, Stamp::MinEncryption] {
+            let minimum = Setting(stamp, &id);
+            let Some(old) = key.lifecycle.transit else { break };
+            let Some((branch, later)) = last(&minimum, apply.state)? else { continue };
+            let Some(Transit { min_decryption, min_encryption, .. }) = later.lifecycle.transit
+            else {
+                continue;
+            };
+            let later = match stamp {
+                Stamp::MinDecryption => Transit { min_decryption, ..old },
+                _ => Transit { min_encryption, ..old },
+            };
+            if later.oldest_encrypting().max(later.min_decryption) > key.primary {
                 let detail = format!(
                     "version {} is usable again: rotate the key, then raise its minimum versions",
                     key.primary
@@ -60,7 +66,8 @@ pub(super) fn apply_again(
                 minimum.follow(apply.state, branch)?;
             }
         }
-        if let Some((branch, later)) = last_state {
+        let state = Setting(Stamp::KeyState, &id);
+        if let Some((branch, later)) = last(&state, apply.state)? {
             if later.is_disabled() && !key.is_disabled() && disable(&mut key, version) {
                 carried.applied.push(item.with(Effect::Access, "disabled", branch));
             }

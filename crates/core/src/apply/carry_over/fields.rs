@@ -225,8 +225,7 @@ fn key_state(found: &mut Found, _: &str, ours: &KeyState, theirs: &KeyState) {
 
 fn replaced<T: PartialEq>(found: &mut Found, _: &str, ours: &T, theirs: &T) {
     if ours != theirs {
-        found.push((Effect::Access, NOT_DELETED.to_owned()));
-        found.push((Effect::Loss, "lost: another secret with the same name".to_owned()));
+        found.push((Effect::Access, "lost: another secret with the same name".to_owned()));
     }
 }
 

@@ -139,6 +139,7 @@ pub fn carry_over(
     for branch in &branches {
         carried.review.extend(review::differences(&*point, branch)?);
     }
+    carried.applied.dedup();
     Ok(CarriedOver { review: merged(carried.review), ..carried })
 }
 

@@ -30,7 +30,7 @@ use crate::secret::{DatabaseConnection, Secret};
 use crate::state::{Fault, Read, Table};
 use crate::tenancy::FormerCaller;
 
-pub(super) const LOST: &str = "lost: created after the point";
+pub(super) const LOST: &str = "lost: absent at the point";
 pub(super) const NOT_DELETED: &str = "deletion not repeated";
 const ABSENT: &str = "restored, but deleted or never created there";
 
@@ -106,9 +106,9 @@ impl Review<'_> {
 
     fn credentials(&mut self) -> Result<(), Fault> {
         for change in self.changes::<Credential>(Credential::PREFIX)? {
-            // `revoke.rs` lists these.
-            let is_listed =
-                matches!(change, Added(Credential { id: CredentialId::Certificate(_), .. }));
+            // `revoke.rs` lists later certificates, and copies them from other incarnations.
+            let is_listed = matches!(change.record().id, CredentialId::Certificate(_))
+                && (matches!(change, Added(_)) || self.branch.descends());
             if !is_listed && change.record().revoked_ms.is_none() {
                 for (effect, detail) in self.describe(&change) {
                     self.items.push(credential_item(change.record(), effect, &detail, self.branch));
@@ -243,7 +243,9 @@ impl Review<'_> {
     /// Lists the differences of one record. `note` helps to recognize it.
     fn list<R: Compare>(&mut self, item: &Item, change: &Change<R>, note: &str) {
         for (effect, detail) in self.describe(change) {
-            self.add(item, effect, detail + note);
+            // Getting these back is the usual aim of a second restore, and there can be many.
+            let is_data = effect == Effect::Absent && ["key", "secret"].contains(&item.kind);
+            self.add(item, if is_data { Effect::Other } else { effect }, detail + note);
         }
     }
 

@@ -18,6 +18,8 @@ use crate::record::stamp::Stamp;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, Pages, Record};
 use crate::state::{Fault, Read};
 
+const WITH_CHAIN: &str = "revoked with its chain of renewals";
+
 struct Revoker<'a, 'b> {
     apply: &'a mut Apply<'b>,
     now_ms: UnixMs,
@@ -43,6 +45,10 @@ pub(super) fn apply_again(
         carried: CarriedOver::default(),
         has_revoked_admin: false,
     };
+    // A chain that the point has revoked can have been renewed in a restored file.
+    for branch in branches {
+        revoker.renewed_elsewhere(branch)?;
+    }
     let mut chains = Vec::new();
     for branch in branches {
         chains.push(revoker.credentials(branch)?);
@@ -104,7 +110,37 @@ impl Revoker<'_, '_> {
             for one in ours {
                 if one.revoked_ms.is_none() && chains.contains(&one.chain()) {
                     let revoked = Credential { revoked_ms: Some(self.now_ms), ..one };
-                    self.revoke(&revoked, "revoked with its chain of renewals", branch)?;
+                    self.revoke(&revoked, WITH_CHAIN, branch)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Revokes a branch's renewals of the chains that are wholly revoked at the point.
+    fn renewed_elsewhere(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
+        let mut renewals = BTreeMap::<CallerName, Vec<Credential>>::new();
+        for change in changes::<Credential>(self.point(), branch.state, Credential::PREFIX)? {
+            if let Added(new @ Credential { revoked_ms: None, .. }) = change
+                && let Some(details) = new.details.as_ref().filter(|one| one.renewal_of.is_some())
+                && self.can_accept(&new)
+            {
+                renewals.entry(details.caller.clone()).or_default().push(new);
+            }
+        }
+        for (caller, renewals) in renewals {
+            let ours = Credential::of_caller(self.point(), &caller, 0, usize::MAX)?;
+            let [revoked, valid] = [true, false].map(|is_revoked| {
+                let selected = ours.iter().filter(|one| one.revoked_ms.is_some() == is_revoked);
+                selected.map(Credential::chain).collect::<HashSet<_>>()
+            });
+            for new in renewals {
+                if revoked.contains(&new.chain()) && !valid.contains(&new.chain()) {
+                    self.revoke(
+                        &Credential { revoked_ms: Some(self.now_ms), ..new },
+                        WITH_CHAIN,
+                        branch,
+                    )?;
                 }
             }
         }
