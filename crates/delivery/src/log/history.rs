@@ -87,6 +87,7 @@ impl<'a> History<'a> {
         };
         let mut retained = self.retained_from.iter();
         is_declared
+            || self.checks.skipped.contains(&object.incarnation())
             || match object {
                 Reference::Snapshot(stored)
                     if self.catalog.receipts_for(stored.name).next().is_some() =>

@@ -140,6 +140,7 @@ impl Directory {
             max_age,
             all,
             expired_before_ms: 0,
+            skipped: &[],
             now_ms,
         };
         verify(&self.bucket(), checks).await.unwrap()

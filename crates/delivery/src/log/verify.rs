@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use twinkeep_audit::signed::PublicKey;
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, Incarnation};
 
 use super::chain::{Chain, FINDINGS_MAX, Scan};
 use super::history::History;
@@ -33,6 +33,8 @@ pub struct Checks<'a> {
     pub all: bool,
     /// A lifecycle rule or an operator may have deleted what was saved before this time. 0 if not.
     pub expired_before_ms: u64,
+    /// Incarnations whose objects were deleted on purpose.
+    pub skipped: &'a [Incarnation],
     /// Reads the wall clock.
     pub now_ms: fn() -> u64,
 }
@@ -93,6 +95,9 @@ pub async fn verify(bucket: &Bucket, checks: Checks<'_>) -> Result<Report, Bucke
                 .flat_map(|listing| &listing.strays)
                 .for_each(|stray| report.add(stray.to_string()));
         }
+        report.unchecked.extend(
+            checks.skipped.iter().map(|one| format!("incarnation {one} (--skip-incarnation)")),
+        );
         if checks.expired_before_ms > 0 {
             report.unchecked.push(format!(
                 "snapshots from before {} and their log (--expired-before)",
@@ -201,6 +206,20 @@ impl Report {
         let newest = folder.and_then(|folder| catalog.snapshots_of(folder).pop()).unwrap_or(last);
         (self.snapshot, self.last_index) = (Some(newest.name.to_string()), newest.name.index);
         self.require_content(newest);
+        let since = newest.name.saved_s + 1..=(checks.now_ms)() / 1000;
+        let names = catalog
+            .snapshots
+            .iter()
+            .map(|one| one.name)
+            .chain(catalog.receipts.keys().map(|one| one.snapshot));
+        if let Some(rival) = names
+            .filter(|name| {
+                name.incarnation < newest.name.incarnation && since.contains(&name.saved_s)
+            })
+            .max()
+        {
+            self.add(format!("{rival} is newer than incarnation {}, which was checked; restore again with a higher --incarnation, or move the unused incarnation away", newest.name.incarnation));
+        }
         let Some(folder) = folder else { return Ok((None, false)) };
         if catalog.receipts_for(newest.name).next().is_none() {
             self.unchecked.push("the size of the newest snapshot, which has no receipt".to_owned());

@@ -60,6 +60,19 @@ impl Catalog {
         self.snapshots.iter().copied().filter(is_own).collect()
     }
 
+    /// Returns the snapshots that count towards `--keep`. Once there are receipts, a snapshot needs
+    /// one, so that forged names cannot make real snapshots expire without a finding.
+    #[must_use]
+    pub fn counted(&self, folder: Folder) -> Vec<Stored> {
+        let first = self.receipts_of(folder).next();
+        let mut all = self.snapshots_of(folder);
+        all.retain(|one| {
+            first.is_none_or(|first| one.name < first.snapshot)
+                || self.receipts_for(one.name).next().is_some()
+        });
+        all
+    }
+
     /// Returns each incarnation's newest receipt, if neither its snapshot nor a later one exists.
     #[must_use]
     pub fn lost(&self) -> Vec<Name> {

@@ -5,6 +5,7 @@ use std::fmt;
 use hex::FromHex as _;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use twinkeep_core::id::Incarnation;
 
 use super::Name;
 use crate::log::{self, Folder};
@@ -58,6 +59,15 @@ impl Reference {
             Self::Log { last, .. } => *last,
             Self::Receipt(Name { snapshot: name, .. }) | Self::Snapshot(Stored { name, .. }) => {
                 name.index
+            }
+        }
+    }
+
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        match self {
+            Self::Log { folder, .. } => folder.incarnation,
+            Self::Receipt(Name { snapshot: name, .. }) | Self::Snapshot(Stored { name, .. }) => {
+                name.incarnation
             }
         }
     }

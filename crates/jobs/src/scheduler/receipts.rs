@@ -60,6 +60,7 @@ impl Scheduler {
     ) -> Result<Vec<String>, CallError> {
         let mut named = self.chain_ends(links, own);
         named.extend(links.objects.iter().filter_map(|text| Reference::parse(text)));
+        let replicated = named.clone();
         if let Some(catalog) = catalog {
             let mut earlier = catalog.clone();
             earlier.snapshots.retain(|stored| stored.name != receipt.snapshot.name);
@@ -69,7 +70,8 @@ impl Scheduler {
             }
         }
         let mut named = Vec::from_iter(named);
-        named.sort_by_key(|object| Reverse(object.index()));
+        // Listed names must not displace replicated ones.
+        named.sort_by_key(|object| Reverse((replicated.contains(object), object.index())));
         let (mut mine, mut others): (Vec<_>, Vec<_>) =
             named.into_iter().partition(|object| object.belongs_to(own));
         mine.truncate(OWN_MAX);

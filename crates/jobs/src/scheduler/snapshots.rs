@@ -194,7 +194,7 @@ impl Scheduler {
         let (Stored { name, bytes }, catalog) = (snapshot, writer.catalog(cluster.id).await);
         let expired_before = catalog
             .as_ref()
-            .map_or(0, |catalog| expired_before(&catalog.snapshots_of(folder), name, plan.keep));
+            .map_or(0, |catalog| expired_before(&catalog.counted(folder), name, plan.keep));
         let success = Success { name: name.to_string(), saved_ms: name.saved_ms(), bytes };
         let edit = match self.backup_links(plan) {
             Some(links) => {

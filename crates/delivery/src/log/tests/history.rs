@@ -79,6 +79,14 @@ impl Directory {
     }
 
     async fn verify_all(&self, expired_before_ms: u64) -> Report {
+        self.verify_except(expired_before_ms, &[]).await
+    }
+
+    async fn verify_except(
+        &self,
+        expired_before_ms: u64,
+        skipped: &[twinkeep_core::id::Incarnation],
+    ) -> Report {
         let (keys, max_age) = (&[Key(1).public()], Duration::from_secs(300));
         let checks = Checks {
             cluster: FOLDER.cluster,
@@ -86,6 +94,7 @@ impl Directory {
             max_age,
             all: true,
             expired_before_ms,
+            skipped,
             now_ms: || NOW_MS,
         };
         verify(&self.bucket(), checks).await.unwrap()
@@ -127,6 +136,51 @@ async fn expiry_is_accepted_at_every_step_and_excuses_nothing_later() {
         assert_eq!(report.tail, [reference(&leader.head.unwrap()).to_string()]);
         assert_eq!(report.hashed_snapshots, 2);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn newer_snapshot_of_a_lower_incarnation_is_a_finding() {
+    let directory = Directory::with(&[]);
+    let mut ended = Leader::new(
+        &directory,
+        Folder { incarnation: FOLDER.incarnation.next().unwrap(), ..FOLDER },
+    );
+    ended.ship(5);
+    ended.interval(10, 0);
+    assert!(directory.verify(false, || NOW_MS).await.intact);
+    Leader::new(&directory, FOLDER).save(receipt(FOLDER, 20));
+    assert!(
+        directory.verify(false, || NOW_MS).await.findings.concat().contains("higher --incarnation")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_test_copy_can_be_skipped() {
+    let directory = Directory::with(&[]);
+    let copy = Folder { incarnation: FOLDER.incarnation.next().unwrap(), ..FOLDER };
+    let mut leader = Leader::new(&directory, FOLDER);
+    leader.ship(5);
+    leader.save(Receipt {
+        requires: vec![Reference::log(copy, 99, &[1; 32])],
+        ..receipt(FOLDER, 10)
+    });
+    leader.ship(11);
+    assert_eq!(directory.verify_all(0).await.missing_objects, 1);
+    let report = directory.verify_except(0, &[copy.incarnation]).await;
+    assert!(
+        report.intact && report.unchecked.concat().contains("--skip-incarnation"),
+        "{report:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_without_a_receipt_counts_only_from_before_the_upgrade() {
+    let directory = Directory::with(&[]);
+    directory.add_snapshot(5);
+    Leader::new(&directory, FOLDER).save(receipt(FOLDER, 10));
+    directory.add_snapshot(11);
+    let counted = Catalog::list(&directory.bucket(), None).await.unwrap().counted(FOLDER);
+    assert_eq!(Vec::from_iter(counted.iter().map(|one| one.name.index)), [5, 10]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, Incarnation};
 
 use super::restore::Arguments;
 use super::verify_bucket;
@@ -52,6 +52,9 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "AGE|TIME", requires = "all", conflicts_with = "file")]
     #[arg(value_parser = past_ms)]
     expired_before: Option<u64>,
+    /// Accept that this incarnation's objects were deleted, such as a test copy's. Can be repeated.
+    #[arg(long = "skip-incarnation", value_name = "N", requires = "all", conflicts_with = "file")]
+    skipped: Vec<Incarnation>,
 }
 
 /// A time in the future would excuse every deletion.
@@ -70,7 +73,7 @@ impl Verify {
                 keys,
                 max_age,
                 self.all,
-                self.expired_before,
+                (self.expired_before, &self.skipped),
                 format,
             )
             .await;

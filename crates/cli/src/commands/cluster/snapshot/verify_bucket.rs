@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_delivery::log::{self, Checks, Report};
 use twinkeep_delivery::{Bucket, snapshots};
 
@@ -22,7 +22,7 @@ pub(super) async fn run(
     keys: &[PathBuf],
     max_age: Duration,
     all: bool,
-    expired_before_ms: Option<u64>,
+    (expired_before_ms, skipped): (Option<u64>, &[Incarnation]),
     format: Format,
 ) -> anyhow::Result<ExitCode> {
     let keys = read_keys(keys)?;
@@ -30,7 +30,8 @@ pub(super) async fn run(
     let report = match cluster {
         Some(cluster) => {
             let expired_before_ms = expired_before_ms.unwrap_or(0);
-            let checks = Checks { cluster, keys: &keys, max_age, all, expired_before_ms, now_ms };
+            let checks =
+                Checks { cluster, keys: &keys, max_age, all, expired_before_ms, skipped, now_ms };
             Box::pin(log::verify(&bucket, checks)).await.context("cannot read the bucket")?
         }
         None => Report { findings: vec![NONE_FOUND.to_owned()], ..Report::default() },
@@ -79,7 +80,7 @@ impl Show for Verified<'_> {
         if report.missing_objects > 0 {
             writeln!(
                 out,
-                "put the missing objects back; if old objects were deleted on purpose, give --expired-before"
+                "put the missing objects back; if old objects were deleted on purpose, give --expired-before or --skip-incarnation"
             )?;
         }
         match report.findings.len() {
