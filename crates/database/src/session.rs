@@ -36,6 +36,15 @@ impl Session {
         call!(&mut self.driver, check(check))
     }
 
+    /// Returns up to eight other databases that may admit an account by its name. Only PostgreSQL
+    /// decides that for each database.
+    ///
+    /// # Errors
+    /// When the query fails.
+    pub async fn other_databases(&mut self, account: &str) -> Result<Vec<String>, Error> {
+        call!(&mut self.driver, other_databases(account))
+    }
+
     /// Takes an advisory lock until the session ends.
     ///
     /// # Errors

@@ -168,9 +168,11 @@ impl Connections {
             &*self.ports.control.view(),
             &(put.instance, put.name.clone()),
         )?;
-        // After a failover, one account's problem must not keep the others from the new primary.
-        if let Some(old) = old.filter(|old| old.database.address != put.database.address) {
-            accounts.retain(|account| !old.claims.contains_key(account));
+        // One account's problem must not keep the others from a new primary or a new CA.
+        if let Some(DatabaseConnection { database: old, .. }) = old
+            && (old.address != put.database.address || old.ca_pem != put.database.ca_pem)
+        {
+            accounts.retain(|account| !old.accounts.contains(account));
         }
         let names: Vec<_> = accounts.iter().map(AccountName::as_str).collect();
         let checks = [

@@ -13,7 +13,7 @@ const SERVER: &str = "SELECT CASE
         THEN 'the server is read-only; set the connection''s address to the primary'
     WHEN (SELECT SUM(VARIABLE_NAME = 'SLAVES_RUNNING') > SUM(VARIABLE_NAME = 'SLAVES_CONNECTED')
             FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME LIKE 'SLAVES%' AND VARIABLE_VALUE <> '0')
-        THEN 'the server is a replica; set the connection''s address to the primary'
+        THEN 'the server is a replica; set the connection''s address to the primary, or run STOP ALL SLAVES if it has taken over'
     WHEN @@global.strict_password_validation AND EXISTS (SELECT 1 FROM information_schema.PLUGINS
             WHERE PLUGIN_TYPE = 'PASSWORD VALIDATION' AND PLUGIN_STATUS = 'ACTIVE')
         THEN 'a password validation plugin rejects password hashes; turn strict_password_validation off'
@@ -28,6 +28,10 @@ impl Session {
             Check::Accounts { names, interval: _ } => self.check_accounts(names).await,
             Check::Expiry { interval } => self.check_lifetime(interval).await,
         }
+    }
+
+    pub(crate) async fn other_databases(&self, _: &str) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
     }
 
     pub(super) async fn check_server(&mut self) -> Result<(), Error> {

@@ -32,6 +32,13 @@ const ACCOUNTS: &str = "SELECT CASE
     FROM pg_roles r, pg_roles me, CAST(current_setting('server_version_num') AS int) version
     WHERE r.rolname = ANY($1::text[]) AND me.rolname = session_user ORDER BY r.rolname";
 
+/// The databases that the role uses or owns come first.
+const DATABASES: &str = "SELECT d.datname::text FROM pg_database d, pg_roles r
+    WHERE r.rolname = $1::text AND d.datallowconn AND NOT d.datistemplate
+    AND d.datname <> current_database() AND has_database_privilege(r.oid, d.oid, 'CONNECT')
+    ORDER BY EXISTS (SELECT FROM pg_stat_activity WHERE datid = d.oid AND usesysid = r.oid) DESC,
+    d.datdba = r.oid DESC, d.datname LIMIT 8";
+
 impl Session {
     pub(crate) async fn check(&self, check: Check<'_>) -> Result<(), Error> {
         match check {
@@ -42,6 +49,11 @@ impl Session {
                 self.check_accounts(&[self.user.as_str()], Some(interval)).await
             }
         }
+    }
+
+    pub(crate) async fn other_databases(&self, account: &str) -> Result<Vec<String>, Error> {
+        let rows = self.client.query(DATABASES, &[&account]).await?;
+        Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
     }
 
     async fn check_accounts(

@@ -37,6 +37,9 @@ pub trait DatabaseSession: Send {
     /// Tests conditions in order, until one fails.
     async fn check(&mut self, checks: &[Check<'_>]) -> Result<(), Error>;
 
+    /// Returns other databases of the server that may admit an account by its name.
+    async fn other_databases(&mut self, account: &str) -> Result<Vec<String>, Error>;
+
     /// Takes an exclusive lock until the session ends.
     async fn lock(&mut self, name: &str) -> Result<(), Error>;
 

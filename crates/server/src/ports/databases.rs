@@ -45,6 +45,10 @@ impl DatabaseSession for SqlSession {
         Ok(())
     }
 
+    async fn other_databases(&mut self, account: &str) -> Result<Vec<String>, Error> {
+        self.0.other_databases(account).await
+    }
+
     async fn lock(&mut self, name: &str) -> Result<(), Error> {
         self.0.lock(name).await
     }

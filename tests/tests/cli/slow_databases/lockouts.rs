@@ -311,3 +311,23 @@ async fn vault_client_cannot_delete_a_rotating_secret() -> Result<()> {
     ensure!(rig.cluster.succeeds(delete)? == "204");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_clone_must_reach_the_database_of_the_application() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::Postgres, &[]).await? else { return Ok(()) };
+    rig.add_secret("shop", "shop", "--two-accounts").await?;
+    rig.db.sql("CREATE DATABASE shopdb")?;
+    let file = rig.db.sql("SHOW hba_file")?;
+    let rules = std::fs::read_to_string(&file)?;
+    std::fs::write(&file, format!("host shopdb shop_clone all reject\n{rules}"))?;
+    rig.db.sql("SELECT pg_reload_conf(), pg_sleep(0.5)")?;
+    for _ in 0..2 {
+        eventually(|| rig.cluster.fails("twinkeep secret rotate shop", 4, "shopdb"))?;
+    }
+    ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop");
+    std::fs::write(&file, rules)?;
+    rig.db.sql("SELECT pg_reload_conf(), pg_sleep(0.5)")?;
+    rig.rotate("shop", 1)?;
+    ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop_clone");
+    Ok(())
+}

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use twinkeep_core::secret::{AccountName, Database, SecretName};
+use twinkeep_core::name::ConnectionName;
+use twinkeep_core::secret::{AccountName, Database, Secret, SecretName};
 use twinkeep_database::{Check, Error as DatabaseError, Login};
 use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::error::{CallError, failure};
 
 use super::{RotationTarget, SecretValues, Secrets, connect_with_either};
+use crate::handlers::databases;
 
 impl Secrets {
     /// Tests the caller's logins, and then everything that a rotation checks.
@@ -32,6 +34,44 @@ impl Secrets {
             Some(admin) => Box::pin(self.test_administrator(target, admin, accounts)).await,
             None => Ok(()),
         }
+    }
+
+    /// Refuses an interval within which the current password expires. A database that cannot be
+    /// asked does not block the change: the login check reports that.
+    pub(super) async fn test_interval(
+        &self,
+        secret: &Secret,
+        connection: &ConnectionName,
+        interval: Duration,
+    ) -> Result<(), CallError> {
+        let ports = &self.ports;
+        let database =
+            databases::load(&*ports.control.view(), secret.instance, connection)?.database;
+        let mut values = SecretValues::new(ports, &self.caches)?;
+        let Ok(current) = values.credential(secret, secret.current()?).await else { return Ok(()) };
+        let (is_connected, tested) = match ports.databases.connect(&database, current.login()).await
+        {
+            Ok(mut session) => {
+                let checked = session.check(&[Check::Expiry { interval }]).await;
+                session.close().await;
+                (true, checked)
+            }
+            Err(error) => (false, Err(error)),
+        };
+        let tested = tested.map_err(CallError::database("the check of the interval"));
+        let outcome = tested.as_ref().map_or_else(|error| failure::name(error.code()), |()| "OK");
+        let details = [("secret", secret.name.as_str()), ("connection", connection.as_str())];
+        Actor::cluster(values.request)
+            .record_details(
+                ports,
+                secret.instance,
+                "SecretLoginCheck",
+                &values.keys,
+                &details,
+                outcome,
+            )
+            .await?;
+        if is_connected { tested } else { Ok(()) }
     }
 
     /// Tests a login, and that it depends on the password. The wrong password comes first, so that

@@ -87,6 +87,13 @@ impl Secrets {
         let secret = authorized.resource();
         match &secret.rotation {
             Some(rotation) if policy.keeps(rotation) => {
+                if let Some(seconds) =
+                    policy.intervals.interval_s.filter(|new| *new > rotation.interval_s)
+                    && !rotation.is_paused
+                {
+                    let interval = Duration::from_secs(seconds.into());
+                    Box::pin(self.test_interval(secret, &rotation.connection, interval)).await?;
+                }
                 Ok(RotationEdit::Schedule(policy.intervals))
             }
             Some(_) => Err(RotationRefusal::Rotating(secret.name.clone()).into()),

@@ -26,6 +26,10 @@ pub(crate) struct State {
     /// Whether any password logs in.
     pub(crate) trusts_all: bool,
     pub(crate) is_replica: bool,
+    /// An account that fails its check once it exists.
+    pub(crate) unfit: Option<&'static str>,
+    /// How long a password is valid.
+    pub(crate) lifetime: Option<Duration>,
     /// Connections to this address wait.
     pub(crate) hanging: Option<String>,
 }
@@ -119,14 +123,27 @@ impl Session {
 #[tonic::async_trait]
 impl DatabaseSession for Session {
     async fn check(&mut self, checks: &[Check<'_>]) -> Result<(), Error> {
-        let is_replica = self.database.0.lock().is_replica;
+        let state = self.database.0.lock();
+        let unfit = state.unfit.filter(|name| state.passwords.contains_key(*name));
         checks.iter().try_for_each(|check| match check {
-            Check::Server if is_replica => Err(Error::Rejected("a replica".to_owned())),
+            Check::Accounts { names, .. } if unfit.is_some_and(|name| names.contains(&name)) => {
+                Err(Error::Rejected("unfit".to_owned()))
+            }
+            Check::Expiry { interval }
+                if state.lifetime.is_some_and(|lifetime| lifetime <= *interval) =>
+            {
+                Err(Error::Rejected("expires".to_owned()))
+            }
+            Check::Server if state.is_replica => Err(Error::Rejected("a replica".to_owned())),
             Check::Administrator if self.account != ADMIN => {
                 Err(Error::Rejected("not an administrator".to_owned()))
             }
             _ => Ok(()),
         })
+    }
+
+    async fn other_databases(&mut self, _: &str) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
     }
 
     async fn lock(&mut self, name: &str) -> Result<(), Error> {

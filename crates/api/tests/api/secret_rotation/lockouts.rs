@@ -107,6 +107,34 @@ async fn replica_is_refused_everywhere() {
 }
 
 #[tokio::test]
+async fn interval_cannot_grow_beyond_the_lifetime_of_a_password() {
+    let node = start_rotating(json!({"intervalSeconds": 600})).await;
+    node.database.0.lock().lifetime = Some(std::time::Duration::from_secs(1000));
+    let interval = |seconds| db(json!({"rotation": {"intervalSeconds": seconds}}));
+    node.fails("admin", UPDATE, interval(2000), "DATABASE_REJECTED", "expires").await;
+    node.ok("admin", UPDATE, interval(900)).await;
+}
+
+#[tokio::test]
+async fn change_of_address_checks_only_new_accounts() {
+    let node = start().await;
+    node.database.0.lock().unfit = Some("billing");
+    node.ok("admin", PUT, connection(json!({"address": "other.invalid:5432"}))).await;
+    node.ok("admin", PUT, connection(json!({"accounts": ["app"]}))).await;
+    node.fails("admin", PUT, connection(json!({})), "DATABASE_REJECTED", "unfit").await;
+}
+
+#[tokio::test]
+async fn retry_does_not_switch_to_a_second_account_that_failed_its_proof() {
+    let node = start_rotating(json!({"twoAccounts": true})).await;
+    node.database.0.lock().unfit = Some("app_clone");
+    for _ in 0..2 {
+        node.fails("admin", "RotateSecret", db(json!({"force": true})), "ROTATION_FAILED", "unfit")
+            .await;
+    }
+}
+
+#[tokio::test]
 async fn no_rotation_locks_out_an_administrator() {
     let node = start().await;
     let refused = async |rpc, request, words| {

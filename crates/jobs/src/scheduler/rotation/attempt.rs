@@ -232,7 +232,15 @@ impl<'a> Attempt<'a> {
         let locked = session.lock(self.rotation().accounts[0].as_str()).await;
         locked.map_err(CallError::database("taking the database lock"))?;
         if self.rotation().phase == Phase::Setting && self.is_set(pending).await? {
-            return self.finish().await;
+            // With two accounts, the current one still works, so a failed proof still counts.
+            let names = [pending.account.as_str()];
+            let checks = [Check::Server, Check::Accounts { names: &names, interval: None }];
+            if pending.account == current.account
+                || (session.check(&checks).await.is_ok()
+                    && self.prove_elsewhere(session, current, pending).await.is_ok())
+            {
+                return self.finish().await;
+            }
         }
         // A replica may lack a password that its primary has.
         let checked = session.check(&[Check::Server]).await;
@@ -286,7 +294,10 @@ impl<'a> Attempt<'a> {
         let set = session.set_password(pending.login()).await;
         self.is_undone = matches!(set, Err(DatabaseError::Rejected(_)));
         set.map_err(CallError::database("setting the new password"))?;
-        let tested = self.prove(session, pending).await;
+        let mut tested = self.prove(session, pending).await;
+        if tested.is_ok() && pending.account != current.account {
+            tested = self.prove_elsewhere(session, current, pending).await;
+        }
         // A forced rotation must not bring back a password that was lost or leaked.
         if tested.is_err() && pending.account == current.account && !self.rotation().is_forced() {
             self.is_undone = session.set_password(current.login()).await.is_ok();
@@ -306,6 +317,27 @@ impl<'a> Attempt<'a> {
             .await?;
         let check = self.target().is_admin_secret().then_some(Check::Administrator);
         self.test_with(pending, check.as_slice()).await
+    }
+
+    /// Proves that the other account reaches the databases that the current one does. Applications
+    /// rarely use the connection's own database.
+    async fn prove_elsewhere(
+        &self,
+        session: &mut dyn DatabaseSession,
+        current: &Credential,
+        pending: &Credential,
+    ) -> Result<(), DatabaseError> {
+        let databases = &self.node.ports.databases;
+        let mut database = self.connection.database.clone();
+        for name in session.other_databases(current.account.as_str()).await? {
+            database.name = name;
+            if let Err(error) = databases.test_login(&database, pending.login(), &[]).await
+                && databases.test_login(&database, current.login(), &[]).await.is_ok()
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     async fn finish(&mut self) -> Result<(), CallError> {
