@@ -74,7 +74,7 @@ impl LocalClient<'_> {
                     }
                     tokio::time::sleep(PAUSE).await;
                 }
-                Err(failure) if failure.not_done => return Ok(Err(unknown.unwrap_or(failure))),
+                Err(failure) => return Ok(Err(unknown.unwrap_or(failure))),
                 outcome => return Ok(outcome),
             }
         }
