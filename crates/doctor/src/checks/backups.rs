@@ -10,15 +10,15 @@ const GAP_REPORTED_S: u64 = 7 * 86_400;
 
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let Some(schedule) = &facts.snapshot_schedule else {
-        let remedy = "unless you save them yourself, run `twinkeep backup schedule set --bucket URL`";
+        let remedy =
+            "unless you save them yourself, run `twinkeep backup schedule set --bucket URL`";
         return (!facts.dev && facts.cluster_version >= ClusterVersion::BACKUPS.0)
             .then(|| note("backup-unscheduled", "no snapshots are scheduled", remedy));
     };
     let text = format!("scheduled snapshots to {} are {}", schedule.bucket, schedule.summary());
     let runbook = Remedy::page("runbook.md", "backup-overdue");
     Some(if schedule.paused {
-        let remedy =
-            "unless this is a rehearsal, resume them with `twinkeep backup schedule set`";
+        let remedy = "unless this is a rehearsal, resume them with `twinkeep backup schedule set`";
         warning("backup-paused", text, remedy)
     } else if schedule.overdue {
         warning("backup-overdue", text, runbook)

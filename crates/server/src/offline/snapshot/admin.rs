@@ -77,7 +77,8 @@ impl fmt::Display for Admin<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the certificate of the new admin {}, valid until {}, is in {}",
+            "the certificate of the new admin {0}, valid until {1}, is in {2}\nto resume the \
+             backup as that admin, first run `twinkeep access grant {0} --role OPERATOR`",
             self.caller,
             Utc(self.issued.not_after_unix_ms),
             self.out.join("admin").display()

@@ -42,8 +42,8 @@ impl<'a> Plan<'a> {
             Some("new CAs accept no existing certificate")
         } else {
             carried.as_ref().is_some_and(|carried| carried.needs_admin).then_some(
-                "no cluster admin would have a valid credential, because those of this point were \
-                 revoked later",
+                "no cluster admin may be left: an admin's credential was revoked later, and no \
+                 other is on record (the certificate from `init` never is)",
             )
         };
         if let (Some(why), None) = (lockout, out) {

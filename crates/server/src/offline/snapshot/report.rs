@@ -159,7 +159,8 @@ fn warnings(point: &Point<'_>) -> Vec<String> {
         all.push(
             "a restore from a file cannot know what happened later: revocations, disabled keys, \
              changes of policies, rotations of the root key and the CAs, and other restores. If \
-             there is a bucket, restore with --bucket instead. Keep your file of audit keys"
+             there is a bucket, restore with --bucket instead, or with an --incarnation above all \
+             that `twinkeep backup list` shows. Keep your file of audit keys"
                 .to_owned(),
         );
     }
