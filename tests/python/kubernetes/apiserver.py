@@ -34,6 +34,4 @@ def kube(path, body=None, method="POST"):
     curl = "curl -sS --fail-with-body --cacert api.crt -H 'Authorization: Bearer test'"
     if body is None:
         return run(curl, URL + path)
-    return run(
-        curl, f"{URL}{path}?fieldValidation=Strict", "-X", method, "--json", json.dumps(body)
-    )
+    return run(curl, f"{URL}{path}?fieldValidation=Strict", "-X", method, "--json", json.dumps(body))

@@ -10,6 +10,7 @@ mod audit;
 mod auto_unseal;
 mod aws;
 mod backups;
+mod ca_expiry;
 mod cas;
 mod ceremony;
 mod certificates;
