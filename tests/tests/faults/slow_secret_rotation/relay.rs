@@ -1,7 +1,8 @@
 //! A TCP relay in front of a database, which holds a rotation at a chosen step.
 //!
 //! The traffic is encrypted, so the relay counts connections. An attempt opens three: the session
-//! with the lock, the test of the current password, and the test of the new one.
+//! with the lock, the test of the current password, and the test of the new one. Tests in other
+//! databases may follow.
 
 use std::io;
 use std::sync::Arc;
@@ -97,14 +98,16 @@ impl Relay {
         loop {
             let length = from_client.read(&mut buffer).await.unwrap_or(0);
             let opened = self.gate.borrow().connections;
-            match (number, opened) {
-                (1, 2) => self.pass(Step::Confirmed).await,
-                (1, 3) => self.pass(Step::Finished).await,
-                _ => {}
+            if (number, opened) == (1, 2) {
+                self.pass(Step::Confirmed).await;
             }
             if length == 0 || to_server.write_all(&buffer[..length]).await.is_err() {
                 break;
             }
+        }
+        let opened = self.gate.borrow().connections;
+        if number == 1 && opened >= 3 {
+            self.pass(Step::Finished).await;
         }
         match number {
             // The attempt is over, so a retry counts from the start.
