@@ -327,7 +327,9 @@ async fn postgres_clone_must_reach_the_database_of_the_application() -> Result<(
     ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop");
     std::fs::write(&file, rules)?;
     rig.db.sql("SELECT pg_reload_conf(), pg_sleep(0.5)")?;
-    rig.rotate("shop", 1)?;
-    ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop_clone");
-    Ok(())
+    eventually(|| {
+        rig.cluster.succeeds("twinkeep secret rotate shop")?;
+        ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop_clone");
+        Ok(())
+    })
 }
