@@ -161,7 +161,14 @@ impl Fixture {
     fn check_scripts(&self) -> anyhow::Result<()> {
         let scripts = self.sample("scripts")?;
         ensure!(scripts.lines().count() > 20, "too few samples");
-        scripts.lines().try_for_each(|script| self.shell(script).map(drop))
+        for mut script in scripts.lines() {
+            // 0.3.0 refused a replaced key. Now its state file must lead to a derived key_id.
+            if script.starts_with("bash agent/run replaced 'grep key-") {
+                script = "bash agent/run replaced 'grep key_id=.*/1/[0-9] log'";
+            }
+            self.shell(script)?;
+        }
+        Ok(())
     }
 
     /// Raises the version, and checks that the only caller that is listed first is the one that loses access.
