@@ -94,15 +94,15 @@ def urls():
     return {node["node"]: node["https_url"] for node in nodes if node["https_url"]}
 
 
-def connect(url, token, **options):
+def connect(url, token, ca=CA, **options):
     session = requests.Session()
-    session.trust_env, session.verify = False, CA if url.startswith("https") else True
+    session.trust_env, session.verify = False, ca if url.startswith("https") else True
     return hvac.Client(url, token, session=session, timeout=120, **options)
 
 
 def env_of(client):
     """Returns the environment in which a program calls the same server with the same token."""
-    trust = {"VAULT_CACERT": CA} if client.url.startswith("https") else {}
+    trust = {"VAULT_CACERT": client.session.verify} if client.url.startswith("https") else {}
     return ENV | trust | {"VAULT_ADDR": client.url, "VAULT_TOKEN": client.token}
 
 
@@ -126,9 +126,9 @@ def tenant():
     return client
 
 
-def guide_example(language):
-    """Returns the first code block in this language of the Vault guide."""
-    guide = (Path(__file__).resolve().parents[3] / "docs/guides/vault.md").read_text()
+def guide_example(language, page="vault"):
+    """Returns the first code block in this language of a guide."""
+    guide = (Path(__file__).resolve().parents[3] / f"docs/guides/{page}.md").read_text()
     return re.search(f"```{language}\n(.*?)```", guide, re.S)[1]
 
 
@@ -137,13 +137,38 @@ def free_address():
         return f"127.0.0.1:{server.getsockname()[1]}"
 
 
+def certificate(names="IP:127.0.0.1", issuer=None):
+    """Creates FILE.pem and FILE.key, and returns FILE. Without an issuer, the certificate is self-signed."""
+    name = f"tls-{secrets.token_hex(4)}"
+    line = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}"
+    if issuer:
+        line += f" -CA {issuer}.pem -CAkey {issuer}.key -addext basicConstraints=CA:FALSE"
+    run(f"{line} -addext subjectAltName={names} -keyout {name}.key -out {name}.pem")
+    return str(Path(name).absolute())
+
+
+def tls_listener(file, **settings):
+    return {"address": free_address(), "tls_cert_file": f"{file}.pem", "tls_key_file": f"{file}.key"} | settings
+
+
 @contextlib.contextmanager
-def real_vault():
-    """Yields the root client of an empty Vault with the mounts `transit` and `secret`."""
+def real_vault(tls=False, listeners=()):
+    """Yields the root client of an empty Vault with the mounts `transit` and `secret`.
+
+    With `tls`, the client uses a listener with a self-signed certificate, whose file is `.session.verify`.
+    """
     address, token = free_address(), secrets.token_hex(16)
     line = f"vault server -dev -dev-no-store-token -dev-listen-address={address} -log-level=error"
+    client = connect(f"http://{address}", token)
+    if tls:
+        own = tls_listener(certificate())
+        client, listeners = connect(f"https://{own['address']}", token, own["tls_cert_file"]), [own, *listeners]
+    if listeners:
+        config = Path(f"vault-{secrets.token_hex(4)}.json")
+        blocks = [{"tcp": one | {"cluster_address": free_address()}} for one in listeners]
+        config.write_text(json.dumps({"listener": blocks}))
+        line += f" -config={config}"
     with background(line, ENV | {"VAULT_DEV_ROOT_TOKEN_ID": token}):
-        client = connect(f"http://{address}", token)
         eventually(client.secrets.kv.v2.read_configuration)
         client.sys.enable_secrets_engine("transit")
         yield client
