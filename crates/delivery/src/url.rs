@@ -53,7 +53,7 @@ impl BucketUrl {
 
 impl Remote {
     /// Returns the URL that requests go to, without the bucket's name in the path.
-    pub(crate) fn endpoint(&self) -> String {
+    pub fn endpoint(&self) -> String {
         let Self { region, bucket, .. } = self;
         let own = || match self.is_oss {
             true => format!("https://s3.oss-{region}.aliyuncs.com"),
