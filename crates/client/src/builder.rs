@@ -99,6 +99,7 @@ pub struct Builder {
     keep_alive: Duration,
     follow_topology: bool,
     crypto_stream: bool,
+    request_ids: bool,
     health_probes: bool,
     memory_file: Option<PathBuf>,
     proxy_for: Option<SocketAddr>,
@@ -121,6 +122,7 @@ impl Default for Builder {
             keep_alive: Duration::from_millis(500),
             follow_topology: true,
             crypto_stream: true,
+            request_ids: false,
             health_probes: true,
             memory_file: None,
             proxy_for: None,
@@ -265,6 +267,14 @@ impl Builder {
         self
     }
 
+    /// Sets whether an error's message ends with its [request id](crate::Error::request_id).
+    /// Default: `false`. This is meant for interactive tools, and turns the crypto stream off.
+    #[must_use]
+    pub fn request_ids(mut self, include: bool) -> Self {
+        self.request_ids = include;
+        self
+    }
+
     /// Sets whether cryptographic calls share one stream per node, which has a tenth of the
     /// overhead of unary calls. Default: `true`.
     ///
@@ -346,7 +356,7 @@ impl Builder {
         }
         let dialer = Dialer::new(connector, self.connect_timeout);
         let dial = dial(dialer, self.keep_alive, token.clone());
-        let (streams, probes) = (self.crypto_stream, self.health_probes);
+        let (streams, probes) = (self.crypto_stream && !self.request_ids, self.health_probes);
         let pool = Pool::new(&self.endpoints, self.zone, streams, probes, dial);
         let pool = pool.map_err(|error| BuildError::Endpoint(error.to_string()))?;
         let shared = Arc::new(Shared {
@@ -356,6 +366,7 @@ impl Builder {
             crypto_deadline: self.crypto_deadline,
             control_deadline: self.control_deadline,
             hedge_floor: self.hedge_floor,
+            request_ids: self.request_ids,
             credential,
             state_index: AtomicU64::new(0),
             crypto_latency: Latency::new(),

@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) crypto_deadline: Duration,
     pub(crate) control_deadline: Duration,
     pub(crate) hedge_floor: Duration,
+    pub(crate) request_ids: bool,
     pub(crate) credential: Option<Arc<Credential>>,
     /// The highest `state_index` of any response.
     pub(crate) state_index: AtomicU64,

@@ -173,8 +173,17 @@ impl Error {
     }
 
     /// Converts a status from a node or from the transport.
-    pub(crate) fn of(status: &Status, attempts: u32, outcome: Outcome, limit: Duration) -> Self {
-        let message = crate::reason::append(text(status), status);
+    pub(crate) fn of(
+        status: &Status,
+        attempts: u32,
+        outcome: Outcome,
+        limit: Duration,
+        with_request_id: bool,
+    ) -> Self {
+        let mut message = crate::reason::append(text(status), status);
+        if with_request_id {
+            message.extend(crate::request_id::suffix(status));
+        }
         // tonic reports a broken connection under several codes, which all mean the same here.
         if is_transport_error(status) && status.code() != Code::DeadlineExceeded {
             return Self::Unavailable { message, attempts, outcome };

@@ -228,8 +228,9 @@ impl<T: ResponseMessage> Answers<T> {
     /// call again to continue.
     pub async fn next(&mut self) -> Result<Option<T>, Error> {
         let next = self.stream.message().await;
-        let next =
-            next.map_err(|status| Error::of(&status, 1, Outcome::NotDone, Duration::ZERO))?;
+        let next = next.map_err(|status| {
+            Error::of(&status, 1, Outcome::NotDone, Duration::ZERO, self.shared.request_ids)
+        })?;
         if let Some(response) = &next {
             self.shared.observe_state_index(response.state_index());
         }

@@ -89,6 +89,7 @@ mod pool;
 mod probe;
 mod reason;
 mod refusal;
+mod request_id;
 mod route;
 mod rpcs;
 mod safety;

@@ -18,7 +18,12 @@ impl Error {
     /// if no node gave a reason that this client knows.
     #[must_use]
     pub fn reason(&self) -> Option<ErrorReason> {
-        let message = match self {
+        // Use the last bracket: the client may have appended its own text after the reason.
+        known(self.message()?.rsplit_once(" [")?.1.split_once(']')?.0)
+    }
+
+    pub(crate) fn message(&self) -> Option<&str> {
+        match self {
             Self::Invalid(message)
             | Self::Unauthenticated(message)
             | Self::Denied(message)
@@ -31,11 +36,9 @@ impl Error {
             | Self::DeadlineExceeded { message, .. }
             | Self::Damaged { message, .. }
             | Self::Internal { message, .. }
-            | Self::Other { message, .. } => message,
-            Self::CertificateRefused { .. } => return None,
-        };
-        // Use the last bracket: the client may have appended its own text after the reason.
-        known(message.rsplit_once(" [")?.1.split_once(']')?.0)
+            | Self::Other { message, .. } => Some(message),
+            Self::CertificateRefused { .. } => None,
+        }
     }
 }
 
@@ -46,7 +49,7 @@ impl From<ItemError> for Error {
             status(Code::from(item.code), item.reason(), &item.message),
             item.retry_after_ms,
         );
-        Self::of(&status, 1, Outcome::NotDone, std::time::Duration::ZERO)
+        Self::of(&status, 1, Outcome::NotDone, std::time::Duration::ZERO, false)
     }
 }
 

@@ -28,7 +28,8 @@ impl<A: ResponseMessage> CallState<'_, A> {
             let others = (self.refused.len() + unreachable.count()).saturating_sub(1);
             return Some(Error::CertificateRefused { refusal, others });
         }
-        let error = Error::of(status, self.attempts.max(1), outcome, self.options.limit);
+        let (attempts, limit) = (self.attempts.max(1), self.options.limit);
+        let error = Error::of(status, attempts, outcome, limit, self.shared.request_ids);
         // This node's rejection says nothing about an earlier attempt on another node, which may
         // have applied the write.
         if outcome == Outcome::Unknown && error.outcome() == Outcome::NotDone {

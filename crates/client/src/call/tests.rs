@@ -120,6 +120,7 @@ impl Sim {
             crypto_deadline: Duration::from_secs(2),
             control_deadline: Duration::from_secs(10),
             hedge_floor: Duration::ZERO,
+            request_ids: false,
             credential: None,
             state_index: Default::default(),
             crypto_latency: Latency::new(),
