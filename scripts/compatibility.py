@@ -52,7 +52,9 @@ def command_facts(programs: Path, words: list[str]) -> Iterator[str]:
                     yield f"{REQUIRES}{command}: {one} or {other}"
         elif heading := re.fullmatch(r"(\w[\w ]*):", line):
             section = heading[1]
-        elif section == "Commands":
+        elif section == "Examples":
+            break
+        elif section.lower().endswith("commands"):
             if (name := re.match(r"  ([\w-]+)", line)) and name[1] != "help":
                 yield from command_facts(programs, [*words, name[1]])
         elif flags := re.match(r" {2,6}(?:(-\w), )?(--[\w-]+)", line):
@@ -62,6 +64,8 @@ def command_facts(programs: Path, words: list[str]) -> Iterator[str]:
             position += 1
             option = f"argument {position}"
             yield f"flag {command}: {option}"
+        for aliases in re.findall(r"\[alias(?:es)?: (--[^\]]*)\]", line):
+            yield from (f"flag {command}: {flag}" for flag in aliases.split(", "))
         for variable in re.findall(r"\[env: (\w+)", line):
             yield f"variable {command}: {variable}"
         listed = re.search(r"\[possible values: ([^\]]*)\]", line)

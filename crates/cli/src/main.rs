@@ -10,6 +10,8 @@
 //!
 //! | module       | contents                                                                 |
 //! |--------------|--------------------------------------------------------------------------|
+//! | [`invocation`] | parses the command line; applies the default instance and key names  |
+//! | [`help`]     | examples, command groups and tips                                        |
 //! | [`manual`]   | completions and man pages, generated from the whole command tree         |
 //! | [`commands`] | one module per command group: its arguments, RPCs and result types       |
 //! | [`service`]  | RPC helpers that several commands share: lookups, retries, deadlines     |
@@ -39,6 +41,8 @@ extern crate twinkeep_cli_base;
 
 mod commands;
 mod context;
+mod help;
+mod invocation;
 mod manual;
 #[cfg(test)]
 mod reference;
@@ -51,7 +55,7 @@ mod ui;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::filter_fn;
@@ -64,6 +68,7 @@ use crate::commands::{
     key, migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
+use crate::invocation::{Invocation, requested_format};
 use crate::ui::exit;
 
 /// Command-line client for Twinkeep, a two-zone key management service.
@@ -81,6 +86,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Show the cluster's zones, nodes and health. The same as `cluster status`.
+    Status,
+    /// Show your caller name, roles and policies. The same as `access whoami`.
+    Whoami,
     /// Create and manage keys.
     #[command(subcommand)]
     Key(key::Key),
@@ -95,16 +104,23 @@ enum Command {
     /// Record the region, VPCs and vSwitches that instances are enabled in.
     #[command(subcommand)]
     Network(network::Network),
-    /// Encrypt, decrypt, sign, and generate MACs, data keys and random bytes.
+    /// Sign, generate MACs and data keys, and encrypt small values. For files, use `twinkeep encrypt`.
     #[command(subcommand)]
     Crypto(crypto::Crypto),
     Encrypt(file::Encrypt),
     Decrypt(file::Decrypt),
     Rewrap(file::Rewrap),
-    /// Create and manage instances.
+    /// Manage instances, each of which holds the keys and secrets of one team.
+    ///
+    /// A new software instance serves at once. Give callers access to it with `twinkeep access grant`.
+    /// `enable` is optional, and limits the instance to callers in its VPCs.
     #[command(subcommand)]
     Instance(instance::Instance),
     /// Manage callers' roles, policies and credentials.
+    ///
+    /// A caller is a name, such as `billing`, and need not be created. It needs a credential, such as a
+    /// certificate or a token, and a role or a policy. A call is allowed if a role or a policy allows it
+    /// and no policy denies it. The values of secrets need a policy.
     #[command(subcommand)]
     Access(access::Access),
     /// Manage access points and client keys for Alibaba Cloud's instance API.
@@ -136,13 +152,13 @@ enum Command {
     /// Manage and switch between cluster contexts.
     #[command(subcommand)]
     Context(commands::context::Contexts),
+    Setup(cluster::Setup),
     /// Initialize a cluster on a fresh node.
     Init(init::Init),
-    /// Verify recovery bundles.
+    /// An older name for `recover verify-bundle`.
     #[command(subcommand)]
     Recovery(offline::Recovery),
-    /// Recover a cluster after permanent quorum loss, or admin access after losing every admin
-    /// certificate.
+    /// Recover from permanent quorum loss, or from the loss of every admin certificate.
     #[command(subcommand)]
     Recover(recover::Recover),
     /// Generate operator keys, approve orders, and change the operators.
@@ -160,26 +176,14 @@ enum Command {
     Man(manual::Man),
 }
 
-/// Returns the hint for a resource that a command does not find.
-const fn not_found_hint(command: &Command) -> Option<&'static str> {
-    match command {
-        // The errors about these groups' own resources name their list commands.
-        Command::Zone(_) => None,
-        Command::Access(_) | Command::AccessPoint(_) => {
-            Some("for an instance or a key, see `twinkeep instance list` or `twinkeep key list`")
-        }
-        Command::Secret(_) => Some(
-            "list secrets with `twinkeep secret list`, their versions and stages with `twinkeep secret \
-             versions NAME`, and instances with `twinkeep instance list`",
-        ),
-        _ => Some(exit::LIST_RESOURCES),
-    }
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Arguments { context, command } = Arguments::parse();
-    let level = if matches!(command, Command::Agent(_)) { Level::INFO } else { Level::ERROR };
+    let words: Vec<_> = std::env::args_os().collect();
+    let invocation = match Invocation::parse(words.clone()) {
+        Ok(invocation) => invocation,
+        Err(error) => return exit::report_usage(&error, requested_format(&words)),
+    };
+    let level = if invocation.group() == "agent" { Level::INFO } else { Level::ERROR };
     let filter = EnvFilter::builder().with_default_directive(level.into());
     tracing_subscriber::fmt()
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
@@ -188,15 +192,17 @@ async fn main() -> ExitCode {
         .finish()
         .with(filter_fn(|event| may_log(event.target(), *event.level() > Level::INFO)))
         .init();
-    let not_found = not_found_hint(&command);
-    match run(&context.with_environment(), command).await {
-        Ok(code) => code,
-        Err(error) => exit::report(&error, not_found),
-    }
+    run(&invocation).await.unwrap_or_else(|error| {
+        exit::report(&error, invocation.context.format(), |call| invocation.hint(call))
+    })
 }
 
-async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
+async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
+    let context = &invocation.context;
+    let command = Box::pin(invocation.resolve()).await?;
     match command {
+        Command::Status => return cluster::Cluster::STATUS.run(context).await,
+        Command::Whoami => access::Access::WHOAMI.run(context).await?,
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,
         Command::Secret(command) => command.run(context).await?,
@@ -221,6 +227,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Seal(command) => command.run(context).await?,
         Command::Audit(command) => return command.run(context).await,
         Command::Context(command) => command.run(context)?,
+        Command::Setup(command) => return Box::pin(command.run(context)).await,
         Command::Init(command) => command.run(context.format()).await?,
         Command::Recovery(command) => return command.run(context.format()),
         Command::Recover(command) => return command.run(context).await,
@@ -233,14 +240,16 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
             return Box::pin(drill).await;
         }
         Command::Testbed(command) => command.run()?,
-        Command::Completions(command) => command.run(&mut Arguments::command())?,
-        Command::Man(command) => command.run(context.format(), Arguments::command())?,
+        Command::Completions(command) => command.run(&mut help::command())?,
+        Command::Man(command) => command.run(context.format(), help::command())?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
 
     #[test]
@@ -250,8 +259,10 @@ mod tests {
 
     #[test]
     fn missing_version_of_a_secret_leads_to_its_versions() {
-        let arguments = Arguments::parse_from(["twinkeep", "secret", "get", "db", "--stage", "x"]);
-        assert!(not_found_hint(&arguments.command).unwrap().contains("secret versions"));
+        let words = ["twinkeep", "secret", "get", "db", "--stage", "x"].map(Into::into);
+        let error = twinkeep_client::Error::NotFound(String::new());
+        let hint = Invocation::parse(words.into()).unwrap().hint(&error).unwrap();
+        assert!(hint.contains("secret versions") && !hint.contains("key list"), "{hint}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! a built copy.
 
 use clap::builder::StyledStr;
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command};
 
 const INTRODUCTION: &str = "\
 # CLI reference
@@ -57,6 +57,8 @@ fn list_item(argument: &Arg) -> String {
             note("Default", defaults.map(|value| value.display().to_string()).collect());
         }
     }
+    let aliases = argument.get_visible_aliases().unwrap_or_default();
+    note("Also", aliases.iter().map(|name| format!("--{name}")).collect());
     note("Environment", argument.get_env().iter().map(|name| name.display().to_string()).collect());
     text + "\n"
 }
@@ -90,7 +92,7 @@ fn append_sections(page: &mut String, path: &str, command: &Command, built: &mut
 #[test]
 fn cli_reference_is_current() {
     let mut page = INTRODUCTION.to_owned();
-    let command = crate::Arguments::command();
+    let command = crate::help::command();
     let mut built = command.clone();
     built.build();
     append_sections(&mut page, "twinkeep", &command, &mut built);

@@ -8,6 +8,7 @@ mod doctor;
 mod drill;
 mod examples;
 mod files;
+mod first_use;
 mod operations;
 mod other_languages;
 mod pitfalls;

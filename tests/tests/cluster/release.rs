@@ -347,6 +347,11 @@ fn data_of_release_0_1_0_opens_whole() -> anyhow::Result<()> {
     let Some(fixture) = Fixture::unpack("0.1.0", &[])? else { return Ok(()) };
     fixture.check_cluster()?;
     fixture.check_audit_search()?;
+    // The ids of this release's keys differ from the UUIDs in their ARNs.
+    fixture.shell(
+        r#"arn=$(twinkeep key describe $(<first-key) | grep -o 'arn:.*')
+        twinkeep key describe "$arn" | grep -F $(<first-key)"#,
+    )?;
     fixture.check_restores()
 }
 

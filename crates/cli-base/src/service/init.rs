@@ -16,9 +16,10 @@ use crate::system::private::{private_folder, write_private};
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Parses the lifetime of new CAs.
-pub fn ca_lifetime_days(text: &str) -> Result<u32, &'static str> {
-    let days = text.parse().unwrap_or(u32::MAX);
-    twinkeep_core::ca::lifetime(days).map(|_| days)
+pub fn ca_lifetime_days(text: &str) -> Result<u32, String> {
+    let days = crate::ui::duration::days(0..=u32::MAX)(text)?;
+    twinkeep_core::ca::lifetime(days)?;
+    Ok(days)
 }
 
 /// Generates the administrator's key, initializes the cluster, and writes the key, certificate,

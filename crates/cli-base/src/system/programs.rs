@@ -9,6 +9,7 @@ use std::process::{ChildStdin, Command, ExitCode, Output, Stdio};
 
 use anyhow::{Context as _, bail};
 
+use crate::ui::failure::Failure;
 use crate::ui::output::{Format, document};
 
 /// Runs `twinkeepd` and hands on what it printed and how it ended. A document for programs has the text
@@ -56,6 +57,10 @@ fn run(
     }
     // Ended by a signal, it has no code.
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
+    if code != 0 && format.is_document() {
+        let message = "twinkeepd failed; its output above has the cause";
+        Failure { message, exit_code: code, ..Failure::default() }.print(format);
+    }
     Ok(ExitCode::from(code))
 }
 

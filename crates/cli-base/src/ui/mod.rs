@@ -1,5 +1,7 @@
-//! Output formats and the spelling of enum values.
+//! Output formats, durations and the spelling of enum values.
 
+pub mod duration;
+pub mod failure;
 pub mod names;
 pub mod output;
 pub mod yaml;

@@ -78,7 +78,7 @@ pub fn step_done(format: Format, result: &impl Serialize) -> anyhow::Result<()> 
     }
 }
 
-fn streamed(format: Format, result: &impl Serialize) -> anyhow::Result<String> {
+pub(super) fn streamed(format: Format, result: &impl Serialize) -> anyhow::Result<String> {
     Ok(match format {
         Format::Yaml => format!("---\n{}", yaml::document(&serde_json::to_value(result)?)),
         _ => safe_json(&serde_json::to_string(result)?) + "\n",

@@ -20,7 +20,7 @@ pub(crate) enum Alias {
     Update(Target),
     /// Delete an alias. Its key keeps working, and a Deny on the alias still applies to the key.
     Delete {
-        /// `alias/NAME`, or `INSTANCE/alias/NAME` if several instances have the name.
+        /// `NAME` or `alias/NAME`, or `INSTANCE/alias/NAME` if several instances have the name.
         alias: String,
     },
     /// Remove a key's former alias, so that a Deny on that name no longer applies to the key.
@@ -39,7 +39,7 @@ pub(crate) enum Alias {
 /// An alias and its key.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// `alias/` and up to 255 letters, digits, `-`, `_`, `.` and `/`. `INSTANCE/alias/NAME` requires the key to be in that instance.
+    /// Up to 255 letters, digits, `-`, `_`, `.` and `/`, with or without `alias/`. `INSTANCE/alias/NAME` requires the key to be in that instance.
     alias: String,
     /// The key's id or alias.
     #[arg(long)]

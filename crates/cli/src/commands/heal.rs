@@ -32,11 +32,10 @@ use crate::service::idempotent;
 use crate::service::status::from_leader;
 use crate::system::backup::keep_copy;
 use crate::system::programs::beside;
+use crate::ui::duration;
 use crate::ui::exit::Usage;
 use crate::ui::output::said;
 
-/// Longest wait for the new node to join and to catch up, in seconds: as long as its pass is good.
-const WAIT_S: u64 = 600;
 /// How long the leader may still report a node that has just exited as reachable.
 const REACHABILITY_LAG_MAX: Duration = Duration::from_secs(3);
 /// The pause between two polls of the cluster.
@@ -63,7 +62,8 @@ pub(crate) struct Heal {
     #[arg(long, value_name = "COMMAND", default_value = "systemctl start twinkeepd")]
     start: String,
     /// How long to wait for the new node to join and to catch up.
-    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S)]
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = duration::seconds(0..=u64::MAX))]
     wait: u64,
 }
 

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use serde::Serialize;
 use twinkeep_cli_base::service::init::{initialize, save_output};
 use twinkeep_client::{Error, Outcome};
-use twinkeep_core::ca;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_proto::local::v1::{InitRequest, Operator, Shamir, init_request};
 
 use crate::system::admin_socket;
 use crate::system::interrupt::Interrupts;
+use crate::ui::duration;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, show};
 use crate::ui::parse::ca_lifetime_days;
@@ -47,9 +47,10 @@ pub(crate) struct Init {
     /// The zone that may have a majority of the voters, in a cluster without a third site.
     #[arg(long, default_value = "")]
     preferred_zone: String,
-    /// How long a node may use keys after its last leader contact, 1000 to 60000 milliseconds. A
+    /// How long a node may use keys after its last leader contact, 1s to 60s. A
     /// disable waits this long for an unreachable node.
-    #[arg(long, default_value_t = 5000)]
+    #[arg(long = "freshness-lease", visible_alias = "freshness-lease-ms", value_name = "DURATION")]
+    #[arg(default_value = "5s", value_parser = duration::millis(0..=u32::MAX))]
     freshness_lease_ms: u32,
     /// `default` for round trips of up to 30 ms between nodes, or `wide-area` for a witness up to
     /// 200 ms away, with slower failover.
@@ -57,7 +58,8 @@ pub(crate) struct Init {
     timing_profile: TimingProfile,
     /// The lifetime of the cluster's CAs, 400 to 7300 days. `twinkeep cluster rotate-ca` replaces
     /// them.
-    #[arg(long, value_name = "DAYS", default_value_t = ca::LIFETIME_DAYS_DEFAULT, value_parser = ca_lifetime_days)]
+    #[arg(long = "ca-ttl", visible_alias = "ca-lifetime-days", value_name = "DURATION")]
+    #[arg(default_value = "3650d", value_parser = ca_lifetime_days)]
     ca_lifetime_days: u32,
     /// The initial cluster version, if nodes with an older release will join. Default: the newest
     /// version.
@@ -160,7 +162,7 @@ impl Show for Initialized {
              verify it:"
         )?;
         let bundle = folder.join("recovery-bundle");
-        writeln!(out, "  twinkeep recovery verify {} --identity <file>…", bundle.display())
+        writeln!(out, "  twinkeep recover verify-bundle {} --identity <file>…", bundle.display())
     }
 }
 

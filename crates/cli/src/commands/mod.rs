@@ -3,6 +3,7 @@
 //! Most groups are independent. The exceptions import in one direction, from left to right:
 //!
 //! - `console`, `heal`, `recover` → `cluster`
+//! - `recover` → `offline`
 //! - `cluster`, `instance` → `audit`
 //!
 //! Move anything else that two groups need to [`crate::service`], [`crate::system`] or

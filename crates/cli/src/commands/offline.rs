@@ -14,19 +14,23 @@ use crate::ui::output::Format;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Recovery {
     /// Decrypt a recovery bundle in a separate process and check that it can recover the cluster.
-    Verify {
-        /// The bundle.
-        bundle: PathBuf,
-        /// An operator's key file. Repeat until the bundle's threshold is met.
-        #[arg(long = "identity", required = true, value_name = "FILE")]
-        identities: Vec<PathBuf>,
-    },
+    Verify(VerifyBundle),
+}
+
+/// A recovery bundle and the keys that decrypt it.
+#[derive(Debug, clap::Args)]
+pub(crate) struct VerifyBundle {
+    /// The bundle.
+    bundle: PathBuf,
+    /// An operator's key file. Repeat until the bundle's threshold is met.
+    #[arg(long = "identity", required = true, value_name = "FILE")]
+    identities: Vec<PathBuf>,
 }
 
 impl Recovery {
     /// Runs the command.
     pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let Self::Verify { bundle, identities } = self;
+        let Self::Verify(VerifyBundle { bundle, identities }) = self;
         let mut arguments = vec!["recovery-verify".into(), bundle.into_os_string()];
         for identity in identities {
             arguments.extend(["--identity".into(), identity.into_os_string()]);

@@ -41,7 +41,7 @@ pub(crate) const DEV: &str = "dev";
 const NAME_LEN_MAX: usize = 64;
 
 /// One cluster and who calls it.
-#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
     #[serde(default)]
@@ -52,6 +52,9 @@ pub(crate) struct Config {
     pub(crate) private_key: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
+    /// The name or id of the instance for commands that name none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) instance: Option<String>,
 }
 
 /// A node to call.
@@ -86,6 +89,7 @@ struct Text {
     certificate: Option<PathBuf>,
     private_key: Option<PathBuf>,
     token_file: Option<PathBuf>,
+    instance: Option<String>,
 }
 
 impl File {
@@ -116,13 +120,19 @@ impl File {
             certificate,
             private_key,
             token_file,
+            instance,
         } = from_toml(text)?;
+        for name in contexts.values().flat_map(|config| &config.instance).chain(&instance) {
+            super::instance::parse(name)
+                .map_err(anyhow::Error::msg)
+                .context("`instance` is invalid")?;
+        }
         for name in contexts.keys() {
             check_name(name)?;
         }
         let others = zone.is_some() || root.is_some() || certificate.is_some();
         let Some(endpoints) = endpoints else {
-            if others || private_key.is_some() || token_file.is_some() {
+            if others || private_key.is_some() || token_file.is_some() || instance.is_some() {
                 bail!("`endpoints` is required with `root` and the other top-level settings");
             }
             return Ok(Self { current: current_context, unnamed: false, contexts });
@@ -130,7 +140,8 @@ impl File {
         if !contexts.is_empty() || current_context.is_some() {
             bail!("move the top-level cluster settings into `[contexts.{DEFAULT}]`");
         }
-        let config = Config { endpoints, zone, root, certificate, private_key, token_file };
+        let config =
+            Config { endpoints, zone, root, certificate, private_key, token_file, instance };
         let contexts = BTreeMap::from([(DEFAULT.to_owned(), config)]);
         Ok(Self { current: Some(DEFAULT.to_owned()), unnamed: true, contexts })
     }
@@ -261,6 +272,7 @@ mod tests {
             "endpoints = []\npassword = \"x\"\n",
             "endpoints = []\ncurrent-context = \"prod\"\n",
             "root = \"x\"\n",
+            "endpoints = []\ninstance = \"a/b\"\n",
             "[contexts.dev]\nendpoints = []\n",
             "[contexts.\"a b\"]\nendpoints = []\n",
             "[contexts.prod]\nendpoint = []\n",

@@ -16,6 +16,7 @@
 
 mod caller_files;
 pub(crate) mod file;
+pub(crate) mod instance;
 pub(crate) mod selection;
 
 use std::env;
@@ -27,6 +28,7 @@ use twinkeep_client::{BuildError, Client, Error};
 use twinkeep_dev::Layout;
 use twinkeep_pki::credential::CredentialError;
 
+use crate::ui::duration;
 use crate::ui::exit::{Advice, NEW_CERTIFICATE};
 use crate::ui::output::{Format, time};
 pub(crate) use caller_files::CallerFiles;
@@ -74,8 +76,8 @@ pub(crate) struct Context {
     /// Caller identity in a development cluster: `app` or `admin`.
     #[arg(long = "as", id = "as", global = true, value_name = "CALLER")]
     caller: Option<String>,
-    /// Call timeout, including retries; at most one day.
-    #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Call timeout, including retries, from 1s to 1d.
+    #[arg(long, global = true, value_name = "DURATION", value_parser = duration::seconds(1..=86_400_u64))]
     timeout: Option<u64>,
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t)]
@@ -134,6 +136,25 @@ impl Context {
         chosen.into_iter().flatten().chain(endpoints).collect()
     }
 
+    /// Returns ` --config FILE` if a file was chosen, for a command that is printed.
+    pub(crate) fn config_option(&self) -> String {
+        let option = |path: &PathBuf| format!(" --config {}", shell_word(&path.to_string_lossy()));
+        self.config.as_ref().map(option).unwrap_or_default()
+    }
+
+    /// Returns the name of the context in use.
+    pub(crate) fn name(&self) -> Option<String> {
+        Some(match self.selected().ok()?? {
+            Source::Named(name) => name,
+            Source::Dev(_) => DEV.to_owned(),
+        })
+    }
+
+    /// Returns the default instance. [`Self::client`] reports an unreadable context.
+    pub(crate) fn instance(&self) -> Option<String> {
+        self.load(None).ok()?.1.instance
+    }
+
     /// Creates the client.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(self.connect()?.0)
@@ -175,9 +196,10 @@ impl Context {
         }
         let addresses: Vec<_> = config.endpoints.iter().map(|node| node.address.clone()).collect();
         let certificate = config.certificate.clone().unwrap_or_default();
+        let builder = config.builder().request_ids(true);
         let built = match node_keys {
-            Some(keys) => config.builder().node_keys(keys).build(),
-            None => config.builder().build(),
+            Some(keys) => builder.node_keys(keys).build(),
+            None => builder.build(),
         };
         let mut client = built.map_err(|error| not_built(error, &certificate))?;
         if let Some(address) = self.pinned() {
@@ -360,6 +382,7 @@ impl Context {
             private_key: Some(callers.join(format!("{caller}.key"))),
             certificate: Some(certificate),
             token_file: None,
+            instance: instance::of_dev(layout)?,
         })
     }
 
@@ -372,6 +395,7 @@ impl Context {
             certificate: self.certificate.clone(),
             private_key: self.private_key.clone(),
             token_file: self.token_file.clone(),
+            instance: None,
         }
     }
 
@@ -389,6 +413,7 @@ impl Context {
                 false => given.endpoints,
             },
             zone: config.zone,
+            instance: config.instance,
             root: given.root.or(config.root),
             certificate: given.certificate.or(config.certificate).filter(|_| token_file.is_none()),
             private_key: given.private_key.or(config.private_key).filter(|_| token_file.is_none()),

@@ -1,5 +1,7 @@
 //! RPC helpers that several commands share.
 
 pub(crate) mod deadline;
+pub(crate) mod instance_names;
+pub(crate) mod key_names;
 
 pub(crate) use twinkeep_cli_base::service::{idempotent, lookup, status};

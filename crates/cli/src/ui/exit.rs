@@ -7,15 +7,13 @@ use std::process::ExitCode;
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{BuildError, Error, Outcome};
 
+use super::failure::Failure;
+use super::output::Format;
+
 /// How a caller gets a certificate.
 pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep access issue-certificate`; in a \
      development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order \
      --help`";
-
-/// The hint for a resource that was not found.
-pub(crate) const LIST_RESOURCES: &str = "list resources with `twinkeep key list`, `twinkeep secret list`, `twinkeep instance list`, \
-     `twinkeep network vswitch list`, `twinkeep database list`, `twinkeep cluster members` or \
-     `twinkeep zone list`";
 
 /// An error context: what failed, and a hint that only the call site knows.
 #[derive(Debug, Clone, Copy)]
@@ -55,17 +53,40 @@ impl fmt::Display for NotStarted {
 }
 
 /// Prints an error, what to do about it, and returns the exit code; see the table in `main.rs`.
-/// `not_found` is the command's hint for a missing resource.
-pub(crate) fn report(error: &anyhow::Error, not_found: Option<&'static str>) -> ExitCode {
+/// `command_hint` returns a hint for a failed call that depends on the command line.
+pub(crate) fn report(
+    error: &anyhow::Error,
+    format: Format,
+    command_hint: impl FnOnce(&Error) -> Option<String>,
+) -> ExitCode {
     // The reader of a stream has seen enough. Results that decide the exit code ignore a closed pipe instead (`output::show`).
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
-    eprintln!("twinkeep: {}", crate::ui::output::plain_lines(&format!("{error:#}")));
-    if let Some(hint) = hint(error, not_found) {
-        eprintln!("{hint}");
+    let call = error.chain().find_map(|cause| cause.downcast_ref::<Error>());
+    let hint = call.filter(|_| !error.is::<Advice>()).and_then(command_hint);
+    let reason = call.and_then(Error::reason).map(|reason| reason.as_str_name());
+    let failure = Failure {
+        message: &format!("{error:#}"),
+        reason: reason.map(|name| name.trim_start_matches("ERROR_REASON_")),
+        request_id: call.and_then(Error::request_id),
+        hint: hint.as_deref().or(advice(error)),
+        exit_code: code(error),
+    };
+    failure.print(format);
+    ExitCode::from(failure.exit_code)
+}
+
+/// Prints the help, the version or an error of the argument parser.
+pub(crate) fn report_usage(error: &clap::Error, format: Format) -> ExitCode {
+    if !(error.use_stderr() && format.is_document()) {
+        error.exit();
     }
-    ExitCode::from(code(error))
+    let text = error.to_string();
+    let text = text.trim_start_matches("error: ");
+    let (message, hint) = text.split_once("\n\n").unwrap_or((text, "see `--help`"));
+    Failure { message, hint: Some(hint.trim()), exit_code: 2, ..Failure::default() }.print(format);
+    ExitCode::from(2)
 }
 
 pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
@@ -100,13 +121,6 @@ fn code(error: &anyhow::Error) -> u8 {
         Error::Other { outcome: Outcome::Unknown, .. } => 6,
         _ => 1,
     }
-}
-
-fn hint(error: &anyhow::Error, not_found: Option<&'static str>) -> Option<&'static str> {
-    let is_not_found = |cause: &(dyn std::error::Error + 'static)| {
-        matches!(cause.downcast_ref::<Error>(), Some(Error::NotFound(_)))
-    };
-    advice(error).or(not_found.filter(|_| error.chain().any(is_not_found)))
 }
 
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
@@ -256,16 +270,6 @@ mod tests {
         assert_eq!(advice(&error), Some("use the socket"));
         assert_eq!(format!("{error:#}"), "not unsealed: gone");
         assert_eq!(code(&error), 4);
-    }
-
-    #[test]
-    fn hint_for_a_missing_resource_depends_on_the_command_and_not_on_the_message() {
-        for message in ["gone", "gone; see `twinkeep key list`"] {
-            let error = anyhow::Error::from(Error::NotFound(message.to_owned()));
-            assert_eq!(hint(&error, Some(LIST_RESOURCES)), Some(LIST_RESOURCES));
-            assert_eq!(hint(&error, None), None);
-        }
-        assert_eq!(hint(&anyhow::anyhow!("not found"), Some(LIST_RESOURCES)), None);
     }
 
     #[test]

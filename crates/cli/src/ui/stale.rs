@@ -10,9 +10,10 @@ pub(crate) struct WhenStale {
     /// one freshness lease.
     #[arg(long, conflicts_with = "grace_s")]
     fail_closed: bool,
-    /// Allow key use for this many seconds on a node without leader contact, at most one day.
+    /// Allow key use for this long on a node without leader contact, at most one day.
     /// Default: one hour, if neither the key nor its instance sets a policy.
-    #[arg(long)]
+    #[arg(long = "grace", visible_alias = "grace-s", value_name = "DURATION")]
+    #[arg(value_parser = super::duration::seconds(0..=u32::MAX))]
     grace_s: Option<u32>,
 }
 
@@ -25,6 +26,17 @@ impl WhenStale {
             (false, None) => return None,
         };
         Some(v1::WhenStale { choice: Some(choice) })
+    }
+}
+
+/// The JSON value for a key without its own choice. Programs compare it.
+pub(crate) const INHERITED: &str = "as its instance says";
+
+/// Explains the result of [`words`] in a table.
+pub(crate) fn sentence(words: &str) -> String {
+    match words {
+        INHERITED => "inherited from the instance".to_owned(),
+        _ => format!("{words} on a node that has lost contact with the leader"),
     }
 }
 

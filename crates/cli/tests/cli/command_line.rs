@@ -54,6 +54,51 @@ fn usage_error_lists_valid_values_and_exits_with_2() {
 }
 
 #[test]
+fn common_guesses_lead_to_the_command_that_was_meant() {
+    let folder = tempfile::tempdir().unwrap();
+    for (line, meant) in [
+        ("key delete orders", "key schedule-deletion"),
+        ("instance delete shop", "instance release"),
+        ("access list --key orders", "access who-can"),
+    ] {
+        let text = said(&twinkeep(folder.path(), &line.split(' ').collect::<Vec<_>>()));
+        assert!(text.contains(meant) && !text.contains("delete-material"), "{text}");
+    }
+}
+
+#[test]
+fn plain_number_needs_the_flag_that_names_its_unit() {
+    let folder = tempfile::tempdir().unwrap();
+    for (flag, words) in [
+        ("--days 60", "no cluster is configured"),
+        ("--ttl 12h", "no cluster is configured"),
+        ("--ttl 60", "needs a unit"),
+        ("--ttl=60", "needs a unit"),
+        ("--ttl 398d", "397d"),
+    ] {
+        let line = format!("access issue-certificate ann --out ann {flag}");
+        let text = said(&twinkeep(folder.path(), &line.split(' ').collect::<Vec<_>>()));
+        assert!(text.contains(words), "{flag}: {text}");
+    }
+}
+
+#[test]
+fn local_errors_are_json_on_standard_error() {
+    let folder = tempfile::tempdir().unwrap();
+    for (line, code, words) in [
+        ("--output json key list", 1, "no cluster is configured"),
+        ("key create --spec DES --output=json", 2, "AES_256"),
+        ("key describe arn:aws:s3:::bucket --output json", 2, "ARN"),
+    ] {
+        let output = twinkeep(folder.path(), &line.split(' ').collect::<Vec<_>>());
+        let document: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
+        assert!(output.stdout.is_empty() && output.status.code() == Some(code), "{output:?}");
+        assert_eq!(document["error"]["exit_code"], code);
+        assert!(document["error"]["message"].as_str().unwrap().contains(words), "{document}");
+    }
+}
+
+#[test]
 fn empty_key_does_not_turn_the_check_of_a_ciphertexts_key_off() {
     let folder = tempfile::tempdir().unwrap();
     for command in [

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use tokio::time::{sleep, sleep_until};
 use twinkeep_cli_base::service::status::from_leader;
 use twinkeep_cli_base::system::interrupt::{Interrupts, Stop};
+use twinkeep_cli_base::ui::duration;
 use twinkeep_cli_base::ui::output::{Format, replace, show};
 use twinkeep_client::Client;
 use twinkeep_core::timing::TimingProfile;
@@ -57,7 +58,8 @@ pub struct ZoneLoss {
     #[arg(long, value_enum, default_value_t = LossMode::Kill)]
     how: LossMode,
     /// Outage duration, 2 to 600 seconds.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=600))]
+    #[arg(long = "duration", visible_alias = "seconds", value_name = "DURATION")]
+    #[arg(default_value = "5s", value_parser = duration::seconds(2..=600_u64))]
     seconds: u64,
     /// Total calls per second from both applications, 10 to 20000.
     #[arg(long, value_name = "CALLS", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=20_000))]

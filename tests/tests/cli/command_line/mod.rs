@@ -91,10 +91,11 @@ fn walk(path: &[String]) -> anyhow::Result<Vec<String>> {
     Ok(all)
 }
 
-/// Reads the names under `Commands:`.
+/// Reads the names under `Commands:`, or under headings such as `Basic commands:`.
 fn subcommands(help: &str) -> Vec<String> {
-    let list = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = list.take_while(|line| !line.is_empty());
+    let sections = help.split("\n\n").filter_map(|section| section.split_once(":\n"));
+    let lists = sections.filter(|(heading, _)| heading.to_lowercase().ends_with("commands"));
+    let names = lists.flat_map(|(_, list)| list.lines());
     // The continuation line of a summary is indented further.
     let names = names.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next());

@@ -391,9 +391,6 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
     // Connecting takes longer than a request may.
     std::fs::write(cluster.path("proxy/fault"), "slow-handshake")?;
     let shown = cluster.succeeds(&format!("{ADMIN} instance external connect ext --proxy-timeout-ms 500 --proxy-ca proxy/ca.pem --secret-file secret"))?;
-    ensure!(
-        shown.contains("raise --proxy-timeout-ms") && shown.contains("\nfingerprint"),
-        "{shown}"
-    );
+    ensure!(shown.contains("raise --proxy-timeout") && shown.contains("\nfingerprint"), "{shown}");
     recovers()
 }

@@ -23,7 +23,7 @@ pub(crate) enum Command {
         /// The caller's name. The AccessKey has this caller's roles.
         caller: String,
         /// Write the secret to this new file, with mode 0600, instead of showing it.
-        #[arg(long, value_name = "FILE")]
+        #[arg(short = 'o', long = "out", visible_alias = "secret-file", value_name = "FILE")]
         secret_file: Option<PathBuf>,
     },
     /// List AccessKeys, without their secrets.
@@ -46,11 +46,9 @@ impl Command {
             Self::Create { caller, secret_file } => {
                 if let Some(path) = secret_file.as_ref().filter(|path| !is_stream(path)) {
                     if path.exists() {
-                        return Err(Usage(format!(
-                            "--secret-file: {} exists; choose another file",
-                            shown(path)
-                        ))
-                        .into());
+                        return Err(
+                            Usage(format!("{} exists; choose another file", shown(path))).into()
+                        );
                     }
                     // The secret cannot be fetched again, so the file is tested first.
                     replace(path, b"", 0o600)?;

@@ -16,7 +16,9 @@ use super::defaults::Defaults;
 use super::outcome::outcome;
 use super::policies::Holder;
 use crate::context::Context;
+use crate::service::instance_names;
 use crate::system::private::{private_folder, write_private};
+use crate::ui::duration;
 use crate::ui::effect::PendingNodes;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
@@ -42,9 +44,10 @@ pub(crate) enum Command {
         /// Write a new key and its certificate to this directory instead.
         #[arg(long, value_name = "FOLDER")]
         out: Option<PathBuf>,
-        /// Validity in days. Default and maximum: that of the current certificate.
-        #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=397))]
-        days: Option<u64>,
+        /// How long it is valid. Default and maximum: that of the current certificate.
+        #[arg(long = "ttl", visible_alias = "days", value_name = "DURATION")]
+        #[arg(value_parser = certificate_ttl_s)]
+        ttl_s: Option<u64>,
     },
     /// Create a bearer token for a caller. It is shown only once.
     CreateToken {
@@ -78,8 +81,17 @@ pub(crate) struct Filter {
     all: bool,
 }
 
+/// Reads a certificate's validity in seconds. A plain number, from `--days`, counts days.
+pub(super) fn certificate_ttl_s(text: &str) -> Result<u64, &'static str> {
+    let seconds = match text.trim().parse::<u64>() {
+        Ok(days) => days.saturating_mul(86_400),
+        Err(_) => duration::parse(text)?.as_secs(),
+    };
+    (1..=397 * 86_400).contains(&seconds).then_some(seconds).ok_or("must be 1s to 397d")
+}
+
 fn lifetime(text: &str) -> Result<Duration, &'static str> {
-    humantime::parse_duration(text)
+    duration::parse(text)
         .ok()
         .filter(|time| time.as_secs() > 0)
         .ok_or("write a duration of at least a second, such as 15m, 12h or 30d")
@@ -89,12 +101,12 @@ impl Command {
     pub(super) async fn run(self, client: &Client, context: &Context) -> anyhow::Result<()> {
         let format = context.format();
         match self {
-            Self::Whoami => show(
-                format,
-                &Identity::of(
-                    client.get_caller_identity(v1::GetCallerIdentityRequest::default()).await?,
-                ),
-            ),
+            Self::Whoami => {
+                let caller =
+                    client.get_caller_identity(v1::GetCallerIdentityRequest::default()).await?;
+                instance_names::load(client, format).await;
+                show(format, &Identity::of(caller))
+            }
             Self::ListCertificates(filter) => {
                 show(format, &filter.list(client, v1::CredentialType::Certificate).await?)
             }
@@ -124,8 +136,8 @@ impl Command {
                 }
                 show(format, outcome!(response, Listed::of(response.certificates)))
             }
-            Self::RenewCertificate { out, days } => {
-                show(format, &renew(client, context, out, days.unwrap_or(0) * 86_400).await?)
+            Self::RenewCertificate { out, ttl_s } => {
+                show(format, &renew(client, context, out, ttl_s.unwrap_or(0)).await?)
             }
             Self::CreateToken { caller, ttl, description, out } => {
                 let out = named_file(out.as_deref());
@@ -156,7 +168,8 @@ impl Command {
                     &Created {
                         credential,
                         token: out.is_none().then_some(response.token),
-                        defaults: Defaults::of(response.default_instance_ids),
+                        defaults: Defaults::named(client, format, response.default_instance_ids)
+                            .await,
                         pending: Some(PendingNodes::of(response.pending_node_ids)),
                         files: Vec::new(),
                     },

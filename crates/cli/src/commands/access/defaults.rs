@@ -7,6 +7,7 @@ use twinkeep_client::{Client, v1};
 
 use super::not_empty;
 use super::outcome::outcome;
+use crate::service::instance_names;
 use crate::ui::output::{Format, Show, show};
 
 #[derive(Debug, clap::Args)]
@@ -30,6 +31,7 @@ impl Set {
         };
         let response = client.set_default_instances(request).await?;
         let defaults = Defaults::of(response.binding.unwrap_or_default().default_instance_ids);
+        instance_names::load(client, format).await;
         show(format, outcome!(response, Changed { caller: self.caller, defaults }))
     }
 }
@@ -45,12 +47,21 @@ impl Defaults {
     pub(super) const fn of(default_instance_ids: Vec<String>) -> Self {
         Self { default_instance_ids }
     }
+
+    /// As [`Self::of`], and looks up the instances' names.
+    pub(super) async fn named(client: &Client, format: Format, ids: Vec<String>) -> Self {
+        if !ids.is_empty() {
+            instance_names::load(client, format).await;
+        }
+        Self::of(ids)
+    }
 }
 
 impl Show for Defaults {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         self.default_instance_ids.iter().try_for_each(|id| {
-            writeln!(out, "default      {id} (unqualified names resolve in this instance)")
+            let id = instance_names::label(id);
+            writeln!(out, "default      {id}: unqualified names resolve in this instance")
         })
     }
 }

@@ -7,6 +7,8 @@ mod defaults;
 mod jwt_issuers;
 mod outcome;
 mod policies;
+pub(crate) mod vault_file;
+pub(crate) mod vault_policy;
 mod who_can;
 
 use std::io::{self, Write};
@@ -21,7 +23,7 @@ pub(crate) use self::access_points::AccessPoint;
 pub(crate) use self::credentials::read_certificates;
 use self::defaults::Defaults;
 use crate::context::{CallerFiles, Context};
-use crate::service::lookup;
+use crate::service::{instance_names, lookup};
 use crate::system::private::{private_folder, write_private};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named;
@@ -37,7 +39,7 @@ pub(crate) enum Access {
     Grant(Change),
     /// Revoke a role from a caller. Fails if the caller has the role only in another scope.
     Revoke(Revoke),
-    /// List role grants.
+    /// List role grants. For the callers of one key or secret, use `who-can`.
     List,
     /// Set the instances in which a caller's unqualified aliases and secret names resolve.
     SetDefaultInstances(defaults::Set),
@@ -66,9 +68,10 @@ pub(crate) struct Issue {
     /// locally.
     #[arg(long, value_name = "FILE")]
     csr: Option<PathBuf>,
-    /// Certificate validity in days, at most 397.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=397), default_value_t = 30)]
-    days: u64,
+    /// How long it is valid, such as 12h or 90d; at most 397 days.
+    #[arg(long = "ttl", visible_alias = "days", value_name = "DURATION")]
+    #[arg(default_value = "30d", value_parser = credentials::certificate_ttl_s)]
+    ttl_s: u64,
 }
 
 /// The role to grant, its caller and its scope.
@@ -119,6 +122,9 @@ fn not_empty(text: &str) -> Result<String, &'static str> {
 }
 
 impl Access {
+    /// `twinkeep whoami`.
+    pub(crate) const WHOAMI: Self = Self::Credentials(credentials::Command::Whoami);
+
     /// Runs the command.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
@@ -144,6 +150,7 @@ impl Access {
             Self::SetDefaultInstances(set) => return set.run(&client, context.format()).await,
             Self::List => all(&client).await?,
         };
+        instance_names::load(&client, context.format()).await;
         let bindings = bindings.iter().map(Binding::of).collect();
         show(context.format(), &Bindings { bindings, durability, revoked: None })
     }
@@ -199,6 +206,7 @@ impl Revoke {
             ..Default::default()
         };
         let response = client.revoke_roles(request).await?;
+        instance_names::load(client, context.format()).await;
         let left = response.binding.iter().flat_map(|binding| &binding.grants);
         let left: Vec<_> = left.filter(|grant| self.names(grant.role)).map(Grant::of).collect();
         let policy_count = before.as_ref().and_then(|before| before.policy_count);
@@ -294,7 +302,7 @@ impl Issue {
         let request = v1::IssueCallerCertificateRequest {
             caller: self.caller.clone(),
             csr_pem,
-            lifetime_s: self.days.saturating_mul(24 * 3600),
+            lifetime_s: self.ttl_s,
             ..Default::default()
         };
         let response = client.issue_caller_certificate(request).await;
@@ -314,7 +322,8 @@ impl Issue {
         if context.is_none() {
             eprintln!("twinkeep: {} exists and was not changed", files.path("toml").display());
         }
-        let defaults = Defaults::of(response.default_instance_ids);
+        let defaults =
+            Defaults::named(client, issuer.format(), response.default_instance_ids).await;
         Ok(Issued { caller, certificate, private_key, root, not_after, defaults, context, options })
     }
 }
@@ -467,10 +476,10 @@ impl Binding {
         let none = (self.grants.is_empty() && policies.is_none())
             .then(|| [self.caller.clone(), "none".to_owned(), String::new()]);
         let defaults = self.defaults.default_instance_ids.iter();
-        let defaults =
-            defaults.map(|id| [self.caller.clone(), "default instance".to_owned(), id.clone()]);
-        let row =
-            |grant: &Grant| [self.caller.clone(), grant.role.to_owned(), grant.scope().to_owned()];
+        let defaults = defaults.map(|id| {
+            [self.caller.clone(), "default instance".to_owned(), instance_names::label(id)]
+        });
+        let row = |grant: &Grant| [self.caller.clone(), grant.role.to_owned(), grant.scope()];
         self.grants.iter().map(row).chain(policies).chain(none).chain(defaults).collect()
     }
 }
@@ -488,11 +497,11 @@ impl Grant {
         format!("{} in {}", self.role, self.scope())
     }
 
-    fn scope(&self) -> &str {
+    fn scope(&self) -> String {
         [&self.key_id, &self.instance_id]
             .into_iter()
             .find(|id| !id.is_empty())
-            .map_or("the whole cluster", String::as_str)
+            .map_or_else(|| "the whole cluster".to_owned(), |id| instance_names::label(id))
     }
 }
 

@@ -8,6 +8,7 @@ use twinkeep_client::{Client, Error, v1};
 use super::delivery::Scope;
 use super::values::duration;
 use crate::context::Context;
+use crate::service::instance_names;
 use crate::ui::names::Named as _;
 use crate::ui::output::size;
 use crate::ui::output::{Show, columns, plain, show, time};
@@ -73,8 +74,8 @@ impl Destination {
         }
     }
 
-    fn scope(&self) -> &str {
-        self.instance_id.as_deref().unwrap_or("whole cluster")
+    fn scope(&self) -> String {
+        instance_names::label(self.instance_id.as_deref().unwrap_or("whole cluster"))
     }
 
     fn state(&self) -> &'static str {
@@ -171,7 +172,10 @@ pub(super) async fn show_status(context: &Context, scope: &Scope) -> anyhow::Res
     let describe = |node: Client| async move {
         Ok(node.any_state().describe_audit(request.clone()).await?.destinations)
     };
-    show(context.format(), &Status::of(context.client()?.at_every_node(describe).await?))
+    let client = context.client()?;
+    let status = Status::of(client.at_every_node(describe).await?);
+    instance_names::load(&client, context.format()).await;
+    show(context.format(), &status)
 }
 
 #[derive(Debug, Serialize)]
@@ -182,7 +186,7 @@ struct Destinations {
 impl Show for Destinations {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |one: &Destination| {
-            [one.scope(), one.state(), &one.access_key_id, &one.bucket].map(str::to_owned)
+            [one.scope().as_str(), one.state(), &one.access_key_id, &one.bucket].map(str::to_owned)
         };
         match &self.destinations[..] {
             [] => writeln!(out, "{NONE}"),
@@ -196,8 +200,9 @@ impl Show for Destinations {
 }
 
 pub(super) async fn show_destinations(context: &Context) -> anyhow::Result<()> {
-    let all =
-        context.client()?.describe_audit(v1::DescribeAuditRequest::default()).await?.destinations;
+    let client = context.client()?;
+    let all = client.describe_audit(v1::DescribeAuditRequest::default()).await?.destinations;
+    instance_names::load(&client, context.format()).await;
     show(
         context.format(),
         &Destinations { destinations: all.into_iter().map(Destination::of).collect() },

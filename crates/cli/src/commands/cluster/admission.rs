@@ -19,6 +19,7 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::OrderFile;
 use twinkeep_pki::input;
 
+use crate::ui::duration;
 use crate::ui::output::{Format, Sink, document, time};
 
 /// The maximum lifetime of an order, in seconds: a minute below the cluster's limit, to allow for
@@ -41,12 +42,8 @@ pub(crate) struct Order {
     #[arg(long)]
     zone: ZoneName,
     /// Time allowed for operator approval. Once admitted, the node has ten minutes to join.
-    #[arg(
-        long,
-        value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(1..=LIFETIME_S_MAX),
-        default_value_t = LIFETIME_S
-    )]
+    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
+    #[arg(default_value = "8h", value_parser = duration::seconds(1..=LIFETIME_S_MAX))]
     lifetime: u64,
     #[command(flatten)]
     sink: Sink,

@@ -18,6 +18,7 @@ use twinkeep_sysmem::signal::Signals;
 use super::diagram::sign;
 use super::status::{Status, Zone};
 use crate::context::Context;
+use crate::ui::duration;
 use crate::ui::output::{Format, Show, plain, show_next, time};
 use crate::ui::screen::Screen;
 
@@ -39,7 +40,7 @@ const REST_OF_SCREEN: &str = "\u{1b}[J";
 #[derive(Debug, clap::Args)]
 pub(crate) struct Watch {
     /// Polling interval.
-    #[arg(long, short, value_name = "SECONDS", value_parser = seconds, default_value = "1")]
+    #[arg(long, short, value_name = "DURATION", value_parser = seconds, default_value = "1s")]
     interval: Duration,
     /// Exit after this many polls. Default: run until interrupted. A count of 1 prints a single
     /// line.
@@ -48,7 +49,8 @@ pub(crate) struct Watch {
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of seconds"))?;
+    let seconds: f64 =
+        text.parse().or_else(|_| duration::parse(text).map(|time| time.as_secs_f64()))?;
     match (INTERVAL_MIN_S..=INTERVAL_MAX_S).contains(&seconds) {
         true => Ok(Duration::from_secs_f64(seconds)),
         false => Err(format!("must be {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds")),

@@ -10,7 +10,8 @@ use crate::context::file::{Config, DEFAULT, Endpoint, File};
 use crate::ui::output::replace;
 
 /// Fields of a cluster in a file without names.
-const FIELDS: [&str; 5] = ["endpoints", "zone", "root", "certificate", "private-key"];
+const FIELDS: [&str; 7] =
+    ["endpoints", "zone", "root", "certificate", "private-key", "token-file", "instance"];
 
 /// A configuration file that is being changed.
 pub(crate) struct Edit {
@@ -63,6 +64,9 @@ impl Edit {
         if let Some(zone) = &given.zone {
             table.insert("zone", value(zone));
         }
+        if let Some(instance) = &given.instance {
+            table.insert("instance", value(instance));
+        }
         let files = [
             ("root", &given.root),
             ("certificate", &given.certificate),
@@ -83,6 +87,15 @@ impl Edit {
             let text =
                 path.to_str().with_context(|| format!("{} is not a text file", path.display()))?;
             table.insert(field, value(text));
+        }
+        Ok(())
+    }
+
+    /// Removes a context's default instance.
+    pub(crate) fn remove_instance(&mut self, name: &str) -> anyhow::Result<()> {
+        let context = contexts(&mut self.document)?.get_mut(name);
+        if let Some(table) = context.and_then(Item::as_table_like_mut) {
+            table.remove("instance");
         }
         Ok(())
     }

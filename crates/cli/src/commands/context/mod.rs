@@ -1,6 +1,6 @@
 //! `twinkeep context …`: manages named clusters and callers.
 
-mod edit;
+pub(super) mod edit;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use self::edit::Edit;
 use crate::context::file::{Config, DEV, File, check_name};
-use crate::context::{Context, Source};
+use crate::context::{Context, Source, instance};
 use crate::ui::output::{Show, columns, plain, said, show};
 
 /// Names clusters and switches between them.
@@ -36,6 +36,13 @@ pub(crate) enum Contexts {
         /// This machine's zone. Nodes in this zone are tried first.
         #[arg(long)]
         zone: Option<String>,
+        /// The default instance for keys, aliases, secrets and databases, by name or id. It does not
+        /// limit grants, callers' policies or audit searches. The context `dev` can have one too.
+        #[arg(long, value_parser = instance::parse)]
+        instance: Option<String>,
+        /// Remove the default instance.
+        #[arg(long, conflicts_with = "instance")]
+        no_instance: bool,
     },
     /// Remove a context. The files that it refers to are kept.
     Remove {
@@ -55,7 +62,9 @@ impl Contexts {
                 return show(format, &Shown::of(source, config));
             }
             Self::Use { name } => select(context, &name)?,
-            Self::Set { name, zone } => set(context, &name, zone)?,
+            Self::Set { name, zone, instance, no_instance } => {
+                set(context, &name, &Config { zone, instance, ..context.given() }, no_instance)?
+            }
             Self::Remove { name } => remove(context, &name)?,
         };
         said(format, message)
@@ -94,15 +103,25 @@ fn select(context: &Context, name: &str) -> anyhow::Result<String> {
     })
 }
 
-fn set(context: &Context, name: &str, zone: Option<String>) -> anyhow::Result<String> {
+fn set(context: &Context, name: &str, given: &Config, no_instance: bool) -> anyhow::Result<String> {
+    if name == DEV
+        && (given.instance.is_some() || no_instance)
+        && (Config { instance: None, ..given.clone() }) == Config::default()
+        && let (Some(Source::Dev(layout)), _) = context.load(Some(DEV))?
+    {
+        instance::set_dev(&layout, given.instance.as_deref())?;
+        return Ok(format!("context {DEV} is saved"));
+    }
     check_name(name)?;
-    let given = Config { zone, ..context.given() };
     let known = File::read_if_there(&context.file_path()?)?.contexts.contains_key(name);
     if !known && given.endpoints.is_empty() {
         bail!("a new context needs an endpoint: add `--endpoint ADDRESS:PORT`");
     }
     change(context, |edit| {
-        edit.set(name, &given)?;
+        edit.set(name, given)?;
+        if no_instance {
+            edit.remove_instance(name)?;
+        }
         if edit.current().is_none() {
             edit.make_current(name);
             return Ok(format!("context {name} is saved and is now the current context"));
@@ -201,7 +220,8 @@ impl Shown {
 
 impl Show for Shown {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Config { endpoints, zone, root, certificate, private_key, token_file } = &self.config;
+        let Config { endpoints, zone, root, certificate, private_key, token_file, instance } =
+            &self.config;
         writeln!(out, "context      {}", self.name)?;
         for endpoint in endpoints {
             let zone = endpoint.zone.as_ref().map(|zone| format!(" in zone {zone}"));
@@ -209,6 +229,9 @@ impl Show for Shown {
         }
         if let Some(zone) = zone {
             writeln!(out, "own zone     {zone}")?;
+        }
+        if let Some(instance) = instance {
+            writeln!(out, "instance     {instance}")?;
         }
         for (what, path) in [
             ("root        ", root),

@@ -18,7 +18,7 @@ const PEM_COLUMNS: usize = 64;
 #[derive(Debug, clap::Args)]
 pub(crate) struct PublicKey {
     /// The keys.
-    #[arg(required = true)]
+    #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
     #[command(flatten)]
     out: Out,

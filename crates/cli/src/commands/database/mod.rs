@@ -11,6 +11,7 @@ use twinkeep_client::{Client, v1};
 use self::view::{Described, Listed};
 use super::access::read_certificates;
 use crate::context::Context;
+use crate::service::instance_names;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
 use crate::ui::output::{said, show};
@@ -111,7 +112,11 @@ impl Database {
                 show(format, &settings.put(&client, new).await?)
             }
             Self::Update(update) => show(format, &update.run(&client).await?),
-            Self::Describe(which) => show(format, &Described::of(which.load(&client).await?, None)),
+            Self::Describe(which) => {
+                let connection = which.load(&client).await?;
+                instance_names::load(&client, format).await;
+                show(format, &Described::of(connection, None))
+            }
             Self::List { instance } => {
                 show(format, &Listed::of(list(&client, instance, String::new()).await?))
             }

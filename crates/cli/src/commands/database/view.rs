@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use crate::service::instance_names;
 use crate::ui::effect::durable;
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, plain};
@@ -63,7 +64,7 @@ impl Show for Described {
         let connection = &self.connection;
         let lines = [
             ("connection", connection.name.as_str()),
-            ("instance", &connection.instance_id),
+            ("instance", &instance_names::label(&connection.instance_id)),
             ("engine", connection.engine),
             ("address", &connection.address),
             ("database", &connection.database),

@@ -6,6 +6,7 @@ use twinkeep_core::mount::MountEngine;
 
 use super::terms::Terms;
 use super::view::{Described, NO_INSTANCE};
+use crate::ui::duration;
 use crate::ui::exit::Usage;
 use crate::ui::parse::tag;
 
@@ -60,9 +61,15 @@ pub(crate) enum Manage {
         instance: String,
         /// The mount's path, such as `payments` or `team/kv`.
         path: String,
-        /// The secrets engine: `transit`, or `kv` for KV version 2.
+        /// The secrets engine: `transit`, `kv` for KV version 2, or `kv1` for KV version 1.
         #[arg(long)]
         engine: MountEngine,
+        /// What the mount is for; at most 256 bytes.
+        #[arg(long)]
+        description: Option<String>,
+        /// Change the engine of an existing mount. Its keys and secrets stay.
+        #[arg(long)]
+        replace: bool,
     },
     /// Remove a mount from the instance's Vault API. Its keys and secrets stay.
     Unmount {
@@ -81,12 +88,13 @@ pub(crate) enum Manage {
         /// The instance's id or name.
         instance: String,
     },
-    /// Stop all use of an instance now, and destroy all its keys and secrets after a waiting period.
+    /// Delete an instance and all its keys and secrets, after a waiting period. All use stops now.
     Release {
         /// The instance's id or name.
         instance: String,
-        /// The waiting period, 7 to 366.
-        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(7..=366))]
+        /// The waiting period, 7d to 366d.
+        #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+        #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
         /// Confirm that its applications stop now, and that data encrypted under its keys may be lost.
         #[arg(long)]
@@ -157,9 +165,11 @@ impl Manage {
                 let (described, response) = update!(instance_id: instance, dissociate_vpcs: vpcs);
                 described.revoked(response.effective_everywhere, response.pending_in)
             }
-            Self::Mount { instance, path, engine } => {
-                let mount = v1::Mount { path, engine: engine as i32 };
-                let (described, response) = update!(instance_id: instance, add_mounts: vec![mount]);
+            Self::Mount { instance, path, engine, description, replace } => {
+                let removed = Vec::from_iter(replace.then(|| path.clone()));
+                let mount = v1::Mount { path, engine: engine as i32, description };
+                let (described, response) =
+                    update!(instance_id: instance, add_mounts: vec![mount], remove_mounts: removed);
                 // An older node ignores the field.
                 anyhow::ensure!(
                     response.instance.is_some_and(|instance| !instance.mounts.is_empty()),

@@ -285,7 +285,7 @@ impl Show for Described {
             line("protection", "protected against release")?;
         }
         line("created", &view.created)?;
-        line("when stale", &view.when_stale)?;
+        line("grace period", &stale::sentence(&view.when_stale))?;
         self.effect.iter().try_for_each(|effect| effect.table(out))?;
         match self.durability {
             None => writeln!(out, "\n{}", plain_lines(ca_certificate.trim_end())),

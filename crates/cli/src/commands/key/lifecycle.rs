@@ -6,6 +6,7 @@ use twinkeep_client::{Client, v1};
 use super::view::{Described, Secrets, last_used};
 use super::{Which, describe_with_secrets};
 use crate::service::lookup::NO_KEY;
+use crate::ui::duration;
 use crate::ui::effect::effect;
 use crate::ui::exit::Usage;
 use crate::ui::output::plain;
@@ -17,10 +18,11 @@ pub(crate) enum Lifecycle {
     /// Turn automatic rotation on or off.
     #[command(group = clap::ArgGroup::new("policy").required(true))]
     SetRotation {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
-        /// Days between rotations, 1 to 2560, counted from the creation of the primary version.
-        #[arg(long, group = "policy", value_parser = clap::value_parser!(u32).range(1..=2560))]
+        /// Time between rotations, 1d to 2560d, counted from the creation of the primary version.
+        #[arg(long = "interval", visible_alias = "days", value_name = "DURATION")]
+        #[arg(group = "policy", value_parser = duration::days(1..=2560))]
         days: Option<u32>,
         /// Turn automatic rotation off.
         #[arg(long, group = "policy")]
@@ -29,7 +31,7 @@ pub(crate) enum Lifecycle {
     /// Set the oldest usable versions of a transit key. Lowering a minimum restores access.
     #[command(group = clap::ArgGroup::new("minimum").required(true).multiple(true))]
     SetMinVersions {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
         /// Older versions refuse every use; 0 allows all.
         #[arg(long, group = "minimum", value_name = "NUMBER")]
@@ -42,10 +44,11 @@ pub(crate) enum Lifecycle {
     ///
     /// If secrets use the key, the command names them and asks on a terminal. The key is not destroyed while they exist.
     ScheduleDeletion {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
-        /// The waiting period, 7 to 366.
-        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(7..=366))]
+        /// The waiting period, 7d to 366d.
+        #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+        #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
         /// Destroy the key even if secrets use it, which loses their versions under it. Also ends the hold of an earlier deletion.
         #[arg(long)]
@@ -68,7 +71,7 @@ pub(crate) enum Lifecycle {
     Unprotect(Which),
     /// Destroy imported material now. `key import --into` restores it from your copy.
     DeleteMaterial {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
         /// Confirm that you have a copy, or that the data may be lost.
         #[arg(long)]
@@ -76,7 +79,7 @@ pub(crate) enum Lifecycle {
     },
     /// Add tags to a key, or replace their values.
     Tag {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
         /// The tags.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = tag)]
@@ -84,7 +87,7 @@ pub(crate) enum Lifecycle {
     },
     /// Remove tags from a key.
     Untag {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
         /// The keys of the tags.
         #[arg(required = true, value_name = "TAG_KEY")]

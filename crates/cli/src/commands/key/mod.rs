@@ -4,11 +4,11 @@ mod import;
 mod lifecycle;
 mod view;
 
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
 
 use self::view::{Described, KeyView, Keys, Versions};
 use crate::context::Context;
-use crate::service::lookup;
+use crate::service::{instance_names, lookup};
 use crate::ui::listing::Listing;
 use crate::ui::names::Named;
 use crate::ui::output::show;
@@ -35,7 +35,7 @@ pub(crate) enum Key {
     Versions(Which),
     /// Change the description of a key.
     UpdateDescription {
-        /// The key's id or alias.
+        /// The key's id, alias or ARN.
         key: String,
         /// The new description; empty removes it.
         description: String,
@@ -47,7 +47,7 @@ pub(crate) enum Key {
 /// One key.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
-    /// The key's id or alias.
+    /// The key's id, alias or ARN.
     key: String,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Create {
     /// In an external instance: the id of the key in its key manager.
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     external_key_id: Option<String>,
-    /// Also create this alias, such as `alias/orders`. If it exists, no key is created.
+    /// Also create this alias, such as `orders`. If it exists, no key is created.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     alias: Option<String>,
     /// Create a transit key, as the Vault API does: it can be rotated whatever its spec, and also computes MACs.
@@ -136,7 +136,7 @@ impl Key {
                 let client = if is_slow {
                     crate::service::deadline::slow_client(context, &client)
                 } else {
-                    client
+                    client.clone()
                 };
                 let response = client.create_key(request).await?;
                 let lacks_an_option = |key: &&v1::Key| {
@@ -194,6 +194,7 @@ impl Key {
             }
             Self::Lifecycle(command) => command.run(&client).await?,
         };
+        instance_names::load(&client, format).await;
         show(format, &shown)
     }
 }
@@ -201,9 +202,18 @@ impl Key {
 async fn describe_with_secrets(
     client: &Client,
     key_id: String,
-) -> Result<v1::DescribeKeyResponse, twinkeep_client::Error> {
+) -> Result<v1::DescribeKeyResponse, Error> {
     let request = v1::DescribeKeyRequest { key_id, include_secrets: true, ..Default::default() };
     client.describe_key(request).await
+}
+
+/// Waits for an instance that was just created through another node. For a caller that may not list
+/// instances, the service resolves the name.
+async fn find_instance(client: &Client, instance: String) -> anyhow::Result<String> {
+    match lookup::instance_id(client, &instance).await {
+        Err(error) if matches!(error.downcast_ref(), Some(Error::Denied(_))) => Ok(instance),
+        result => result,
+    }
 }
 
 impl Properties {
@@ -213,7 +223,7 @@ impl Properties {
         spec: v1::KeySpec,
     ) -> anyhow::Result<v1::CreateKeyRequest> {
         Ok(v1::CreateKeyRequest {
-            instance_id: lookup::instance_id(client, &self.instance).await?,
+            instance_id: find_instance(client, self.instance).await?,
             spec: spec.into(),
             usage: self.usage.unwrap_or_default().into(),
             description: self.description,
@@ -226,7 +236,7 @@ impl Properties {
 impl List {
     async fn all(self, client: &Client) -> anyhow::Result<Keys> {
         let mut request = v1::ListKeysRequest {
-            instance_id: lookup::instance_id(client, &self.instance).await?,
+            instance_id: find_instance(client, self.instance).await?,
             spec: self.spec.unwrap_or_default().into(),
             usage: self.usage.unwrap_or_default().into(),
             state: self.state.unwrap_or_default().into(),

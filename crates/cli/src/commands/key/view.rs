@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use crate::service::instance_names;
 use crate::service::lookup::NO_KEY;
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named;
@@ -149,8 +150,7 @@ impl KeyView {
             revision: key.revision,
             primary_version: key.primary_version.as_ref().map(VersionView::of),
             algorithms: key.algorithms.iter().map(|&number| v1::Algorithm::name(number)).collect(),
-            // Programs compare this value in JSON output.
-            when_stale: stale::words(key.when_stale.as_ref(), "as its instance says"),
+            when_stale: stale::words(key.when_stale.as_ref(), stale::INHERITED),
             aliases: key.aliases.clone(),
             former_aliases: key.former_aliases.clone(),
             tags: key.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
@@ -227,7 +227,7 @@ impl Show for Described {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let key = &self.key;
         writeln!(out, "key          {}", key.key_id)?;
-        writeln!(out, "instance     {}", key.instance_id)?;
+        writeln!(out, "instance     {}", instance_names::label(&key.instance_id))?;
         writeln!(out, "spec         {} for {}", key.spec, key.usage)?;
         writeln!(out, "state        {}", key.state)?;
         if !key.description.is_empty() {
@@ -261,7 +261,7 @@ impl Show for Described {
             writeln!(out, "{label:12} {}", plain(&text))?;
         }
         writeln!(out, "algorithms   {}", key.algorithms.join(", "))?;
-        writeln!(out, "when stale   {}", key.when_stale)?;
+        writeln!(out, "grace period {}", stale::sentence(&key.when_stale))?;
         if let Some(version) = &key.primary_version {
             writeln!(out, "primary      version {}, {}", version.number, version.version_id)?;
         }

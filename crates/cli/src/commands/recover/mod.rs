@@ -17,6 +17,7 @@ use twinkeep_pki::input;
 use twinkeep_proto::local::v1::GoAloneRequest;
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 
+use crate::commands::offline::{Recovery, VerifyBundle};
 use crate::context::Context;
 use crate::system::admin_socket;
 use crate::system::programs::twinkeepd;
@@ -45,6 +46,8 @@ pub(crate) enum Recover {
     AdminOrder(admin::Order),
     /// Issue an administrator certificate from an approved order. Run it on a data node.
     Admin(admin::Apply),
+    /// Check that a recovery bundle can recover the cluster. Changes nothing.
+    VerifyBundle(VerifyBundle),
 }
 
 /// By which order, and approved by whom.
@@ -117,6 +120,7 @@ impl Recover {
                 order.run(context.format()).await.map(|()| ExitCode::SUCCESS)
             }
             Self::Admin(apply) => apply.run(context.format()).await.map(|()| ExitCode::SUCCESS),
+            Self::VerifyBundle(verify) => Recovery::Verify(verify).run(context.format()),
             Self::Apply(apply) => apply.run(context),
             Self::Undo(undo) => {
                 let mut arguments: Vec<OsString> = vec!["recover-undo".into()];

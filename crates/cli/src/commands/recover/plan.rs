@@ -18,6 +18,7 @@ use twinkeep_pki::{PublicKey, RecoveryOrderFile};
 use super::statement::{Candidate, Statement};
 use crate::context::Context;
 use crate::system::backup::keep_copy;
+use crate::ui::duration;
 use crate::ui::output::{Format, Show, Sink, show, time};
 
 /// The deadline for each node's response.
@@ -36,12 +37,8 @@ pub(crate) struct Plan {
     #[arg(long = "zone", value_name = "ZONE", required = true)]
     zones: Vec<String>,
     /// Time allowed for operator approval.
-    #[arg(
-        long,
-        value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60),
-        default_value_t = 4 * 3600
-    )]
+    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
+    #[arg(default_value = "4h", value_parser = duration::seconds(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60))]
     lifetime: u64,
     #[command(flatten)]
     sink: Sink,

@@ -21,6 +21,7 @@ use twinkeep_client::v1;
 use self::value::Password;
 use self::view::{Changed, Described, NO_SECRET, Version, Versions};
 use crate::context::Context;
+use crate::service::instance_names;
 use crate::ui::effect::effect;
 use crate::ui::output::{Sink, show};
 use crate::ui::parse::not_empty;
@@ -92,7 +93,7 @@ pub(crate) enum Secret {
 /// Identifies a secret.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
-    /// The secret's name: 1 to 192 letters, digits and `_ / + = . @ -`.
+    /// The secret's name: 1 to 192 bytes of letters, digits, spaces and `_ / + = . @ - : , *`.
     name: String,
     /// Its instance, by id or name; needed if that is ambiguous.
     #[arg(long, value_parser = not_empty)]
@@ -143,6 +144,7 @@ impl Secret {
             Self::Describe(which) => {
                 let response =
                     client.describe_secret(about!(which, DescribeSecretRequest {})).await?;
+                instance_names::load(&client, format).await;
                 return show(
                     format,
                     &Described::of(response.secret.context(NO_SECRET)?, response.versions),
@@ -197,6 +199,7 @@ impl Secret {
             }
             Self::Exec(exec) => return exec.run(&client).await,
         };
+        instance_names::load(&client, format).await;
         show(format, &changed)
     }
 }

@@ -9,6 +9,7 @@ use twinkeep_client::v1;
 
 use super::rotation::RotationView;
 use super::settings::SettingsView;
+use crate::service::instance_names;
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, plain, time};
@@ -62,7 +63,7 @@ impl View {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let lines = [
             ("secret", self.name.clone()),
-            ("instance", self.instance_id.clone()),
+            ("instance", instance_names::label(&self.instance_id)),
             ("key", self.key_id.clone()),
             ("description", self.description.clone()),
             ("current", self.current_version_id.clone()),

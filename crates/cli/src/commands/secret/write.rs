@@ -9,6 +9,7 @@ use super::Which;
 use super::settings::{Settings, check_applied};
 use super::value::{Source, read_input};
 use super::view::Changed;
+use crate::ui::duration;
 use crate::ui::effect::{Effect, effect};
 use crate::ui::parse::{not_empty, tag};
 
@@ -149,7 +150,7 @@ pub(crate) struct Update {
     #[arg(long = "tag", group = "change", value_name = "KEY=VALUE", value_parser = tag)]
     tags: Vec<v1::Tag>,
     /// Remove a tag. Can be repeated.
-    #[arg(long, group = "change", value_name = "KEY")]
+    #[arg(long, group = "change", value_name = "TAG_KEY")]
     untag: Vec<String>,
     /// Set a note for its readers; an empty value removes it. Can be repeated.
     #[arg(long, group = "change", value_name = "KEY=VALUE", value_parser = tag)]
@@ -226,8 +227,9 @@ impl Stage {
 pub(crate) struct Delete {
     #[command(flatten)]
     which: Which,
-    /// The recovery window, 7 to 30. Default: 30.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(7..=30), conflicts_with = "force")]
+    /// The recovery window, 7d to 30d. Default: 30d.
+    #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+    #[arg(conflicts_with = "force", value_parser = duration::days(7..=30))]
     days: Option<u32>,
     /// Delete it at once. It cannot be restored.
     #[arg(long)]

@@ -8,6 +8,7 @@ use twinkeep_client::v1::{self, AccessPointPermission as Permission};
 
 use super::outcome::{Deleted, outcome};
 use super::{cell, updated};
+use crate::service::instance_names;
 use crate::ui::names::Named as _;
 use crate::ui::output::{Format, Show, columns, show};
 
@@ -89,7 +90,9 @@ impl Command {
                     name: name.unwrap_or_default(),
                     ..Default::default()
                 };
-                return show(format, &Listed::of(client.all_access_point_policies(request).await?));
+                let policies = client.all_access_point_policies(request).await?;
+                instance_names::load(client, format).await;
+                return show(format, &Listed::of(policies));
             }
         };
         let request = v1::PutAccessPointPolicyRequest {
@@ -144,7 +147,7 @@ impl Show for Listed {
         let row = |view: &View| {
             [
                 view.name.clone(),
-                view.instance_id.clone(),
+                instance_names::label(&view.instance_id),
                 view.permissions.join(","),
                 cell(&view.resources),
                 cell(&view.network_rules),

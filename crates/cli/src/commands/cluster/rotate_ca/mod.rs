@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, Error, v1};
-use twinkeep_core::ca;
 use twinkeep_pki::{input, pem};
 
 use self::survey::Survey;
@@ -28,7 +27,8 @@ pub(crate) enum RotateCa {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         /// The lifetime of the new CAs, 400 to 7300 days.
-        #[arg(long, value_name = "DAYS", default_value_t = ca::LIFETIME_DAYS_DEFAULT, value_parser = ca_lifetime_days)]
+        #[arg(long = "ttl", visible_alias = "lifetime-days", value_name = "DURATION")]
+        #[arg(default_value = "3650d", value_parser = ca_lifetime_days)]
         lifetime_days: u32,
     },
     /// Issue certificates from the new CAs. Nodes replace theirs; callers must then renew.

@@ -9,6 +9,7 @@ use twinkeep_xks::ConfigFile;
 use zeroize::Zeroizing;
 
 use crate::commands::instance::view::NO_INSTANCE;
+use crate::ui::duration;
 use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_access_key_secret;
@@ -56,8 +57,9 @@ pub(crate) struct Connect {
     /// Stop using mutual TLS.
     #[arg(long, conflicts_with_all = ["client_certificate", "client_key"])]
     no_client_certificate: bool,
-    /// Longest wait for one endpoint, from 10 to 10000. Default: 250.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(10..=10_000))]
+    /// Longest wait for one endpoint, from 10ms to 10s. Default: 250ms.
+    #[arg(long = "proxy-timeout", visible_alias = "proxy-timeout-ms", value_name = "DURATION")]
+    #[arg(value_parser = duration::millis(10..=10_000))]
     proxy_timeout_ms: Option<u32>,
 }
 

@@ -131,7 +131,7 @@ impl Show for Status {
                     .as_ref()
                     .is_some_and(|proxy| *latency_us > u64::from(proxy.timeout_ms) * 1000)
             {
-                line("", "that is over the timeout; if it stays so, raise --proxy-timeout-ms")?;
+                line("", "that is over the timeout; if it stays so, raise --proxy-timeout")?;
             }
         }
         self.effect.iter().try_for_each(|effect| effect.table(out))?;

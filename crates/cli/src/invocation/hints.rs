@@ -1,0 +1,54 @@
+//! Error hints that depend on the command line.
+
+use twinkeep_client::Error;
+
+use super::Invocation;
+
+impl Invocation {
+    /// Returns a hint for a failed call.
+    pub(crate) fn hint(&self, error: &Error) -> Option<String> {
+        match error {
+            Error::NotFound(_) => self.not_found(),
+            // The service has no separate reason for this error.
+            Error::Invalid(message) if message.starts_with("instance_id is missing") => {
+                let name = self.context.name()?;
+                Some(format!(
+                    "choose one from `twinkeep instance list`, and make it the default with \
+                     `twinkeep{} context set {name} --instance INSTANCE`",
+                    self.context.config_option()
+                ))
+            }
+            _ => None,
+        }
+    }
+
+    /// Names the commands that list the kinds of resource on the command line.
+    fn not_found(&self) -> Option<String> {
+        let has = |name| self.values(name).next().is_some();
+        let is_in = |group: &str| self.path.iter().any(|name| name == group);
+        let has_version = self.has("stage") || self.has("version_id") || self.has("version_ids");
+        let lists = [
+            ("secret list", is_in("secret") && has("NAME") || self.has("secret_name")),
+            ("secret versions NAME", is_in("secret") && has_version),
+            ("database list", is_in("database") && has("NAME") || self.has("connection")),
+            ("key list", has("KEY") || is_in("decrypt") || is_in("rewrap")),
+            ("key versions KEY", self.has("key_version")),
+            ("alias list", is_in("alias") && has("ALIAS")),
+            ("instance list", has("INSTANCE")),
+            ("network vpc list", has("VPC")),
+            ("network vswitch list", has("VSWITCH")),
+            (
+                "network endpoint-service list",
+                is_in("endpoint-service") || self.has("endpoint_service"),
+            ),
+            ("cluster members", has("NODE") || has("NODES")),
+        ];
+        let lists = lists.iter().filter(|(_, applies)| *applies);
+        let lists: Vec<_> = lists.map(|(command, _)| format!("`twinkeep {command}`")).collect();
+        let parts = [
+            (!lists.is_empty()).then(|| format!("see {}", lists.join(" or "))),
+            self.default_instance().map(|name| format!("the context's default instance is {name}")),
+        ];
+        parts.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
+    }
+}

@@ -1,0 +1,110 @@
+//! Parses the command line, and applies the rules that all commands share.
+//!
+//! The rules find their arguments by value name: `KEY`, `ALIAS`, `INSTANCE` and `DURATION`. A new
+//! command follows them by using those names.
+
+mod hints;
+mod resolve;
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
+
+use crate::context::Context;
+use crate::ui::output::Format;
+use crate::{Arguments, help};
+
+/// A valid command line.
+pub(crate) struct Invocation {
+    pub(crate) context: Context,
+    words: Vec<OsString>,
+    matches: ArgMatches,
+    /// The names of the subcommands, such as `key` and `list`.
+    path: Vec<String>,
+    /// The last subcommand's arguments, each with the values that were typed for it.
+    arguments: Vec<(Arg, Vec<String>)>,
+}
+
+impl Invocation {
+    /// Parses the program's name and arguments. As in clap, a request for help is an error.
+    pub(crate) fn parse(words: Vec<OsString>) -> Result<Self, clap::Error> {
+        let mut root = Arguments::command();
+        // A command that runs does not pay for assembling the help.
+        let matches = root.try_get_matches_from_mut(&words).map_err(|plain| {
+            let mut error = help::command().try_get_matches_from(&words).err().unwrap_or(plain);
+            help::tips::add(&mut error);
+            error
+        })?;
+        let (mut command, mut leaf, mut path) = (&mut root, &matches, Vec::new());
+        while let Some((name, below)) = leaf.subcommand() {
+            command = command.find_subcommand_mut(name).expect("clap matched this subcommand");
+            leaf = below;
+            path.push(name.to_owned());
+        }
+        let arguments = command.get_arguments().filter(|one| one.get_action().takes_values());
+        let arguments = arguments.map(|one| (one.clone(), typed_values(one, leaf))).collect();
+        let context = Context::from_arg_matches(&matches)?.with_environment();
+        let invocation = Self { context, words, matches, path, arguments };
+        match invocation.duration_without_unit() {
+            Some(flag) => {
+                let text = format!("--{flag} needs a unit, as in 30s, 15m, 12h or 90d");
+                Err(command.error(ErrorKind::ValueValidation, text))
+            }
+            None => Ok(invocation),
+        }
+    }
+
+    /// Returns the first subcommand, such as `key`.
+    pub(crate) fn group(&self) -> &str {
+        self.path.first().map_or("", String::as_str)
+    }
+
+    /// Returns whether a value was typed for the argument with this id.
+    fn has(&self, id: &str) -> bool {
+        self.arguments.iter().any(|(one, values)| one.get_id() == id && !values.is_empty())
+    }
+
+    /// Returns the typed values of the arguments with this value name.
+    fn values(&self, name: &'static str) -> impl Iterator<Item = (&Arg, &str)> {
+        let named = self.arguments.iter().filter(move |(one, _)| has_value_name(one, name));
+        named.flat_map(|(one, values)| values.iter().map(move |value| (one, value.as_str())))
+    }
+
+    /// A renamed flag takes a plain number only under its released name: `--days 60` is clear, but
+    /// `--ttl 60` is not. A value parser cannot tell which name was typed.
+    fn duration_without_unit(&self) -> Option<&str> {
+        self.values("DURATION")
+            .filter(|(one, _)| one.get_all_aliases().is_some())
+            .filter(|(_, value)| value.trim().parse::<u64>().is_ok_and(|number| number != 0))
+            .filter_map(|(one, _)| one.get_long())
+            .find(|flag| flag_value(&self.words, flag).is_some())
+    }
+}
+
+/// Returns the output format of a command line that may be invalid.
+pub(crate) fn requested_format(words: &[OsString]) -> Format {
+    let format = flag_value(words, "output").and_then(|name| Format::from_str(name, false).ok());
+    format.unwrap_or_default()
+}
+
+/// Finds `--flag VALUE` or `--flag=VALUE`.
+fn flag_value<'a>(words: &'a [OsString], flag: &str) -> Option<&'a str> {
+    let mut own = words.iter().take_while(|word| *word != "--").enumerate();
+    own.find_map(|(index, word)| match word.to_str()?.strip_prefix("--")?.strip_prefix(flag)? {
+        "" => words.get(index + 1)?.to_str(),
+        rest => rest.strip_prefix('='),
+    })
+}
+
+fn has_value_name(argument: &Arg, name: &str) -> bool {
+    matches!(argument.get_value_names(), Some([only]) if only == name)
+}
+
+fn typed_values(argument: &Arg, matches: &ArgMatches) -> Vec<String> {
+    let id = argument.get_id().as_str();
+    let is_typed = matches.value_source(id) == Some(ValueSource::CommandLine);
+    let values = matches.get_raw(id).filter(|_| is_typed).into_iter().flatten();
+    values.map(|value| value.to_string_lossy().into_owned()).collect()
+}
