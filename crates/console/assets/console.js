@@ -128,10 +128,14 @@ function update(content, fresh) {
   const scrolled = all(".table", content).map((table) => table.scrollLeft);
   const opened = all("[open] > summary", content).map((summary) => summary.textContent);
   for (const summary of all("summary", fresh)) summary.parentElement.open = opened.includes(summary.textContent);
-  const parts = [...fresh.children];
-  if (parts.length !== content.children.length) content.replaceChildren(...parts);
+  // A form keeps what the user has entered.
+  const form = one("section:has(.form)", content);
+  const parts = [...fresh.children].map((part) => (one(".form", part) && form) || part);
+  const hasMoved = parts.indexOf(form) !== [...content.children].indexOf(form);
+  if (hasMoved || parts.length !== content.children.length) content.replaceChildren(...parts);
   else parts.forEach((part, index) => part.isEqualNode(content.children[index]) || content.children[index].replaceWith(part));
   all(".table", content).forEach((table, index) => (table.scrollLeft = scrolled[index] ?? 0));
+  applyConditions();
   if (!focused.isConnected) twins()[position]?.focus({ preventScroll: true });
 }
 
@@ -165,7 +169,7 @@ function selectRows({ target }) {
   const chosen = rows.filter((row) => row.checked).map((row) => row.value);
   every.checked = chosen.length === rows.length;
   every.indeterminate = !every.checked && chosen.length > 0;
-  for (const link of all(".toolbar a")) {
+  for (const link of all(".toolbar a:not(.locked)")) {
     const query = new URLSearchParams(link.search);
     query.set("selected", chosen.join(" "));
     link.search = query;
@@ -237,7 +241,7 @@ document.addEventListener("click", async ({ target }) => {
   if (!target.closest(".menu")) one("details.menu")?.removeAttribute("open");
   if (target.closest("#theme")) switchTheme();
   else if (target.matches(".language")) switchLanguage(target.lang);
-  else if (target.matches("[aria-disabled]")) showAlert(`${target.textContent}: ${target.title}`);
+  else if (target.matches(".more")) target.ariaExpanded = String(target.ariaExpanded !== "true");
   else if (target.dataset.href) location.assign(target.dataset.href);
   else if (target.dataset.file) {
     const text = one("code", target.closest(".code")).textContent;

@@ -111,6 +111,8 @@ impl Console {
             session.touch();
         }
         let connection = self.connect(session, context).await;
+        let base = format!("{}{context}/", self.root);
+        let here = parts.uri.path_and_query().map_or("", |here| here.as_str());
         let reply = match &connection {
             Ok(Connection { client, identity }) => {
                 let query = Input::parse(parts.uri.query().unwrap_or_default().as_bytes())?;
@@ -120,21 +122,19 @@ impl Console {
                     *session.instance.lock() = query.text("instance");
                 }
                 let last_instance = session.instance.lock().clone();
-                pages::route(
-                    path,
-                    &Request {
-                        client,
-                        identity,
-                        clusters,
-                        last_instance,
-                        csrf: &session.csrf,
-                        query,
-                        form,
-                        is_post,
-                        builder: &|| self.builder(context, session.login.as_ref()),
-                    },
-                )
-                .await
+                let request = Request {
+                    client,
+                    identity,
+                    clusters,
+                    last_instance,
+                    csrf: &session.csrf,
+                    here: here.strip_prefix(&base).unwrap_or_default(),
+                    query,
+                    form,
+                    is_post,
+                    builder: &|| self.builder(context, session.login.as_ref()),
+                };
+                pages::route(path, &request).await.map_err(|problem| request.located(problem))
             }
             Err(problem)
                 if problem.status == StatusCode::UNAUTHORIZED && self.mode != Mode::Personal =>
@@ -143,7 +143,6 @@ impl Console {
             }
             Err(problem) => Err(problem.clone()),
         };
-        let base = format!("{}{context}/", self.root);
         let page = match reply {
             Ok(Reply::Page(page)) => *page,
             Ok(Reply::Done(next, notice)) => {
@@ -176,7 +175,7 @@ impl Console {
             caller: connection.as_ref().map_or("", |connection| &connection.identity.caller),
             region: connection.as_ref().map_or("", |connection| &connection.identity.region),
             section: path.split('/').next().unwrap_or_default(),
-            here: parts.uri.path_and_query().map_or("", |here| here.as_str()),
+            here,
             csrf: &session.csrf,
             base: &base,
             context,

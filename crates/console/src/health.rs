@@ -9,6 +9,8 @@ pub struct Health {
     pub replication: &'static str,
     /// Whether it has a quorum and a leader.
     pub takes_writes: bool,
+    /// Whether all its data nodes are in one zone.
+    pub is_single_zone: bool,
     /// The replicated cluster version.
     pub cluster_version: u32,
     /// The name of the timing profile.
@@ -63,6 +65,8 @@ pub struct Zone {
 pub struct Node {
     /// Its id.
     pub id: u64,
+    /// Its name; may be empty.
+    pub name: String,
     /// Its part in Raft.
     pub role: Role,
     /// Its client address, or a witness's peer address.
@@ -117,7 +121,7 @@ pub struct Loss {
 pub enum Lost {
     /// One node, whichever it is.
     AnyNode,
-    /// The node with this id.
+    /// The node with this name or id.
     Node(String),
     /// A data zone.
     Zone(String),
@@ -136,8 +140,8 @@ pub struct Finding {
     pub is_warning: bool,
     /// The affected instances, by id or name.
     pub instances: Vec<String>,
-    /// The node that is the grammatical subject of `statement`, if that has none.
-    pub subject: Option<u64>,
+    /// The name or id of the node that is the grammatical subject of `statement`, if that has none.
+    pub subject: Option<String>,
     /// What was found.
     pub statement: String,
     /// A node's error, which continues `statement`; may be empty.

@@ -53,6 +53,16 @@ impl Input {
         !self.raw(name).trim_start_matches('\u{feff}').trim().is_empty()
     }
 
+    /// Returns the field `next` if it is a page of this context, and otherwise `default`.
+    pub(crate) fn next_page<'a>(&'a self, default: &'a str) -> &'a str {
+        let next = self.raw("next");
+        let (path, query) = next.split_once('?').unwrap_or((next, ""));
+        let is_page = path.starts_with(|c: char| c.is_ascii_lowercase())
+            && path.chars().all(|c| c.is_ascii_lowercase() || "/-".contains(c))
+            && query.chars().all(|c| c.is_ascii_graphic());
+        if is_page { next } else { default }
+    }
+
     /// Returns every value of a repeated field.
     pub(crate) fn all(&self, name: &str) -> Vec<String> {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.to_string()).collect()
@@ -145,6 +155,7 @@ impl Input {
 pub fn fuzz(encoded: &[u8]) {
     crate::i18n::Language::preferred(&String::from_utf8_lossy(encoded));
     let Ok(input) = Input::parse(encoded) else { return };
+    assert!(http::HeaderValue::from_str(input.next_page("")).is_ok());
     for (name, _) in &input.0 {
         assert!(input.variant(name).unwrap_or(0) >= 0);
         assert!(input.list(name).iter().all(|item| !item.is_empty()));
@@ -188,6 +199,15 @@ mod tests {
         assert_eq!(one("1970-01-02T08:00:00+08:00").unix_ms("x").unwrap(), 86_400_000);
         for bad in ["2030", "2030-01-3", "2030-02-30", "1970-01-01", "31.01.2030"] {
             assert_eq!(one(bad).unix_ms("x").unwrap_err().field, "x", "{bad}");
+        }
+    }
+
+    #[test]
+    fn next_page_stays_in_the_context() {
+        let next = |text| Input::parse(format!("next={text}").as_bytes()).unwrap();
+        assert_eq!(next("keys/view?key=a").next_page("./"), "keys/view?key=a");
+        for other in ["", "//host", "https://host", "keys/../../west", "keys?%0A", "keys?é"] {
+            assert_eq!(next(other).next_page("./"), "./", "{other}");
         }
     }
 

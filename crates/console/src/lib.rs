@@ -14,6 +14,7 @@ pub mod formats;
 mod guard;
 pub mod health;
 mod input;
+mod need;
 mod pages;
 mod problem;
 mod request;

@@ -4,6 +4,8 @@ use http::StatusCode;
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{Error, Outcome};
 
+use crate::need::Need;
+
 pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
 
 #[derive(Debug, Clone)]
@@ -13,11 +15,13 @@ pub(crate) struct Problem {
     /// The field of a form or request that is at fault; may be empty.
     pub(crate) field: String,
     pub(crate) reason: Option<ErrorReason>,
+    /// The permission that would avoid it.
+    pub(crate) need: Option<Box<Need>>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), field: String::new(), reason: None }
+        Self { status, message: message.into(), field: String::new(), reason: None, need: None }
     }
 
     pub(crate) fn field(field: &str, message: impl Into<String>) -> Self {
@@ -75,6 +79,7 @@ impl From<Error> for Problem {
             }
             _ => String::new(),
         };
-        Self { status, message, field, reason }
+        let need = Need::named_in(&message).filter(|_| status == StatusCode::FORBIDDEN);
+        Self { status, message, field, reason, need: need.map(Box::new) }
     }
 }

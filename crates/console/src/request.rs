@@ -5,6 +5,7 @@ use twinkeep_core::access::{Permission, Role};
 
 use crate::Clusters;
 use crate::input::Input;
+use crate::need::{ANY_INSTANCE, Need};
 use crate::problem::{Problem, Result};
 use crate::view::{Action, Block, Page, Tone, time, url};
 
@@ -16,6 +17,8 @@ pub(crate) struct Request<'a> {
     pub(crate) csrf: &'a str,
     /// The id or name that the session last had in a query.
     pub(crate) last_instance: String,
+    /// The path and query, relative to the context.
+    pub(crate) here: &'a str,
     pub(crate) query: Input,
     /// Empty unless `is_post`.
     pub(crate) form: Input,
@@ -83,7 +86,7 @@ impl Request<'_> {
         let covers = |grant: &&v1::Grant| match on {
             _ if grant.instance_id.is_empty() && grant.key_id.is_empty() => true,
             On::Cluster => false,
-            On::Instance(id) => grant.instance_id == id,
+            On::Instance(id) => !id.is_empty() && grant.instance_id == id,
             On::Key(key) => grant.instance_id == key.instance_id || grant.key_id == key.key_id,
             On::Any => true,
         };
@@ -94,24 +97,49 @@ impl Request<'_> {
             || self.identity.policy_permissions.iter().any(|name| name == permission.as_str())
     }
 
-    /// Says which permission is missing, and how to get it.
-    pub(crate) fn require(&self, permission: Permission, on: On<'_>) -> Result<()> {
-        if self.may(permission, on) {
-            return Ok(());
-        }
-        let roles = Role::ALL.iter().filter(|role| role.permits(permission));
-        let roles: Vec<_> =
-            roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
-        let roles = roles.join(&format!(" {} ", t!("needs-or")));
-        let permission = permission.to_string();
-        let message = match on {
-            _ if roles.is_empty() => t!("needs-policy", permission = permission),
-            On::Cluster => t!("needs-cluster-role", permission = permission, roles = roles),
-            _ => t!("needs-role", permission = permission, roles = roles),
+    fn need(&self, permission: Permission, on: On<'_>, next: &str) -> Option<Need> {
+        let scope = match on {
+            _ if self.may(permission, on) => return None,
+            On::Cluster => "",
+            On::Any | On::Instance("") => ANY_INSTANCE,
+            On::Instance(id) => id,
+            On::Key(key) => &key.instance_id,
         };
-        Err(Problem::new(http::StatusCode::FORBIDDEN, message))
+        Some(Need { permission, scope: scope.to_owned(), next: next.to_owned() })
     }
 
+    /// Says which permission is missing, and how to get it.
+    pub(crate) fn require(&self, permission: Permission, on: On<'_>) -> Result<()> {
+        let Some(need) = self.need(permission, on, self.here) else { return Ok(()) };
+        let problem = Problem::new(http::StatusCode::FORBIDDEN, need.message());
+        Err(Problem { need: Some(Box::new(need)), ..problem })
+    }
+
+    /// Adds this page and its instance to a node's refusal, which names only the permission.
+    pub(crate) fn located(&self, mut problem: Problem) -> Problem {
+        if let Some(need) = problem.need.as_mut().filter(|need| need.next.is_empty()) {
+            self.here.clone_into(&mut need.next);
+            let is_in_instance =
+                need.scope == ANY_INSTANCE || need.permission == Permission::DescribeInstance;
+            if is_in_instance && self.query.has("instance") {
+                need.scope = self.query.text("instance");
+            }
+        }
+        problem
+    }
+
+    /// Returns the same user's GET request with another query, to show a part of another page.
+    pub(crate) fn with_query(&self, fields: &[(&str, &str)]) -> Result<Self> {
+        Ok(Self {
+            query: Input::parse(url("", fields).trim_start_matches('?').as_bytes())?,
+            last_instance: self.last_instance.clone(),
+            form: Input::default(),
+            is_post: false,
+            ..*self
+        })
+    }
+
+    /// Returns a link to `href`, or for a user without the permission to the page that gets it.
     pub(crate) fn action(
         &self,
         label: &str,
@@ -119,15 +147,14 @@ impl Request<'_> {
         permission: Permission,
         on: On<'_>,
     ) -> Action {
-        Action {
-            needs: self.require(permission, on).err().map(|problem| problem.message),
-            ..Action::link(label, href)
-        }
+        let link = Action::link(label, href);
+        Action { needs: self.need(permission, on, &link.href), ..link }
     }
 
     /// Makes an action a POST of its own, without a form to fill in.
     pub(crate) fn at_once(&self, action: Action) -> Action {
-        Action { post: Some(self.csrf.to_owned()), ..action }
+        let needs = action.needs.map(|need| Need { next: self.here.to_owned(), ..need });
+        Action { post: Some(self.csrf.to_owned()), needs, ..action }
     }
 
     /// Returns a link that keeps these fields of the query.

@@ -166,14 +166,14 @@ def team_members_act_as_themselves(cluster, user):
         ann.fill({"Token": token["token"]})
         ann.press("Sign in")
         ann.arrive()
-        ann.sees("Needs the permission DIAGNOSE")
+        ann.sees("To open a key")
         assert ann.context.cookies()[0]["secure"]
         ann.page.goto(url + "/ui/west/access/me")
         assert ann.page.url == ann.base
 
         # The console's own context could rotate this key.
         ann.open("keys/view" + key)
-        ann.main.get_by_role("button", name="Rotate").press("Enter")
+        ann.follow("Rotate")
         ann.sees("Needs the permission ROTATE_KEY, which comes with the role KEY_ADMIN")
         ann.inspect("key-without-permission")
         ann.open("keys/rotate" + key)

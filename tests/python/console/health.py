@@ -8,7 +8,6 @@ import socketserver
 import ssl
 import threading
 
-from instances import create
 from playwright.sync_api import expect
 
 
@@ -58,9 +57,9 @@ def is_down(user, name, kind, reason):
 def dead_proxy_is_shown(cluster, user):
     proxy = cluster.call("DescribeExternal", instanceId="external")["proxy"]
     secret = (cluster.home / "callers/xks.secret").read_text()
-    create(user, "remote", "External")
-    user.follow("Enable")
-    user.send("Enable instance", {"Endpoint service": True})
+    user.open("instances/create?type=External")
+    user.submit("Create instance", {"Name": "remote"})
+    user.send("Connect", {"Endpoint service": True})
     user.sees("No endpoint service allows this instance")
     user.inspect("no-endpoint-service")
     with relay(cluster.nodes()[0]["https-address"]) as address:
@@ -73,11 +72,11 @@ def dead_proxy_is_shown(cluster, user):
             "Timeout in milliseconds": "10000",
             "Fingerprints": "ab" * 32,
         }
-        user.refused("Enable instance", values, "Fingerprints", "Check the fingerprints")
+        user.refused("Connect", values, "Fingerprints", "Check the fingerprints")
         assert "twinkeep instance" not in user.main.inner_text()
         leaf = ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(tuple(address.split(":"))))
         trust = {"Fingerprints": hashlib.sha256(leaf).hexdigest()}
-        user.submit("Enable instance", {"AccessKey secret": secret, **trust})
+        user.submit("Connect", {"AccessKey secret": secret, **trust})
         expect(user.main.locator(".heading .badge.good")).to_have_text("Serving")
     is_down(user, "remote", "External", "No node can use the XKS proxy")
     user.open("")
@@ -115,7 +114,7 @@ def sealed_cluster_is_shown(cluster, user):
     user.sees("The cluster is sealed")
     user.sees("4 sealed", user.fact("Nodes up"))
     assert "· Leader" not in user.main.inner_text()
-    expect(finding(user, "are sealed").get_by_role("link", name="Unseal")).to_have_count(1)
+    expect(user.main.get_by_role("button", name="Unseal")).to_have_count(1)
     user.inspect("overview-sealed")
     cluster.cli("dev", "up")
     user.sees("Ready to survive the loss of a zone")

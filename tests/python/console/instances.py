@@ -11,7 +11,7 @@ def create(user, name, kind, values=None):
     user.open("instances")
     user.follow(f"{kind} Key Management")
     user.follow("Create instance")
-    user.submit("Create instance", {"Name": name, **(values or {})})
+    user.submit("Create instance", {"Name": name, "Restrict to a VPC": True, **(values or {})})
     user.sees("Not enabled")
 
 
@@ -58,13 +58,16 @@ def software_instance_is_enabled_upgraded_and_renewed(cluster, user):
     changes = {"partner": True, "Tags": "team=payments", "Vault KV mounts": "secret, team/kv"}
     user.submit("Save instance", changes)
     user.sees("team/kv", user.fact("Vault mounts"))
-    user.follow("Upgrade")
+    user.follow("Change quotas")
     user.refused(
-        "Upgrade instance", {"Keys": "2000", "Associated VPCs": "1"}, "Associated VPCs", "already uses 2"
+        "Change quotas and end date",
+        {"Keys": "2000", "Associated VPCs": "1"},
+        "Associated VPCs",
+        "already uses 2",
     )
     expect(user.field("Associated VPCs")).to_be_focused()
     user.inspect("form-error")
-    user.submit("Upgrade instance", {"Associated VPCs": "4"})
+    user.submit("Change quotas and end date", {"Associated VPCs": "4"})
     user.sees("0 of 2,000", user.card("Quotas"))
     user.follow("Renew")
     user.refused("Renew instance", {"Months": "500"}, "Months", "Months is 500")
@@ -120,6 +123,7 @@ def hardware_instance_is_enabled_disconnected_and_reconnected(cluster, user):
     assert "wrong-password" not in user.page.content()
     user.inspect("enable-hardware")
     user.submit("Enable instance", {"Password": password})
+    assert "No node can" not in user.main.inner_text()
     status(user, "Enabled")
     user.sees("SoftHSM", user.card("HSM cluster"))
 
@@ -157,6 +161,7 @@ def external_instance_is_enabled_by_hand_and_from_a_file(cluster, user):
     user.refused("Enable instance", values, "AccessKey secret", "AccessKey")
     user.inspect("enable-external")
     user.submit("Enable instance", {"AccessKey secret": secret})
+    assert "No node can" not in user.main.inner_text()
     status(user, "Enabled")
     user.sees("Public endpoint")
 
@@ -172,10 +177,10 @@ def external_instance_is_enabled_by_hand_and_from_a_file(cluster, user):
     expect(user.row("Healthy")).to_have_count(2)
     user.inspect("instance-external")
 
-    user.follow("Release")
-    user.submit("Release instance", {"Confirm": "sovereign"})
-    status(user, "Pending release")
-    user.follow("Cancel release")
+    user.follow("Delete")
+    user.submit("Delete instance", {"Confirm": "sovereign"})
+    status(user, "Pending deletion")
+    user.follow("Cancel deletion")
     user.submit("Keep instance")
     user.follow("External Key Management")
     user.sees("Enabled", user.row("sovereign"))

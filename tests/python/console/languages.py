@@ -34,7 +34,7 @@ UNLINKED = [
     "instances/examples?instance=payments&key=alias/my-key&caller=app"
     f"&credential=tok-{'0' * 32}&since={int(time.time())}000",
     *(f"keys/{page}?key=payments/alias/my-key" for page in ("view", "enable", "cancel-deletion")),
-    *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "disable")),
+    *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "enable", "disable")),
     "access/delete-issuer?name=staff",
     "keys/delete-policy?key=payments/alias/my-key",
     "keys/callers?key=payments/alias/my-key",
@@ -50,6 +50,10 @@ UNLINKED = [
     "operations/unseal",
     "operations/discard-shares",
     "operations/stop-backups",
+    "access/get?permission=ENCRYPT&scope=payments",
+    "access/caller?caller=app",
+    "search?q=pay",
+    "help",
     "nowhere",
 ]
 

@@ -45,7 +45,7 @@ def keys_are_sorted_counted_and_paged_both_ways(cluster, user):
     aliases = [f"alias/item-{number:02}" for number in range(52)]
     create_keys(cluster, "sorted", reversed(aliases))
     user.open("keys?instance=sorted")
-    choose(user, "Sort by", "Name, A to Z")
+    user.follow("Key")
     user.sees("Showing 50 of 52")
     user.follow("Next page")
     assert names(user) == aliases[50:]
@@ -99,7 +99,11 @@ def selected_keys_are_tagged_and_disabled(cluster, user):
     user.follow(aliases[0])
     user.sees(f":{keys[0]['instanceId']}:key/{keys[0]['keyId']}", user.fact("Alibaba Cloud ARN"))
     eventually(lambda: user.page.reload() and "UTC" in user.fact("Last recorded use").inner_text())
-    cluster.call("EnableKey", keyId=aliases[0])
+    user.open("keys?instance=bulk")
+    user.fill({aliases[0]: True})
+    user.follow("Enable keys")
+    user.submit("Enable keys")
+    user.sees("Enabled", user.row(aliases[0]))
 
     user.open("keys/create?instance=bulk")
     user.submit("Create key", {"Generated as a transit key, for Vault clients": True})
@@ -157,6 +161,11 @@ def policy_is_previewed_and_shown_with_its_caller(cluster, user):
     expect(user.main.locator(".gutter mark")).to_have_text(str(line))
     stays_text(user)
     user.inspect("policy-mistake")
+    effects = ("Allow", "kms:*"), ("Deny", "kms:Decrypt")
+    statements = [{"Effect": effect, "Action": action, "Resource": "*"} for effect, action in effects]
+    user.fill({"Document": json.dumps({"Statement": statements})})
+    user.sees("Denies", preview)
+    expect(preview.get_by_text("Decrypt", exact=True)).to_have_count(1)
     document = document.replace("kms:Decrypt", "kms:GenerateDataKey*")
     user.fill({"Document": document})
     user.sees("GenerateDataKeyPair", preview)
@@ -165,6 +174,7 @@ def policy_is_previewed_and_shown_with_its_caller(cluster, user):
     assert "GenerateDataKeyPair" in cluster.cli("access", "put-policy", "--dry-run", *draft)
     assert not cluster.call("ListPolicies", filter={"caller": "reporter"})["policies"]
     user.submit("Attach policy")
+    user.sees("Check the spelling of reporter")
     [policy] = cluster.call("ListPolicies", filter={"caller": "reporter"})["policies"]
     assert policy["target"]["instanceId"] == instance_id
 

@@ -5,6 +5,7 @@ import re
 from playwright.sync_api import expect
 
 READY = "Ready to survive the loss of a zone"
+EFFECTS = re.compile("Nodes are unreachable|One more failure|only one zone")
 
 
 def frame_has_regions_themes_and_keyboard_use(cluster, user):
@@ -65,6 +66,8 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.sees("Degraded", user.fact("Replication"))
     user.sees("3 of 5", user.fact("Nodes up"))
     user.sees("unreachable", user.card("Needs action"))
+    expect(user.card("Needs action").locator("h3").filter(has_text=EFFECTS)).to_have_count(0)
+    assert not re.search(r"\dT\d\d:", user.main.inner_text())
     assert user.page.evaluate("() => window.sameDocument")
     user.inspect("overview-zone-lost")
 

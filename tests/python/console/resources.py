@@ -114,7 +114,8 @@ def secret_is_hidden_until_revealed(cluster, user):
     user.sees("No secrets yet")
     user.follow("Create secret")
     user.refused("Create secret", {"Name": MARKUP, "Value": value, "Description": MARKUP}, "Name", "Name: ")
-    user.submit("Create secret", {"Name": name})
+    user.refused("Create secret", {"Name": name, "Tags": "a=<i>"}, "Tags", "Tags: ")
+    user.submit("Create secret", {"Tags": ""})
     assert "hunter2" not in user.page.content()
     assert not cluster.audit("--operation", "GetSecretValue")
     user.sees("GetSecretValue", user.card("Who has access"))
@@ -180,7 +181,8 @@ def access_is_granted_checked_and_revoked(cluster, user):
     user.inspect("access")
     assert verdict("Decrypt") == "Allowed"
     user.open("access")
-    user.follow("Revoke", user.row("billing"))
+    user.follow("billing")
+    user.follow("Revoke", user.row("KEY_USER").first)
     user.submit("Revoke role", {"Confirm": "billing"})
     user.follow("Policies")
     user.follow("Attach policy")
@@ -210,7 +212,13 @@ def access_is_granted_checked_and_revoked(cluster, user):
     user.follow("Revoke", user.row(MARKUP))
     user.submit("Revoke credential", {"Confirm": user.main.locator(".hint code").inner_text()})
     user.sees("Revoked", user.row(MARKUP))
-    for path in "access/revoke?role=1&caller=", "keys/view?key=", "networks/delete?kind=vpc&name=", "":
+    for path in (
+        "access/revoke?role=1&caller=",
+        "search?q=",
+        "keys/view?key=",
+        "networks/delete?kind=vpc&name=",
+        "",
+    ):
         user.open(path + quote(MARKUP))
         stays_text(user)
     user.inspect("not-found")

@@ -107,7 +107,7 @@ class User:
         self.arrive()
 
     def arrive(self):
-        self.page.get_by_role("heading", name="Overview").wait_for()
+        self.page.get_by_role("button", name="Sign out").wait_for()
         self.base = self.page.url
 
     def open(self, path):

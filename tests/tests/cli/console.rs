@@ -30,6 +30,11 @@ fn slow_browser_connects_signs_on_and_unseals_on_a_new_cluster() -> anyhow::Resu
     browse("new_cluster.py", &[&libraries.to_string_lossy()])
 }
 
+#[test]
+fn slow_browser_guides_every_role_on_a_bootstrapped_cluster() -> anyhow::Result<()> {
+    browse("first_use.py", &[])
+}
+
 fn browse(script: &str, flags: &[&str]) -> anyhow::Result<()> {
     let cli = program("twinkeep")?;
     if !in_private_network(&["chromium", "openssl", "pkcs11-tool"])? {

@@ -156,7 +156,6 @@ access-no-policies-next = Attach one to let a caller read secrets, or only encry
 access-all = All
 access-delete-policy-summary = { $holder } loses this policy. Its Allow and Deny statements stop applying.
 access-holder-key = Key { $name }
-access-policies-only = Policies only
 access-no-roles-next = Grant a role, or attach a policy.
 access-revoke-role = Revoke role
 access-set-default-instances = Set default instances
@@ -200,3 +199,23 @@ access-who-limited-by = Limited by
 access-who-cluster-wide = A cluster-wide role or policy
 access-who-caller-statement = Statement { $number } of policy { $name }
 access-who-resource-statement = Statement { $number } of this resource's policy
+
+## Callers and previews
+
+access-callers-next = A caller is listed once it has a role or a policy.
+access-unknown-callers = Check the spelling of { $names }: no credential, role or policy had that name. If the caller is new, it needs a credential or a JWT rule.
+access-unless-denied = Except where a Deny of this policy applies
+
+## Getting access
+
+get-access = Get access
+get-on-cluster = Grant me { $access } on the whole cluster
+get-on-instance = Grant me { $access } on { $instance }
+get-granted = You now have { $access }.
+get-ask = Ask an admin to run this command, or to do the same under Access. You do not need to sign in again.
+get-command = Command for an admin
+get-retry = Try again
+get-changed = Another instance is selected now. Reload the page.
+get-policy-exists = You already have a policy named `{ $name }` here. Edit it under Access, Policies.
+get-sealed = While the whole cluster is sealed, no role can be granted: ask the share holders to unseal it, or run `twinkeep unseal --socket` on each node's host.
+get-not-yet = You do not have this access yet.

@@ -83,3 +83,4 @@ audit-calls =
         [one] call
        *[other] calls
     })
+audit-partial = You see only the instances on which you have AUDITOR.

@@ -123,7 +123,7 @@ pending-zone = Zone { $zone } may use the earlier state until { $time }.
 ## Choosing an instance
 
 directory-empty = No instances yet
-directory-empty-next = Keys and secrets belong to an instance. Create one under Instances.
+directory-empty-next = Keys and secrets belong to an instance.
 directory-cluster = Whole cluster
 directory-instance = Instance { $name }
 
@@ -147,3 +147,15 @@ list-first = First page
 list-previous = Previous page
 list-next = Next page
 list-select-all = Select all on this page
+list-more-filters = More filters
+
+## Top bar
+
+frame-menu = Menu
+help-title = Help
+help-summary = These pages of the manual are built in, and match this release.
+search-everything = Search everything
+search-title = Search: { $text }
+search-summary = The instances, keys, secrets and callers that you may list. A secret matches by the start of its name.
+search-request = Look for this request ID in the last 24 hours of the audit log.
+search-too-long = Search for at most { $count } characters.

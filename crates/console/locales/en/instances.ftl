@@ -1,12 +1,15 @@
+INSTANCE_TYPE_SOFTWARE = Software
+INSTANCE_TYPE_HARDWARE = Hardware
+INSTANCE_TYPE_EXTERNAL = External
 INSTANCE_STATE_NOT_ENABLED = Not enabled
 INSTANCE_STATE_CREATING = Creating
 INSTANCE_STATE_ENABLED = Enabled
 INSTANCE_STATE_DISABLED = Disabled
 INSTANCE_STATE_FAILED = Failed
 INSTANCE_STATE_EXPIRED = Expired
-INSTANCE_STATE_PENDING_RELEASE = Pending release
-INSTANCE_STATE_RELEASING = Releasing
-INSTANCE_STATE_RELEASED = Released
+INSTANCE_STATE_PENDING_RELEASE = Pending deletion
+INSTANCE_STATE_RELEASING = Deleting
+INSTANCE_STATE_RELEASED = Deleted
 
 ## List
 
@@ -14,17 +17,17 @@ instances-summary = Each instance has its own keys, secrets, quotas and network 
 instances-software = Software Key Management
 instances-hardware = Hardware Key Management
 instances-external = External Key Management
-instances-empty = No instances of this type
-instances-software-next = Create one, then enable it in a VPC. The cluster stores its keys, encrypted.
-instances-hardware-next = Create one, then enable it with an HSM cluster that the nodes have configured.
-instances-external-next = Create one, then enable it with the XKS proxy of your own key manager.
+instances-empty = No instances yet
+instances-software-next = Create a software instance to start. The cluster stores its keys, encrypted.
+instances-hardware-next = Create one, then connect it to an HSM cluster that the nodes have configured.
+instances-external-next = Create one, then connect it to the XKS proxy of your own key manager.
 instances-key-quota = Key quota
 instances-remaining = Remaining
 instances-no-limit = No limit
 instances-no-end = No end date
 instances-any-network = Any network
 instances-manage = Manage
-instances-upgrade = Upgrade
+instances-upgrade = Change quotas
 instances-renew = Renew
 
 ## Health
@@ -32,6 +35,7 @@ instances-renew = Renew
 health = Health
 health-serving = Serving
 health-degraded = Degraded
+health-starting = Connecting
 health-down = Not serving
 health-unknown = The responding node is too old to report health.
 health-not-enabled = The instance is not enabled yet.
@@ -39,9 +43,9 @@ health-connecting = The connection to the HSM is being tested.
 health-failed = The last connection attempt failed.
 health-hsm-disconnected = The HSM is disconnected.
 health-proxy-disconnected = The XKS proxy is disconnected.
-health-expired = The subscription has expired.
+health-expired = The instance has passed its end date.
 health-pending-release = Its keys and secrets will be destroyed on { $time }.
-health-released = The instance was released.
+health-released = The instance was deleted.
 health-sealed = The nodes are sealed.
 health-no-nodes = No node in its zones is ready.
 health-no-hsm = No node can reach the HSM.
@@ -59,7 +63,7 @@ instances-id = Instance ID
 instances-dns = DNS name
 instances-region = Region ID
 instances-https-off = HTTPS is off
-instances-subscription-left = Remaining subscription
+instances-subscription-left = Time remaining
 instances-end = End date
 instances-auto-renewal = Auto-renewal
 instances-renews-by =
@@ -80,15 +84,18 @@ instances-nodes-serving = Nodes serving
 instances-open = Callers can use this instance from any address.
 instances-restrict = Restrict to a VPC
 instances-no-vpc = No VPC
-instances-no-vpc-next = Enable the instance to place it in a VPC and two zones.
+instances-no-vpc-next = Enable the instance to place it in a VPC.
 instances-application = Connect an application
 instances-ca = Download CA certificate
 
 ## Create, upgrade and renew
 
 instances-create = Create instance
-instances-create-summary = A new instance serves once you enable it.
+instances-create-summary = An instance holds the keys and secrets of one team or application. Only the name is required.
 instances-created = The instance was created. Enable it next.
+instances-created-serving = The instance was created. Connect an application next.
+instances-created-unconnected = The instance was created. It serves once you connect its key storage.
+instances-restrict-hint = The instance then waits until you enable it in a VPC. Otherwise callers with access can use it from any address.
 instances-name-hint = Up to 64 lower-case letters, digits, hyphens, dots and underscores.
 instances-storage = Key storage
 instances-storage-software = Software: encrypted in the cluster
@@ -96,13 +103,13 @@ instances-storage-hardware = Hardware: in an HSM cluster
 instances-storage-external = External: in your own key manager
 instances-quotas-heading = Quotas (empty for no limit)
 instances-below-usage = The instance already uses { $count }. Enter at least that.
-instances-subscription = Subscription
+instances-subscription = Expiry
 instances-end-hint = Optional. The instance stops serving at 00:00 UTC and keeps its keys.
 instances-renewal-months = Auto-renewal in months
 instances-renewal-hint = Optional, at most 120. Renews a week before the end date.
-instances-upgrade-title = Upgrade instance
+instances-upgrade-title = Change quotas and end date
 instances-upgrade-summary = Changes apply at once, without interruption.
-instances-upgraded = The instance was upgraded.
+instances-upgraded = The quotas and end date were saved.
 instances-renew-title = Renew instance
 instances-renew-summary = The current end date is { $time }.
 instances-months = Months
@@ -119,20 +126,21 @@ instances-other-vpcs = Other associated VPCs
 instances-other-vpcs-hint = Keys can be used from `{ $vpc }` and from these. VPCs are created under Networks.
 instances-transit-mounts = Vault transit mounts
 instances-kv-mounts = Vault KV mounts
+instances-kv1-mounts = Vault KV version 1 mounts
 instances-mounts-hint = Paths, separated by commas. Removing a mount keeps its contents.
-instances-release = Release
-instances-release-title = Release instance
+instances-release = Delete
+instances-release-title = Delete instance
 instances-release-summary = All use of the instance stops now. After the waiting period its keys and secrets are destroyed, and data encrypted under them is lost.
-instances-release-scheduled = The release is scheduled.
-instances-cancel-release = Cancel release
+instances-release-scheduled = The deletion is scheduled.
+instances-cancel-release = Cancel deletion
 instances-keep = Keep instance
-instances-keep-summary = The instance returns to its state before the release.
-instances-kept = The release was cancelled.
+instances-keep-summary = The instance returns to its state before the deletion was scheduled.
+instances-kept = The deletion was cancelled.
 
 ## Enable and connect
 
 instances-enable = Enable instance
-instances-enable-summary = The instance is served in two zones, and its keys can be used only from its associated VPCs.
+instances-enable-summary = The instance's keys can then be used only from its associated VPCs. Check under Networks that they include your applications' addresses.
 instances-enabled = The instance is enabled.
 instances-vpc-hint =
     It needs a vSwitch with { $count } free { $count ->
@@ -161,7 +169,7 @@ instances-replace-hint = Choose a file only to replace the stored certificate.
 ## HSM
 
 hsm-cluster = HSM cluster
-hsm-next = Enable the instance to choose its HSM cluster.
+hsm-next = Connect the instance to an HSM cluster.
 hsm-endpoint = HSM endpoint
 hsm-endpoint-choice = Zone { $zone }: { $name }
 hsm-endpoint-hint = Choose 1 to 4 in each zone, all of the same HSM cluster.
@@ -196,7 +204,7 @@ hsm-assigned-user = Assigned user
 ## XKS proxy
 
 xks-manager = Key manager
-xks-next = Enable the instance to connect it to your key manager's proxy.
+xks-next = Connect the instance to your key manager's proxy.
 xks-route = Connectivity
 xks-public = Public endpoint
 xks-service = Endpoint service

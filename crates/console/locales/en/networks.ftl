@@ -50,3 +50,4 @@ networks-zone2 = Second zone
 networks-endpoint1 = First endpoint
 networks-endpoint2 = Second endpoint
 networks-endpoint-hint = `HOST` or `HOST:PORT`
+networks-vpc-add-summary = Saving adds `{ $range }` to `{ $name }`, for every instance that is associated with this VPC. Widen the range if the application has other addresses.

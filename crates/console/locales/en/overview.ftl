@@ -1,6 +1,3 @@
-overview-health = Cluster health
-overview-your-access = Your access
-
 ## Verdict
 
 overview-sealed = The cluster is sealed
@@ -163,3 +160,33 @@ FINDING_VERSIONS_DIFFER = Nodes run different releases
 FINDING_WIDE_AREA_TIMING = Wide-area timing slows failover
 FINDING_ZONE_DRAINED = A zone is drained
 FINDING_ZONE_NEEDED = The cluster depends on one zone
+FINDING_ZONE_DOWN = A zone is unreachable
+FINDING_ONE_NODE = The cluster has one node
+FINDING_ONE_ZONE = The cluster is in one zone
+FINDING_OPERATOR_KEYS_ON_HOST = Operator keys are on a node's host
+FINDING_BACKUP_ON_HOST = The only backup is on a node's host
+findings-original = Details
+
+## Small clusters
+
+overview-single-zone = One zone
+overview-one-node = The service stops while this node is down, and only a backup survives the loss of its disk.
+overview-one-zone = The service does not survive the loss of this zone.
+overview-grow = To grow, add nodes to the cluster file and run `twinkeep cluster bootstrap` again.
+
+## Checklist
+
+start-title = Get started
+start-backup = 1. Schedule backups. Without a backup, losing the nodes' disks loses every key.
+start-backup-done = 1. Done: a backup schedule is set.
+start-instance = 2. Create an instance, which holds keys and secrets.
+start-enable = 2. Enable or connect your instance, so that it serves.
+start-instance-done = 2. Done: the instance `{ $name }` is enabled.
+start-application = 3. Connect an application: create its key and credential, and make the first call.
+
+## Home pages of other roles
+
+home-unsealed = No share is needed now
+home-unsealed-text = Every node that responds is unsealed. The unseal form appears here when a node is sealed.
+home-ask-holders = Ask the share holders to unseal the cluster. This page updates by itself.
+home-nothing = You are signed in, but no role or policy lets you browse keys or secrets.

@@ -150,7 +150,6 @@ access-no-policies-next = 绑定权限策略，可让调用方读取凭据，或
 access-all = 全部
 access-delete-policy-summary = { $holder } 将失去此策略，其中的允许和拒绝语句不再生效。
 access-holder-key = 密钥 { $name }
-access-policies-only = 仅有权限策略
 access-no-roles-next = 请授予角色或绑定权限策略。
 access-revoke-role = 撤销角色
 access-set-default-instances = 设置默认实例
@@ -194,3 +193,23 @@ access-who-limited-by = 限制来源
 access-who-cluster-wide = 集群级角色或权限策略
 access-who-caller-statement = 权限策略 { $name } 的第 { $number } 条语句
 access-who-resource-statement = 此资源权限策略的第 { $number } 条语句
+
+## Callers and previews
+
+access-callers-next = 调用方获得角色或权限策略后才会列出。
+access-unknown-callers = 请检查 { $names } 的拼写：此前没有任何身份凭证、角色或权限策略使用该名称。如果是新的调用方，还需为其创建身份凭证或 JWT 规则。
+access-unless-denied = 本策略的拒绝语句适用时除外
+
+## Getting access
+
+get-access = 获取权限
+get-on-cluster = 授予我整个集群的 { $access }
+get-on-instance = 授予我实例 { $instance } 的 { $access }
+get-granted = 您已获得 { $access }。
+get-ask = 请管理员运行以下命令，或在控制台中完成相同的授权。您无需重新登录。
+get-command = 供管理员运行的命令
+get-retry = 重试
+get-changed = 当前所选实例已改变，请刷新页面。
+get-policy-exists = 您在此范围已有名为 `{ $name }` 的权限策略，请在权限策略页面中编辑。
+get-sealed = 整个集群封存期间无法授予角色：请联系分片持有人解封，或在每个节点的主机上运行 `twinkeep unseal --socket`。
+get-not-yet = 您尚未获得此权限。

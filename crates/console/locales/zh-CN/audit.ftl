@@ -77,3 +77,4 @@ audit-export-csv = 导出 CSV
 audit-export-json = 导出 JSON
 audit-attempts = { $name }（{ $count } 条记录）
 audit-calls = { $name }（{ $count } 次调用）
+audit-partial = 仅显示您拥有 AUDITOR 角色的实例。

@@ -109,7 +109,7 @@ pending-zone = 可用区 { $zone } 在 { $time } 之前可能仍使用原状态�
 ## Choosing an instance
 
 directory-empty = 暂无实例
-directory-empty-next = 密钥和凭据都属于某个实例。请先在“实例”中创建实例。
+directory-empty-next = 密钥和凭据都属于某个实例。
 directory-cluster = 整个集群
 directory-instance = 实例 { $name }
 
@@ -133,3 +133,15 @@ list-first = 首页
 list-previous = 上一页
 list-next = 下一页
 list-select-all = 全选本页
+list-more-filters = 更多筛选
+
+## Top bar
+
+frame-menu = 菜单
+help-title = 帮助
+help-summary = 以下手册页面（英文）内置于控制台，与当前版本一致。
+search-everything = 全局搜索
+search-title = 搜索：{ $text }
+search-summary = 搜索您有权列出的实例、密钥、凭据和调用方。凭据按名称前缀匹配。
+search-request = 在最近 24 小时的审计日志中查找此请求 ID。
+search-too-long = 搜索内容最多为 { $count } 个字符。

@@ -1,14 +1,17 @@
 # Model-written translation of ../en/instances.ftl.
 
+INSTANCE_TYPE_SOFTWARE = 软件
+INSTANCE_TYPE_HARDWARE = 硬件
+INSTANCE_TYPE_EXTERNAL = 外部
 INSTANCE_STATE_NOT_ENABLED = 未启用
 INSTANCE_STATE_CREATING = 创建中
 INSTANCE_STATE_ENABLED = 已启用
 INSTANCE_STATE_DISABLED = 已禁用
 INSTANCE_STATE_FAILED = 启用失败
 INSTANCE_STATE_EXPIRED = 已过期
-INSTANCE_STATE_PENDING_RELEASE = 待释放
-INSTANCE_STATE_RELEASING = 释放中
-INSTANCE_STATE_RELEASED = 已释放
+INSTANCE_STATE_PENDING_RELEASE = 待删除
+INSTANCE_STATE_RELEASING = 删除中
+INSTANCE_STATE_RELEASED = 已删除
 
 ## List
 
@@ -16,24 +19,25 @@ instances-summary = 每个实例都有独立的密钥、凭据、配额和网络
 instances-software = 软件密钥管理
 instances-hardware = 硬件密钥管理
 instances-external = 外部密钥管理
-instances-empty = 暂无此类型的实例
-instances-software-next = 请创建实例并在专有网络中启用。其密钥由集群加密存储。
-instances-hardware-next = 请创建实例，并使用节点上已配置的密码机集群启用。
-instances-external-next = 请创建实例，并使用您的外部密钥管理器的 XKS 代理启用。
+instances-empty = 暂无实例
+instances-software-next = 请先创建软件实例。其密钥由集群加密存储。
+instances-hardware-next = 请创建实例，并连接节点上已配置的密码机集群。
+instances-external-next = 请创建实例，并连接您的外部密钥管理器的 XKS 代理。
 instances-key-quota = 密钥配额
 instances-remaining = 剩余时长
 instances-no-limit = 不限
 instances-no-end = 长期有效
 instances-any-network = 不限网络
 instances-manage = 管理
-instances-upgrade = 升级
-instances-renew = 续费
+instances-upgrade = 调整配额
+instances-renew = 续期
 
 ## Health
 
 health = 健康状态
 health-serving = 服务正常
 health-degraded = 已降级
+health-starting = 连接中
 health-down = 无法服务
 health-unknown = 响应节点的版本过低，无法报告健康状态。
 health-not-enabled = 实例尚未启用。
@@ -43,7 +47,7 @@ health-hsm-disconnected = 已断开与密码机的连接。
 health-proxy-disconnected = 已断开与 XKS 代理的连接。
 health-expired = 实例已到期。
 health-pending-release = 其密钥和凭据将于 { $time } 销毁。
-health-released = 实例已释放。
+health-released = 实例已删除。
 health-sealed = 节点已封存。
 health-no-nodes = 其可用区内没有就绪的节点。
 health-no-hsm = 所有节点都无法访问密码机。
@@ -63,7 +67,7 @@ instances-region = 地域 ID
 instances-https-off = HTTPS 未开启
 instances-subscription-left = 剩余时长
 instances-end = 到期日期
-instances-auto-renewal = 自动续费
+instances-auto-renewal = 自动续期
 instances-renews-by = 每次 { $count } 个月
 instances-protection = 删除保护
 instances-mounts = Vault 挂载路径
@@ -78,15 +82,18 @@ instances-nodes-serving = 可用节点
 instances-open = 调用方可以从任意地址使用此实例。
 instances-restrict = 限定专有网络
 instances-no-vpc = 暂无专有网络
-instances-no-vpc-next = 启用实例时，将为其选择一个专有网络和两个可用区。
+instances-no-vpc-next = 启用实例时，将为其选择一个专有网络。
 instances-application = 应用接入
 instances-ca = 下载 CA 证书
 
 ## Create, upgrade and renew
 
 instances-create = 创建实例
-instances-create-summary = 新实例在启用后才能提供服务。
+instances-create-summary = 实例用于存放一个团队或应用的密钥和凭据。只有名称是必填项。
 instances-created = 实例已创建，接下来请启用实例。
+instances-created-serving = 实例已创建，接下来请接入应用。
+instances-created-unconnected = 实例已创建，连接密钥存储后即可提供服务。
+instances-restrict-hint = 勾选后，实例需在专有网络中启用才能提供服务。否则，有权限的调用方可从任意地址使用。
 instances-name-hint = 最多 64 个字符，可包含小写字母、数字、短划线、点号和下划线。
 instances-storage = 密钥管理类型
 instances-storage-software = 软件密钥管理：加密存储在集群中
@@ -96,16 +103,16 @@ instances-quotas-heading = 配额（留空表示不限）
 instances-below-usage = 实例已使用 { $count } 个，配额不能低于该值。
 instances-subscription = 有效期
 instances-end-hint = 选填。实例将于当日 00:00 UTC 停止服务，密钥仍会保留。
-instances-renewal-months = 自动续费时长（月）
-instances-renewal-hint = 选填，最大为 120。在到期前一周续费。
-instances-upgrade-title = 升级实例
+instances-renewal-months = 自动续期时长（月）
+instances-renewal-hint = 选填，最大为 120。在到期前一周续期。
+instances-upgrade-title = 调整配额和到期日期
 instances-upgrade-summary = 变更立即生效，不会中断服务。
-instances-upgraded = 实例已升级。
-instances-renew-title = 续费实例
+instances-upgraded = 配额和到期日期已保存。
+instances-renew-title = 续期实例
 instances-renew-summary = 当前到期时间为 { $time }。
-instances-months = 续费时长（月）
+instances-months = 续期时长（月）
 instances-months-hint = 取值 1 至 120，从到期日起算；如已到期，则从今天起算。
-instances-renewed = 实例已续费至 { $date }。
+instances-renewed = 实例已续期至 { $date }。
 
 ## Edit and release
 
@@ -117,20 +124,21 @@ instances-other-vpcs = 其他关联的专有网络
 instances-other-vpcs-hint = 可以从 `{ $vpc }` 及所选的专有网络使用密钥。专有网络在“网络”中创建。
 instances-transit-mounts = Vault transit 挂载路径
 instances-kv-mounts = Vault KV 挂载路径
+instances-kv1-mounts = Vault KV 版本 1 挂载路径
 instances-mounts-hint = 多个路径用半角逗号分隔。移除挂载路径不会删除其中的内容。
-instances-release = 释放
-instances-release-title = 释放实例
+instances-release = 删除
+instances-release-title = 删除实例
 instances-release-summary = 实例将立即停止服务。预删除周期结束后，其密钥和凭据将被销毁，由其加密的数据将无法解密。
-instances-release-scheduled = 已计划释放实例。
-instances-cancel-release = 取消释放
+instances-release-scheduled = 已计划删除实例。
+instances-cancel-release = 取消删除
 instances-keep = 保留实例
-instances-keep-summary = 实例将恢复到释放前的状态。
-instances-kept = 已取消释放。
+instances-keep-summary = 实例将恢复到计划删除前的状态。
+instances-kept = 已取消删除。
 
 ## Enable and connect
 
 instances-enable = 启用实例
-instances-enable-summary = 实例以双可用区方式部署，其密钥只能从关联的专有网络使用。
+instances-enable-summary = 启用后，只能从已关联的专有网络使用实例的密钥。请在网络页面确认其中包含应用的地址。
 instances-enabled = 实例已启用。
 instances-vpc-hint = 每个可用区都需要一个至少有 { $count } 个可用 IP 的交换机。专有网络和交换机在“网络”中创建。
 instances-vswitch1 = 第一交换机
@@ -151,7 +159,7 @@ instances-replace-hint = 仅在需要替换已保存的证书时选择文件。
 ## HSM
 
 hsm-cluster = 密码机集群
-hsm-next = 启用实例时可选择密码机集群。
+hsm-next = 请为实例连接密码机集群。
 hsm-endpoint = 密码机地址
 hsm-endpoint-choice = 可用区 { $zone }：{ $name }
 hsm-endpoint-hint = 每个可用区选择 1 至 4 个，且须属于同一个密码机集群。
@@ -182,7 +190,7 @@ hsm-assigned-user = 已分配的用户
 ## XKS proxy
 
 xks-manager = 外部密钥管理器
-xks-next = 启用实例时可连接您的密钥管理器的代理。
+xks-next = 请为实例连接您的密钥管理器的代理。
 xks-route = 连接方式
 xks-public = 公网连接
 xks-service = 终端节点服务

@@ -52,3 +52,4 @@ networks-zone2 = 第二可用区
 networks-endpoint1 = 第一服务地址
 networks-endpoint2 = 第二服务地址
 networks-endpoint-hint = 格式为 `HOST` 或 `HOST:PORT`
+networks-vpc-add-summary = 保存后，`{ $range }` 将加入 `{ $name }`，并对关联此专有网络的所有实例生效。如果应用还有其他地址，请扩大网段。

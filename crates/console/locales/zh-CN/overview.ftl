@@ -1,7 +1,5 @@
 # Model-written translation of ../en/overview.ftl.
 
-overview-health = 集群健康状态
-overview-your-access = 我的权限
 
 ## Verdict
 
@@ -165,3 +163,110 @@ FINDING_VERSIONS_DIFFER = 节点的软件版本不一致
 FINDING_WIDE_AREA_TIMING = 广域网超时配置会延长故障切换时间
 FINDING_ZONE_DRAINED = 可用区已排空
 FINDING_ZONE_NEEDED = 集群依赖单个可用区
+FINDING_ZONE_DOWN = 可用区不可达
+FINDING_ONE_NODE = 集群只有一个节点
+FINDING_ONE_ZONE = 集群位于单个可用区
+FINDING_OPERATOR_KEYS_ON_HOST = 密钥保管人的密钥仍在节点主机上
+FINDING_BACKUP_ON_HOST = 唯一的备份位于节点主机上
+findings-original = 详细信息（英文）
+
+## Small clusters
+
+overview-single-zone = 单可用区
+overview-one-node = 节点停机期间服务将中断；磁盘丢失后只能从备份恢复。
+overview-one-zone = 该可用区故障时，服务将中断。
+overview-grow = 如需扩容，请在集群文件中添加节点，然后再次运行 `twinkeep cluster bootstrap`。
+
+## Checklist
+
+start-title = 快速开始
+start-backup = 1. 设置定时备份。如果没有备份，节点磁盘丢失将导致所有密钥丢失。
+start-backup-done = 1. 已完成：已设置备份计划。
+start-instance = 2. 创建实例，用于存放密钥和凭据。
+start-enable = 2. 启用或连接实例，使其提供服务。
+start-instance-done = 2. 已完成：实例 `{ $name }` 已启用。
+start-application = 3. 接入应用：为其创建密钥和身份凭证，并发起首次调用。
+
+## Home pages of other roles
+
+home-unsealed = 当前无需提交密钥分片
+home-unsealed-text = 所有有响应的节点均已解封。有节点封存时，此处将显示解封表单。
+home-ask-holders = 请联系分片持有人解封集群。页面会自动更新。
+home-nothing = 您已登录，但没有任何角色或权限策略允许您浏览密钥或凭据。
+
+## What each finding means and needs. English pages show the text of `twinkeep doctor` instead.
+
+REMEDY_ALL_SEALED = 请分片持有人提交密钥分片，解封各数据节点。
+REMEDY_AUDIT_BACKLOG_FULL = 待投递的记录已达上限，密钥调用可能被拒绝，或记录被丢弃。请恢复对存储桶的访问。
+REMEDY_AUDIT_DELIVERY_BEHIND = 投递失败或延迟超过 15 分钟。请检查存储桶、其访问凭证和网络。
+REMEDY_AUDIT_GAP = 审计日志的分段被删除或截断。请查明原因，并核对已投递的记录。
+REMEDY_AUDIT_OUT = 节点无法写入审计日志。请检查其磁盘和剩余空间。
+REMEDY_AUDIT_UNLIMITED = 审计日志可能占满磁盘。请设置保留上限。
+REMEDY_AUTO_UNSEAL_FAILED = 节点现在或下次重启后无法自行解封。请检查其解封配置。
+REMEDY_BACKUP_FAILING = 快照上传或删除失败。请检查存储桶、其访问凭证和网络。
+REMEDY_BACKUP_GAP = 无法恢复到缺口内的时间点，但之后的快照包含这些变更。
+REMEDY_BACKUP_LAGGING = 最近的变更尚未上传。请检查存储桶和网络。
+REMEDY_BACKUP_ON_HOST = 主机丢失时，备份也会丢失。请改用存储桶或其他主机上的目录。
+REMEDY_BACKUP_OVERDUE = 最新的快照已过旧。请在备份页面查看最近的错误。
+REMEDY_BACKUP_PAUSED = 恢复操作暂停了备份计划。如果这不是演练，请重新保存计划。
+REMEDY_BACKUP_SCHEDULED = 可在备份页面查看最近一次快照。
+REMEDY_BUNDLE_NO_SLACK = 任何一位密钥保管人的密钥丢失，都将导致备份无法恢复。请增加密钥保管人。
+REMEDY_CERTIFICATE_ENDS = 有证书即将到期或已到期。请续期详细信息中列出的证书。
+REMEDY_CLOCKS_APART = 节点间的时钟偏差超过 1 秒。请检查 NTP。
+REMEDY_CLUSTER_CLOCK_AHEAD = 集群时间超前于节点时钟。请先校准节点时钟，再按手册重设集群时间。
+REMEDY_CONFIG_DIFFERS = 故障切换后的行为可能不同。请统一各数据节点的配置。
+REMEDY_DEAD_VOTER = 请检查这些节点的进程、主机和网络。如果节点已永久丢失，请将其替换。
+REMEDY_DEGRADED = 在另一可用区恢复之前，再丢失当前可用区将丢失新的写入。请恢复故障节点。
+REMEDY_DELETIONS_HELD = 到期的删除正在等待确认。请核对集群时间和待删除的内容后再确认。
+REMEDY_DISK_FILLS = 剩余空间不足 10%。请扩容磁盘或清理空间。
+REMEDY_DISK_UNCONFIRMED = 重启的节点在其他节点确认其磁盘之前不使用密钥。请启动其他节点。
+REMEDY_EXTERNAL_PROXY_DOWN = 节点已停用该代理地址。请检查代理、密钥管理器和网络。
+REMEDY_FEW_OPERATORS = 该密钥保管人的密钥丢失后，备份将无法恢复。请增加密钥保管人。
+REMEDY_HSM_DISCONNECTED = 实例的密钥均无法使用。请打开实例并重新连接。
+REMEDY_HSM_DOWN = 请检查密码机及网络。实例页面列出了每个节点的连接状态。
+REMEDY_INSTANCE_EXPIRED = 实例已停止服务，密钥仍然保留。请打开实例并续期。
+REMEDY_INSTANCE_EXPIRES = 实例将在 30 天内到期并停止服务。请打开实例并续期。
+REMEDY_JOB_PANICKED = 节点已重启该任务。请查看节点日志并报告问题。
+REMEDY_JOB_STALLED = 周期任务已有 15 分钟未运行。请查看节点日志。
+REMEDY_KEY_HELD_BY_SECRETS = 仍有凭据使用该密钥。请删除这些凭据，或取消删除并为其更换密钥。
+REMEDY_LONE_VOTER = 该节点故障即相当于整个可用区故障。可在该可用区增加节点。
+REMEDY_ACCESS_CHANGES = 提升集群版本前，请核对详细信息中的调用方及其处理方法。
+REMEDY_NO_DEFAULT_INSTANCE = 请为这些调用方设置默认实例，以便解析不带实例的名称。
+REMEDY_NO_LEADER = 当前无法写入。请检查节点是否已解封，以及节点间的网络。
+REMEDY_NO_MAJORITY = 当前无法写入。请先恢复故障节点；如果节点已永久丢失，请按手册恢复集群。
+REMEDY_NO_MODES = 丢失一个可用区可能会丢失已确认的写入。
+REMEDY_NO_SLACK = 请先恢复故障节点，再进行维护。
+REMEDY_NODE_BEHIND = 节点的数据落后。请检查其磁盘和网络。
+REMEDY_NODE_DEAF = 请检查节点的客户端端口、防火墙和服务端证书。
+REMEDY_NODE_SEALED = 这些节点不提供密钥服务。请提交密钥分片将其解封。
+REMEDY_NODE_SILENT = 请启动该节点；如果不再需要，请将其移除。
+REMEDY_NODE_UNKNOWN = 请检查该节点的进程和网络。
+REMEDY_ONE_COPY = 磁盘丢失后只能从备份恢复。请增加数据节点。
+REMEDY_OPERATOR_KEYS_ON_HOST = 恢复备份需要这些密钥。请将其转移到其他安全位置，再从主机上删除。
+REMEDY_PAUSES_UNKNOWN = 虚拟机从暂停中恢复后，可能短暂地使用旧状态。请避免暂停节点的虚拟机。
+REMEDY_PREFERRED_NOT_LEADING = 如果持续如此，请检查首选可用区的节点。
+REMEDY_QUOTA_HIGH = 配额用尽后，请求将被拒绝。请打开实例并调整配额。
+REMEDY_RATE_LIMITS_UNSET = 请设置速率限制，或明确将其关闭。
+REMEDY_RECOVERING = 请等待同步完成，再进行维护。
+REMEDY_ROOT_CEREMONY_STAGED = 请新的分片持有人和密钥保管人运行 `twinkeep operator confirm`。
+REMEDY_ROOT_KEY_OLD = 根密钥已使用一年以上。请运行 `twinkeep cluster rotate-root`。
+REMEDY_ROOT_REWRAP_STALLED = 旧密钥因此无法停用。主节点的日志列出了失败的记录。
+REMEDY_ROOT_REWRAPPING = 这是根密钥轮转后的正常步骤，无需操作。
+REMEDY_ROTATION_FAILING = 请在凭据页面查看错误，并检查数据库连接和账号。
+REMEDY_ROTATION_LOGIN = 无法使用凭据的当前值登录数据库。请检查数据库和账号。
+REMEDY_ROTATION_OVERDUE = 轮转已等待两小时以上。请检查集群状态和数据库连接。
+REMEDY_ROTATION_PAUSED = 恢复操作暂停了轮转。如果这不是演练，请按手册恢复轮转。
+REMEDY_SECRET_KEY_EXPIRES = 密钥材料到期后，凭据将无法读取。请重新导入材料，或为凭据更换密钥。
+REMEDY_SLOW_DISK = 日志同步过慢，可能引发重新选举。请使用更快或独立的磁盘。
+REMEDY_SLOW_LINK = 往返时延超过当前超时配置的上限。请检查网络，或改用广域超时配置。
+REMEDY_STATE_OLD = 这些节点只能在宽限期内使用密钥。请检查其与主节点之间的网络。
+REMEDY_SURVIVOR_NO_SLACK = 一个可用区故障期间，请勿重启其余节点。
+REMEDY_TAKES_NO_PART = 该节点联系到其他节点后才会参与投票。请启动其他节点。
+REMEDY_TIMING_RESTART = 超时配置已更改。请逐个重启这些节点。
+REMEDY_TWO_PLACES = 请在第三个站点添加见证节点，使任一可用区故障时仍可写入。
+REMEDY_VERSION_BEHIND = 确认无需回滚后，请运行 `twinkeep cluster raise-version`。
+REMEDY_VERSIONS_DIFFER = 请完成其余节点的升级。
+REMEDY_WIDE_AREA_TIMING = 如果节点之间距离较近，可改用默认超时配置。
+REMEDY_ZONE_DOWN = 请检查该可用区的电力、网络和节点。在其恢复之前，请勿重启其余节点。
+REMEDY_ZONE_DRAINED = 维护结束后，请取消该可用区的排空。
+REMEDY_ZONE_NEEDED = 该可用区故障将导致无法写入。请恢复或增加其他可用区的节点。

@@ -76,6 +76,11 @@ fn arguments(code: &str) -> Names {
 fn every_catalog_has_the_same_messages_and_variables() {
     let [english, chinese] = Language::ALL.map(catalog);
     for id in english.keys().chain(chinese.keys()) {
+        // The English remedies are the doctor's own.
+        if let Some(code) = id.strip_prefix("REMEDY_") {
+            assert!(english.contains_key(format!("FINDING_{code}").as_str()), "{id}");
+            continue;
+        }
         assert_eq!(english.get(id), chinese.get(id), "{id}");
     }
 }

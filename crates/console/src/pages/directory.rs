@@ -5,7 +5,7 @@ use twinkeep_core::access::Permission;
 
 use crate::problem::Result;
 use crate::request::{On, Request};
-use crate::view::{Block, Card, Choice, Field};
+use crate::view::{Block, Card, Choice, Field, Tone};
 
 /// Ordered by name.
 pub(super) struct Directory(pub(super) Vec<v1::Instance>);
@@ -13,7 +13,10 @@ pub(super) struct Directory(pub(super) Vec<v1::Instance>);
 impl Directory {
     /// Instances that the caller cannot list are known by the ids in its roles and policies.
     pub(super) async fn load(r: &Request<'_>) -> Result<Self> {
-        let mut all = if r.may(Permission::ListInstances, On::Any) {
+        // A role on a single key lists no instance.
+        let lists =
+            |grant: &v1::Grant| r.may(Permission::ListInstances, On::Instance(&grant.instance_id));
+        let mut all = if r.identity.grants.iter().any(lists) {
             Self::listed(r.client).await?.into_iter().map(|(instance, _)| instance).collect()
         } else {
             Vec::new()
@@ -89,8 +92,11 @@ impl Directory {
         })
     }
 
-    pub(super) fn none() -> Card {
-        Card::new("", [Block::empty(t!("directory-empty"), t!("directory-empty-next"))])
+    pub(super) fn none(r: &Request<'_>) -> Card {
+        let label = t!("instances-create");
+        let create = r.action(label, "instances/create", Permission::CreateInstance, On::Cluster);
+        let next = Block::Remedy(Tone::Info, t!("directory-empty-next").into(), create.primary());
+        Card::new(t!("directory-empty"), [next])
     }
 
     pub(super) fn name<'a>(&'a self, id: &'a str) -> &'a str {

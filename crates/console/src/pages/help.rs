@@ -1,5 +1,5 @@
-//! The sections of the manual that findings refer to. They are embedded, so they match the release
-//! and need no internet access.
+//! The console's guide, and the pages that findings refer to. They are embedded, so they match the
+//! release and need no internet access.
 
 use std::mem::take;
 
@@ -10,7 +10,8 @@ use crate::request::{Reply, Request};
 use crate::view::{Action, Block, Card, Page, url};
 
 /// By path under `docs/`.
-const PAGES: [(&str, &str); 3] = [
+const PAGES: [(&str, &str); 4] = [
+    ("guides/console.md", include_str!("../../../../docs/guides/console.md")),
     ("runbook.md", include_str!("../../../../docs/runbook.md")),
     ("operations/incidents.md", include_str!("../../../../docs/operations/incidents.md")),
     ("operations/auto-unseal.md", include_str!("../../../../docs/operations/auto-unseal.md")),
@@ -92,14 +93,25 @@ pub(super) fn link(page: &str, section: &str) -> Option<Action> {
     Some(Section::find(page, section)?.link(t!("help")))
 }
 
+/// Lists the sections of every page.
+fn contents() -> Page {
+    let card = |(path, text): (&'static str, &'static str)| {
+        let mut parts = text.split("\n## ").filter_map(|part| part.split_once('\n'));
+        let title = parts.next().map_or(path, |(title, _)| title.trim_start_matches("# "));
+        let links = parts.map(|(title, markdown)| Section { path, title, markdown }.link(title));
+        Card::new(title, [Block::Actions(links.collect())])
+    };
+    Page { cards: PAGES.map(card).into(), ..Page::new(t!("help-title"), t!("help-summary")) }
+}
+
 pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
+    if !r.query.has("page") {
+        return Ok(contents().into());
+    }
     let section =
         Section::find(r.query.raw("page"), r.query.raw("section")).ok_or_else(Problem::no_page)?;
-    let mut page = Page::new(
-        format!("{} · {}", t!("help"), section.title),
-        t!("help-source", path = section.path),
-    );
-    page.parent = Some(Action::link(t!("overview"), "./"));
+    let mut page = Page::new(section.title, t!("help-source", path = section.path));
+    page.parent = Some(Action::link(t!("help-title"), "help"));
     page.cards = vec![Card::new("", section.blocks())];
     Ok(page.into())
 }

@@ -16,7 +16,7 @@ use crate::view::{Action, Block, Cell, Choice, Field, Tone};
 /// After this a search shows what it has found, and offers to go on.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 /// The query's `instance` for all instances.
-const ALL: &str = "*";
+pub(super) const ALL: &str = "*";
 
 /// The fields that ListKeys and ListSecrets have in common.
 pub(super) struct Wanted {
@@ -72,7 +72,7 @@ impl<'a> Listing<'a> {
     }
 
     pub(super) fn has_no_instance(&self) -> bool {
-        self.instance.as_deref() == Some("") && self.r.may(Permission::ListInstances, On::Any)
+        self.instance.as_deref() == Some("") && self.r.may(Permission::ListInstances, On::Cluster)
     }
 
     pub(super) fn on(&self) -> On<'_> {
@@ -203,15 +203,39 @@ impl<'a> Listing<'a> {
         Block::table(&[headings, &[t!("instance")]].concat(), rows)
     }
 
+    /// Turns the headings of the name and the creation time into links that sort by them.
+    fn link_headings(&self, table: &mut Block, path: &str, filters: &[&str]) {
+        let Block::Table(headings, _) = table else { return };
+        for heading in headings {
+            let (up, down) = match heading.label {
+                label if label == t!("created") => (ListOrder::Oldest, ListOrder::Newest),
+                label if [t!("key"), t!("secret")].contains(&label) => {
+                    (ListOrder::Name, ListOrder::NameDescending)
+                }
+                _ => continue,
+            };
+            let (order, next) = match self.order {
+                now if now == up as i32 => ("ascending", down),
+                now if now == down as i32 => ("descending", up),
+                _ => ("", up),
+            };
+            let (instance, next) =
+                (self.instance.as_deref().unwrap_or(ALL), (next as i32).to_string());
+            heading.href = self.r.link(path, filters, &[("instance", instance), ("order", &next)]);
+            heading.order = order;
+        }
+    }
+
     /// Puts a table between its total and its page links. `empty` replaces a list without entries.
     pub(super) fn blocks<T>(
         &self,
         (path, filters): (&str, &[&str]),
         found: &Found<T>,
-        (table, empty): (Block, Block),
+        (mut table, empty): (Block, Block),
         actions: Vec<Action>,
     ) -> Vec<Block> {
         let (r, previous, count) = (self.r, found.previous(), found.entries.len());
+        self.link_headings(&mut table, path, filters);
         let is_whole = !r.query.has("page") && found.next.is_empty();
         let total = match found
             .sorted

@@ -11,6 +11,7 @@ mod listing;
 mod networks;
 mod operations;
 mod overview;
+mod search;
 mod secrets;
 
 use futures::FutureExt as _;
@@ -28,6 +29,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
     match path {
         "" => overview::show(r).boxed(),
         "help" => help::show(r).boxed(),
+        "search" => search::show(r).boxed(),
         "instances" => instances::list(r).boxed(),
         "instances/create" => instances::terms::create(r).boxed(),
         "instances/upgrade" => instances::terms::upgrade(r).boxed(),
@@ -36,7 +38,6 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "instances/ca" => instances::details::ca(r).boxed(),
         "instances/application" => application::setup::show(r).boxed(),
         "instances/examples" => application::examples::show(r).boxed(),
-        "instances/take-role" if r.is_post => application::take_role(r).boxed(),
         "instances/enable" => instances::connect::enable(r).boxed(),
         "instances/assign" => instances::connect::assign(r).boxed(),
         "instances/connect" => instances::connect::reconnect(r).boxed(),
@@ -52,6 +53,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "keys/forget-alias" => keys::edit::forget_alias(r).boxed(),
         "keys/delete-alias" => keys::edit::delete_alias(r).boxed(),
         "keys/tag-selected" => keys::bulk::tag(r).boxed(),
+        "keys/enable-selected" => keys::bulk::enable(r).boxed(),
         "keys/disable-selected" => keys::bulk::disable(r).boxed(),
         "keys/import" => keys::import::import(r).boxed(),
         "keys/rotate" => keys::lifecycle::rotate(r).boxed(),
@@ -82,11 +84,12 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "secrets/settings" => secrets::versions::settings(r).boxed(),
         "secrets/delete" => secrets::edit::delete(r).boxed(),
         "secrets/restore" => secrets::edit::restore(r).boxed(),
-        "access" => access::roles::list(r).boxed(),
+        "access" => access::callers::list(r).boxed(),
         "access/caller" => access::caller::show(r).boxed(),
         "access/grant" => access::roles::grant(r).boxed(),
         "access/revoke" => access::roles::revoke(r).boxed(),
         "access/default-instances" => access::roles::default_instances(r).boxed(),
+        "access/get" => access::get::show(r).boxed(),
         "access/me" => access::me(r).boxed(),
         "access/check" => access::check(r).boxed(),
         "keys/callers" | "secrets/callers" => access::who_can::list(r).boxed(),

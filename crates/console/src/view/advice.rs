@@ -10,6 +10,8 @@ pub(crate) struct Advice {
     /// Otherwise the lines are folded.
     pub(crate) is_warning: bool,
     pub(crate) title: String,
+    /// Stands in for the English `lines`, which are then folded; may be empty.
+    pub(crate) translated: &'static str,
     pub(crate) lines: Vec<String>,
     pub(crate) actions: Vec<Action>,
 }

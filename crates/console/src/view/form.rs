@@ -180,8 +180,8 @@ impl Field {
             && self.when.as_ref().is_none_or(|(other, value)| input.raw(other) == value)
     }
 
-    fn is_named_by(&self, problem: &Problem) -> bool {
-        problem.field.split('.').any(|part| part == self.name || self.aliases.contains(&part))
+    fn has_name(&self, name: &str) -> bool {
+        name == self.name || self.aliases.contains(&name)
     }
 
     fn refill(&mut self, input: &Input) {
@@ -207,6 +207,8 @@ pub(crate) struct Form {
     /// Absent in a filter, which uses GET.
     csrf: Option<String>,
     error: Option<Block>,
+    /// The page that receives it, if it is also shown on other pages.
+    target: Option<&'static str>,
 }
 
 impl Form {
@@ -223,6 +225,11 @@ impl Form {
     /// Gives the page a title other than the button's label.
     pub(crate) fn titled(self, title: &str) -> Self {
         Self { title: title.to_owned(), ..self }
+    }
+
+    /// Lets any page show the form, which `target` then handles.
+    pub(crate) fn posted_to(self, request: &Request<'_>, target: &'static str) -> Self {
+        Self { target: Some(target), csrf: Some(request.csrf.to_owned()), ..self }
     }
 
     /// Returns a search bar with the query's values.
@@ -292,7 +299,7 @@ impl Form {
                     Ok(reply) => return Ok(reply),
                     Err(problem) => {
                         page.status = problem.status;
-                        self.show(&problem, &request.form);
+                        self.show(&request.located(problem), &request.form);
                     }
                 }
             }
@@ -331,17 +338,18 @@ impl Form {
 
     /// Puts an error beside its field, or else above the form.
     fn show(&mut self, problem: &Problem, input: &Input) {
-        let is_cause = |field: &Field| {
-            field.is_named_by(problem)
-                || problem.reason.is_some_and(|reason| field.reasons.contains(&reason))
-        };
-        let Some(field) =
-            self.fields.iter_mut().find(|field| field.is_shown(input) && is_cause(field))
-        else {
-            self.error = Some(if self.csrf.is_some() {
-                Block::note(super::Tone::Bad, sentence(&problem.message))
-            } else {
-                problem.into()
+        let shown = || self.fields.iter().enumerate().filter(|(_, field)| field.is_shown(input));
+        // The outermost name decides: `tags.value` belongs to `tags`, and not to `value`.
+        let named =
+            problem.field.split('.').find_map(|part| shown().find(|(_, one)| one.has_name(part)));
+        let has_reason = |one: &Field| problem.reason.is_some_and(|why| one.reasons.contains(&why));
+        let cause = named.or_else(|| shown().find(|(_, one)| has_reason(one))).map(|found| found.0);
+        let Some(field) = cause.and_then(|index| self.fields.get_mut(index)) else {
+            self.error = Some(match Block::from(problem) {
+                Block::Remedy(_, text, link) if self.csrf.is_some() => {
+                    Block::Remedy(super::Tone::Bad, text, link)
+                }
+                other => other,
             });
             return;
         };

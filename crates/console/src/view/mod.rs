@@ -13,10 +13,12 @@ pub(crate) use chart::{Chart, Series};
 pub(crate) use form::{Choice, Field, Form, Kind};
 use http::StatusCode;
 pub(crate) use text::{
-    DAY_MS, date, duration, now_ms, number, pretty, sentence, shortened, tag_texts, time, url,
-    words,
+    DAY_MS, date, duration, node_label, now_ms, number, pretty, sentence, shortened, tag_texts,
+    time, url, words,
 };
+use twinkeep_client::v1::ErrorReason;
 
+use crate::need::Need;
 use crate::problem::{Problem, Result};
 
 // Only templates may be nested without escaping. No template uses the `safe` filter.
@@ -143,11 +145,23 @@ impl Tone {
     }
 }
 
+/// The heading of a column.
+#[derive(Default)]
+pub(crate) struct Heading {
+    pub(crate) label: &'static str,
+    /// The link that sorts by the column; may be empty.
+    pub(crate) href: String,
+    /// `ascending` or `descending` if the table is sorted by the column, and otherwise empty.
+    pub(crate) order: &'static str,
+}
+
 #[derive(Template)]
 #[template(path = "block.html")]
 pub(crate) enum Block {
     /// A heading, which may be empty, and a text in which backticks mark code.
     Note(Tone, String, String),
+    /// A problem, and the link to its remedy.
+    Remedy(Tone, String, Action),
     Advice(Advice),
     /// A paragraph of the English manual.
     Manual(String),
@@ -155,7 +169,7 @@ pub(crate) enum Block {
     Empty(String, String),
     Facts(Vec<(&'static str, Cell)>),
     /// Headings, rows.
-    Table(Vec<&'static str>, Vec<Vec<Cell>>),
+    Table(Vec<Heading>, Vec<Vec<Cell>>),
     /// Rows with something at each end.
     List(Vec<(Cell, Cell)>),
     /// Label, usage, limit.
@@ -199,7 +213,8 @@ impl Block {
         headings: &[&'static str],
         rows: impl IntoIterator<Item = Vec<Cell>>,
     ) -> Self {
-        Self::Table(headings.to_vec(), rows.into_iter().collect())
+        let headings = headings.iter().map(|&label| Heading { label, ..Heading::default() });
+        Self::Table(headings.collect(), rows.into_iter().collect())
     }
 
     /// Shows the links to the first, the previous and the next page.
@@ -220,8 +235,19 @@ impl Block {
 
 impl From<&Problem> for Block {
     fn from(problem: &Problem) -> Self {
-        let tone = if problem.status == StatusCode::FORBIDDEN { Tone::Info } else { Tone::Bad };
-        Self::note(tone, sentence(&problem.message))
+        let text = sentence(&problem.message);
+        let remedy = match (&problem.need, problem.reason) {
+            (Some(need), _) => Action::link(t!("get-access"), need.href()),
+            (_, Some(ErrorReason::NetworkDenied)) => Action::link(t!("networks"), "networks"),
+            _ if problem.status == StatusCode::FORBIDDEN => {
+                Action::link(t!("access-your-access"), "access/me")
+            }
+            _ if problem.status == StatusCode::SERVICE_UNAVAILABLE => {
+                return Self::Remedy(Tone::Bad, text, Action::link(t!("overview"), "./"));
+            }
+            _ => return Self::note(Tone::Bad, text),
+        };
+        Self::Remedy(Tone::Info, text, remedy)
     }
 }
 
@@ -296,7 +322,7 @@ pub(crate) struct Action {
     pub(crate) href: String,
     pub(crate) class: &'static str,
     /// Why the user cannot take it.
-    pub(crate) needs: Option<String>,
+    pub(crate) needs: Option<Need>,
     /// The position, if it is shown as a switch.
     pub(crate) switch: Option<bool>,
     /// The CSRF token, if it acts at once instead of opening a form.
@@ -310,6 +336,11 @@ impl Action {
 
     pub(crate) fn primary(self) -> Self {
         Self { class: "primary", ..self }
+    }
+
+    /// Does not grey the link out if it leads to a missing permission first.
+    pub(crate) fn inviting(self) -> Self {
+        Self { href: self.needs.map_or(self.href, |need| need.href()), needs: None, ..self }
     }
 
     pub(crate) fn danger(self) -> Self {

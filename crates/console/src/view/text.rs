@@ -45,6 +45,11 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
+/// Returns a node's name, or its id if it has none.
+pub(crate) fn node_label(id: u64, name: &str) -> String {
+    if name.is_empty() { id.to_string() } else { name.to_owned() }
+}
+
 fn capitalized(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()

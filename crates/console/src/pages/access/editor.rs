@@ -3,8 +3,8 @@
 use twinkeep_client::v1::{self, PolicyTarget};
 use twinkeep_core::access::{Class, Permission as P};
 
-use super::caller_field;
 use super::policies::{back, document, holder, target};
+use super::{caller_field, callers, effect};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, revoked};
@@ -95,25 +95,6 @@ fn mistake(checked: &v1::ValidatePolicyResponse) -> Option<String> {
     }
 }
 
-fn statement(one: &v1::StatementSummary, scope: &str) -> [Block; 2] {
-    let (tone, title) = match (one.allows, one.actions.len()) {
-        (true, count) => (Tone::Good, t!("access-allows-count", count = count)),
-        (false, count) => (Tone::Bad, t!("access-denies-count", count = count)),
-    };
-    let mut facts = vec![(t!("actions"), Cell::Chips(one.actions.clone()))];
-    facts.push(match one.principals.is_empty() {
-        true if one.resources == ["*"] => {
-            (t!("access-resources"), t!("access-all-resources").into())
-        }
-        true => (t!("access-resources"), Cell::Chips(one.resources.clone())),
-        false => (t!("access-callers"), Cell::Chips(one.principals.clone())),
-    });
-    if !one.condition.is_empty() {
-        facts.push((t!("access-only-if"), Cell::from(&one.condition)));
-    }
-    [Block::Note(tone, title, scope.to_owned()), Block::Facts(facts)]
-}
-
 fn preview(
     checked: &Result<Option<v1::ValidatePolicyResponse>>,
     document: &str,
@@ -130,9 +111,7 @@ fn preview(
             blocks.extend(
                 wrong.map(|(text, _)| Block::Code(t!("access-wrong-line"), shortened(text))),
             );
-            // An AWS key policy has statements that only defer to roles.
-            let effective = checked.statements.iter().filter(|one| !one.actions.is_empty());
-            blocks.extend(effective.flat_map(|one| statement(one, scope)));
+            blocks.extend(effect::blocks(&checked.statements, scope));
             let json = checked.policy.as_ref().map(|policy| pretty(&policy.document));
             Block::Preview(blocks, checked.problem_line, json.unwrap_or_default())
         }
@@ -214,10 +193,13 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
             return Err(Problem::field("document", t!("access-policy-conflict")));
         }
         // If the draft could not be checked, as on an older node, PutPolicy reports the mistake.
-        match checked.ok().flatten().as_ref().and_then(mistake) {
-            Some(text) => Err(Problem::field("document", text)),
-            None => save(r, draft, &back.href).await,
+        let checked = checked.ok().flatten().unwrap_or_default();
+        if let Some(text) = mistake(&checked) {
+            return Err(Problem::field("document", text));
         }
+        let principals = checked.statements.into_iter().flat_map(|one| one.principals);
+        let names = principals.chain([chosen.caller.clone()]).collect();
+        callers::warning_of_unknown(r, names, save(r, draft, &back.href)).await
     };
     let mut reply = form.with(content_fields(&given, stored.clone())).run(r, action).await?;
     if let Reply::Page(page) = &mut reply {

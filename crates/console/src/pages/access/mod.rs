@@ -2,8 +2,11 @@
 
 pub(super) mod access_points;
 pub(super) mod caller;
+pub(super) mod callers;
 pub(super) mod credentials;
 pub(super) mod editor;
+mod effect;
+pub(super) mod get;
 pub(super) mod issuers;
 pub(super) mod policies;
 pub(super) mod roles;
@@ -22,7 +25,7 @@ use crate::view::{
 fn page(r: &Request<'_>, path: &str, action: Option<Action>, cards: Vec<Card>) -> Reply {
     let mut page = Page::new(t!("access"), t!("access-summary"));
     let tabs = [
-        (t!("access-roles"), "access"),
+        (t!("access-callers"), "access"),
         (t!("access-policies"), "access/policies"),
         (t!("access-credentials"), "access/credentials"),
         (t!("access-jwt-issuers"), "access/issuers"),

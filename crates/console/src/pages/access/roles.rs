@@ -3,14 +3,12 @@
 use twinkeep_client::v1::{self, ErrorReason, Role};
 use twinkeep_core::access::Permission as P;
 
-use super::caller::link;
-use super::{caller_field, page};
+use super::{caller_field, callers};
 use crate::input::Input;
-use crate::pages::PAGE_SIZE;
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done, revoked};
-use crate::view::{Action, Block, Card, Cell, Choice, Field, Form, Kind, row, url};
+use crate::view::{Action, Block, Cell, Choice, Field, Form, Kind, row, url};
 
 pub(super) fn name(role: Role) -> &'static str {
     role.as_str_name().trim_start_matches("ROLE_")
@@ -26,27 +24,9 @@ pub(super) fn scope(directory: &Directory, grant: &v1::Grant) -> String {
 
 pub(super) async fn bindings(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
     r.require(P::ListRoleBindings, On::Cluster)?;
-    let mut request = v1::ListRoleBindingsRequest {
-        caller: r.query.text("caller"),
-        page_size: PAGE_SIZE,
-        page_token: r.query.text("page"),
-        ..Default::default()
-    };
-    let found = loop {
-        let mut found = r.client.list_role_bindings(request.clone()).await?;
-        if request.caller.is_empty() {
-            break found;
-        }
-        // An older node ignores the filter.
-        found.bindings.retain(|one| one.caller == request.caller);
-        (request.page_token, request.page_size) =
-            (std::mem::take(&mut found.next_page_token), 1000);
-        if !found.bindings.is_empty() || request.page_token.is_empty() {
-            break found;
-        }
-    };
-    let line = |binding: &v1::RoleBinding, grant: &v1::Grant| {
-        let caller = binding.caller.as_str();
+    let caller = r.query.text("caller");
+    let (binding, caller) = (callers::binding(r, &caller).await?, caller.as_str());
+    let line = |grant: &v1::Grant| {
         let href = url(
             "access/revoke",
             &[
@@ -57,72 +37,16 @@ pub(super) async fn bindings(r: &Request<'_>, directory: &Directory) -> Result<V
             ],
         );
         row![
-            link(caller),
             name(grant.role()),
             scope(directory, grant),
-            directory.names(&binding.default_instance_ids),
             Cell::Actions(vec![
                 r.action(t!("access-revoke"), href, P::RevokeRoles, On::Any).danger()
             ])
         ]
     };
-    let mut rows = Vec::new();
-    for binding in &found.bindings {
-        rows.extend(binding.grants.iter().map(|grant| line(binding, grant)));
-        if binding.grants.is_empty() && binding.policy_count > 0 {
-            rows.push(row![
-                link(&binding.caller),
-                t!("access-policies-only"),
-                "",
-                directory.names(&binding.default_instance_ids),
-                ""
-            ]);
-        }
-    }
-    let table = Block::table(
-        &[
-            t!("caller"),
-            t!("access-role"),
-            t!("access-scope"),
-            t!("access-default-instances"),
-            t!("actions"),
-        ],
-        rows,
-    )
-    .or_empty(t!("access-no-roles"), t!("access-no-roles-next"));
-    Ok(vec![table, r.pager("access", &["caller"], &found.next_page_token)])
-}
-
-pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
-    // An instance's admin cannot list roles, but can revoke them by name.
-    let by_name = Block::Actions(vec![r.action(
-        t!("access-revoke-role"),
-        "access/revoke",
-        P::RevokeRoles,
-        On::Any,
-    )]);
-    let set_defaults = r.action(
-        t!("access-set-default-instances"),
-        "access/default-instances",
-        P::SetDefaultInstances,
-        On::Cluster,
-    );
-    let card = match r.require(P::ListRoleBindings, On::Cluster) {
-        Ok(()) => {
-            let found = bindings(r, &Directory::load(r).await?).await;
-            let found = found.map(|table| {
-                table.into_iter().chain([Block::Actions(vec![set_defaults])]).collect()
-            });
-            Form::filter(r, [Field::text("caller", t!("caller"))]).above(r, found)
-        }
-        Err(problem) => Card::new("", [Block::from(&problem), by_name]),
-    };
-    Ok(page(
-        r,
-        "access",
-        Some(r.action(t!("access-grant-role"), "access/grant", P::GrantRoles, On::Any)),
-        vec![card],
-    ))
+    let headings = [t!("access-role"), t!("access-scope"), t!("actions")];
+    let table = Block::table(&headings, binding.unwrap_or_default().grants.iter().map(line));
+    Ok(vec![table.or_empty(t!("access-no-roles"), t!("access-no-roles-next"))])
 }
 
 fn fields(r: &Request<'_>, directory: &Directory) -> [Field; 5] {
@@ -176,7 +100,7 @@ pub(crate) async fn grant(r: &Request<'_>) -> Result<Reply> {
     let form = Form::new(
         t!("access-grant-role"),
         t!("access-grant-summary"),
-        &Action::link(t!("access-roles"), "access"),
+        &Action::link(t!("access-callers"), "access"),
     );
     let action = async {
         r.client
@@ -188,6 +112,7 @@ pub(crate) async fn grant(r: &Request<'_>) -> Result<Reply> {
             .await?;
         done("access", t!("access-role-granted"))
     };
+    let action = callers::warning_of_unknown(r, [r.form.text("caller")].into(), action);
     form.with(fields).run(r, action).await
 }
 
@@ -195,7 +120,7 @@ pub(crate) async fn default_instances(r: &Request<'_>) -> Result<Reply> {
     let form = Form::new(
         t!("access-set-default-instances"),
         t!("access-defaults-summary"),
-        &Action::link(t!("access-roles"), "access"),
+        &Action::link(t!("access-callers"), "access"),
     );
     let instances = Field::text("instance_ids", t!("instances"))
         .hint(t!("access-defaults-hint"))
@@ -218,7 +143,8 @@ pub(crate) async fn default_instances(r: &Request<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn revoke(r: &Request<'_>) -> Result<Reply> {
-    let (directory, back) = (Directory::load(r).await?, Action::link(t!("access-roles"), "access"));
+    let (directory, back) =
+        (Directory::load(r).await?, Action::link(t!("access-callers"), "access"));
     let [caller, instance_id, key_id] =
         ["caller", "instance", "key_id"].map(|field| r.query.text(field));
     let (form, caller, grant) = if caller.is_empty() {

@@ -8,7 +8,7 @@ use twinkeep_client::v1;
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::name::CallerName;
 
-use super::{EXAMPLES, QUERY, files, first_call, usable_key};
+use super::{EXAMPLES, QUERY, files, find_key, first_call, suits_examples};
 use crate::pages::instances;
 use crate::pages::networks::data_nodes;
 use crate::problem::{Problem, Result};
@@ -45,7 +45,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         *clients.iter().find(|name| **name == r.query.raw("client")).unwrap_or(&clients[0]);
     let described = instances::describe(r).await?;
     let instance = described.instance.clone().unwrap_or_default();
-    let key = usable_key(r, &instance.instance_id, r.query.raw("key")).await?;
+    let key = find_key(r, &instance.instance_id, r.query.raw("key"), suits_examples).await?;
     let nodes = data_nodes(r).await?;
     let mut names = key.aliases.iter().filter_map(|alias| alias.strip_prefix("alias/"));
     let example = Example {
@@ -60,12 +60,13 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     };
     let mut blocks = example.blocks(&described);
     if !instance.associated_vpcs.is_empty() {
-        blocks.push(Block::note(
+        blocks.push(Block::Remedy(
             Tone::Info,
             t!("connect-vpcs", vpcs = instance.associated_vpcs.join(", ")),
+            Action::link(t!("networks"), "networks"),
         ));
     }
-    let (call, is_waiting) = first_call::card(r, &instance.instance_id, &caller).await;
+    let (call, is_waiting) = first_call::card(r, &described, &key, &caller).await;
 
     let kept: Vec<_> = QUERY.into_iter().filter(|name| *name != "client").collect();
     let tab = |name: &&str| {

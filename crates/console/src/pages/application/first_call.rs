@@ -6,7 +6,7 @@ use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 use twinkeep_core::name::CallerName;
 
-use super::{EXAMPLES, QUERY, role_offer};
+use super::{EXAMPLES, QUERY, refusal, role_offer};
 use crate::pages::{NODE_TIME_MAX, audit};
 use crate::problem::Result;
 use crate::request::{On, Request};
@@ -17,11 +17,16 @@ const WATCH_MS: u64 = 5 * 60_000;
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the card, and whether the page should keep refreshing.
-pub(super) async fn card(r: &Request<'_>, instance_id: &str, caller: &CallerName) -> (Card, bool) {
-    let title = t!("connect-first-call");
+pub(super) async fn card(
+    r: &Request<'_>,
+    described: &v1::DescribeInstanceResponse,
+    key: &v1::Key,
+    caller: &CallerName,
+) -> (Card, bool) {
+    let (title, instance_id) = (t!("connect-first-call"), key.instance_id.as_str());
     if !r.may(P::SearchAudit, On::Instance(instance_id)) {
-        let offer = role_offer(r, instance_id, v1::Role::Auditor, t!("connect-needs-auditor"));
-        return (Card::new(title, offer), false);
+        let offer = role_offer(r, instance_id, P::SearchAudit, t!("connect-needs-auditor"));
+        return (Card::new(title, [offer]), false);
     }
     let since_unix_ms: u64 =
         r.query.raw("since").parse().unwrap_or(now_ms().saturating_sub(WATCH_MS));
@@ -41,7 +46,7 @@ pub(super) async fn card(r: &Request<'_>, instance_id: &str, caller: &CallerName
         _ if has_succeeded => {
             Block::note(Tone::Good, t!("connect-arrived", caller = caller.to_string()))
         }
-        _ if call.is_some() => Block::note(Tone::Bad, t!("connect-call-failed")),
+        _ if let Some(call) = &call => Box::pin(refusal::explain(r, described, key, call)).await,
         Ok(Err(problem)) => Block::from(&problem),
         Ok(Ok(false)) | Err(_) => Block::note(Tone::Warn, t!("connect-search-incomplete")),
         Ok(Ok(true)) if is_waiting => {
@@ -50,14 +55,15 @@ pub(super) async fn card(r: &Request<'_>, instance_id: &str, caller: &CallerName
         Ok(Ok(true)) => Block::note(Tone::Warn, t!("connect-no-call", time = time(until_unix_ms))),
     }];
     blocks.extend(call.map(details));
-    let again = (!has_succeeded && !is_waiting).then(|| {
-        let kept: Vec<_> = QUERY.into_iter().filter(|name| *name != "since").collect();
-        Action::link(
-            t!("connect-watch-again"),
-            r.link(EXAMPLES, &kept, &[("since", &now_ms().to_string())]),
-        )
-    });
+    let again = (!has_succeeded && !is_waiting)
+        .then(|| Action::link(t!("connect-watch-again"), watch_from(r, now_ms())));
     (Card::new(title, blocks).with(again), is_waiting)
+}
+
+/// Returns the link to this page that watches for calls from a time on.
+pub(super) fn watch_from(r: &Request<'_>, unix_ms: u64) -> String {
+    let kept: Vec<_> = QUERY.into_iter().filter(|name| *name != "since").collect();
+    r.link(EXAMPLES, &kept, &[("since", &unix_ms.to_string())])
 }
 
 /// Sets `call` to the first successful call, or else the last failed one. Tells whether every node responded.
@@ -73,7 +79,9 @@ async fn search(
         // A caller that is reused may already be calling with another credential.
         let is_new =
             group.record.resources.iter().any(|name| name.ends_with(r.query.raw("credential")));
-        if is_new && call.insert(group.record).outcome == "OK" {
+        // Metadata can be read from networks that may not use the key.
+        if is_new && !audit::is_routine(&group.record) && call.insert(group.record).outcome == "OK"
+        {
             break;
         }
     }

@@ -4,7 +4,8 @@ use twinkeep_client::v1::{self, ErrorReason, InstanceType};
 use twinkeep_core::access::Permission as P;
 use twinkeep_core::name::CallerName;
 
-use super::{files, is_usable, role_offer, usable_key};
+use super::{files, find_key, is_usable, role_offer};
+use crate::pages::access::callers;
 use crate::pages::{PAGE_SIZE, instances, keys};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
@@ -24,8 +25,8 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         && !r.may(P::CreateKey, On::Instance(&instance.instance_id))
     {
         let offer =
-            role_offer(r, &instance.instance_id, v1::Role::KeyAdmin, t!("connect-needs-key-admin"));
-        page.cards.insert(0, Card::new("", offer).narrow());
+            role_offer(r, &instance.instance_id, P::CreateKey, t!("connect-needs-key-admin"));
+        page.cards.insert(0, Card::new("", [offer]).narrow());
     }
     Ok(reply)
 }
@@ -83,15 +84,13 @@ async fn connect(r: &Request<'_>, instance: &v1::Instance) -> Result<Reply> {
     let wanted = files::Wanted::read(&r.form)?;
     let caller = r.form.text("caller");
     caller.parse::<CallerName>().map_err(|error| Problem::field("caller", error.to_string()))?;
-    if !r.form.has("existing")
-        && (has_access(r, &caller).await? || has_credentials(r, &caller).await?)
-    {
+    if !r.form.has("existing") && callers::exists(r, &caller).await? {
         return Err(Problem::field("caller", t!("connect-caller-exists")));
     }
     let key = match r.form.raw("key") {
         "new" => create_key(r, instance).await?,
-        "other" => usable_key(r, &instance.instance_id, &r.form.text("key_id")).await?,
-        id => usable_key(r, &instance.instance_id, id).await?,
+        "other" => find_key(r, &instance.instance_id, &r.form.text("key_id"), is_usable).await?,
+        id => find_key(r, &instance.instance_id, id, is_usable).await?,
     };
     let rest = async {
         allow(r, &caller, &key).await?;
@@ -102,46 +101,6 @@ async fn connect(r: &Request<'_>, instance: &v1::Instance) -> Result<Reply> {
             t!("connect-incomplete", error = sentence(&problem.message), key = key.key_id);
         Problem::new(problem.status, message)
     })
-}
-
-/// Tells whether a caller has roles or policies, which a new credential would carry too.
-async fn has_access(r: &Request<'_>, caller: &str) -> Result<bool> {
-    let mut page_token = String::new();
-    // Older nodes ignore the filter.
-    loop {
-        let request = v1::ListRoleBindingsRequest {
-            caller: caller.to_owned(),
-            page_token,
-            ..Default::default()
-        };
-        let page = r.client.list_role_bindings(request).await?;
-        let is_found = page.bindings.iter().any(|binding| binding.caller == caller);
-        if is_found || page.next_page_token.is_empty() {
-            return Ok(is_found);
-        }
-        page_token = page.next_page_token;
-    }
-}
-
-/// Tells whether a caller has credentials, whose holders would gain the new access.
-async fn has_credentials(r: &Request<'_>, caller: &str) -> Result<bool> {
-    let request = v1::ListAccessKeysRequest { caller: caller.to_owned(), ..Default::default() };
-    if !r.client.list_access_keys(request).await?.access_keys.is_empty() {
-        return Ok(true);
-    }
-    let mut page_token = String::new();
-    loop {
-        let request = v1::ListCredentialsRequest {
-            caller: caller.to_owned(),
-            page_token,
-            ..Default::default()
-        };
-        let page = r.client.list_credentials(request).await?;
-        if !page.credentials.is_empty() || page.next_page_token.is_empty() {
-            return Ok(!page.credentials.is_empty());
-        }
-        page_token = page.next_page_token;
-    }
 }
 
 async fn create_key(r: &Request<'_>, instance: &v1::Instance) -> Result<v1::Key> {

@@ -16,7 +16,9 @@ use super::PAGE_SIZE;
 use super::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
-use crate::view::{Action, Block, Choice, Field, Form, Kind, Page, Tone, now_ms, time};
+use crate::view::{
+    Action, Block, Card, Choice, Field, Form, Kind, Page, Tone, node_label, now_ms, time,
+};
 
 const FILTERS: [&str; 12] = [
     "instance",
@@ -49,15 +51,15 @@ fn page(path: &str) -> Page {
 }
 
 fn node_name(node: &v1::Endpoint) -> String {
-    t!("audit-node", id = node.node_id.to_string(), zone = node.zone)
+    t!("audit-node", id = node_label(node.node_id, &node.name), zone = node.zone)
 }
 
-fn operation(record: &v1::AuditRecord) -> &str {
+pub(super) fn operation(record: &v1::AuditRecord) -> &str {
     record.operation.rsplit('/').next().unwrap_or_default()
 }
 
 /// Tells whether a call only read metadata, as every open console does all the time.
-fn is_routine(record: &v1::AuditRecord) -> bool {
+pub(super) fn is_routine(record: &v1::AuditRecord) -> bool {
     let reads = [
         "Describe",
         "List",
@@ -279,6 +281,11 @@ pub(super) async fn search(r: &Request<'_>) -> Result<Reply> {
     };
     let actions =
         [(t!("audit-export-csv"), "csv"), (t!("audit-export-json"), "jsonl")].map(export).into();
-    let cards = vec![filter.above(r, results(r, &directory).await)];
+    let mut cards = vec![filter.above(r, results(r, &directory).await)];
+    let all = r.action(t!("get-access"), r.here, P::SearchAudit, On::Cluster);
+    if all.needs.is_some() && r.may(P::SearchAudit, On::Any) && r.may(P::GrantRoles, On::Cluster) {
+        let note = Block::Remedy(Tone::Info, t!("audit-partial").into(), all.inviting());
+        cards.insert(0, Card::bare([note]));
+    }
     Ok(Page { actions, cards, ..page("audit") }.into())
 }

@@ -6,7 +6,8 @@ use twinkeep_client::v1::{self, ErrorReason, InstanceType};
 
 use super::errors::refusal;
 use super::{external, hsm, load};
-use crate::pages::networks::data_zones;
+use crate::pages::NODE_TIME_MAX;
+use crate::pages::networks::{self, data_zones};
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request, done, revoked};
 use crate::view::{Choice, Field, Form};
@@ -14,22 +15,42 @@ use crate::view::{Choice, Field, Form};
 /// Probing an HSM generates a key of every type.
 pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(180);
 
+/// Nodes start their HSM agents or test their proxy only after a connection is stored.
+const START_TIME_MAX: Duration = Duration::from_secs(20);
+const START_POLL: Duration = Duration::from_millis(300);
+
 /// The fields of each zone: its name and its vSwitch.
 const SITES: [(&str, &str); 2] = [("zone1", "vswitch1"), ("zone2", "vswitch2")];
 
-async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field>> {
-    let (zones, mut vpcs) =
-        (data_zones(r).await?, r.client.describe_network(Default::default()).await?.vpcs);
+/// Waits until the nodes use a new connection, so that the next page does not show it as failed.
+async fn until_started(r: &Request<'_>, instance: &v1::Instance) {
+    let instance_id = instance.instance_id.clone();
+    let request = &v1::DescribeInstanceRequest { instance_id, ..Default::default() };
+    let is_starting = |node: twinkeep_client::Client| async move {
+        let seen = node.with_deadline(NODE_TIME_MAX).describe_instance(request.clone()).await?;
+        Ok(seen.health.is_some_and(|health| health.healthy_nodes < health.ready_nodes))
+    };
+    let deadline = tokio::time::Instant::now() + START_TIME_MAX;
+    while tokio::time::Instant::now() < deadline {
+        let nodes = r.client.at_every_node(is_starting).await.unwrap_or_default();
+        if !nodes.iter().any(|(_, result)| matches!(result, Ok(true))) {
+            return;
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
+async fn placement(
+    r: &Request<'_>,
+    instance: &v1::Instance,
+    zones: &[String],
+) -> Result<Vec<Field>> {
+    let mut vpcs = r.client.describe_network(Default::default()).await?.vpcs;
     // The default is the VPC that the user is in.
     let source = r.identity.source_address.parse::<std::net::IpAddr>().ok();
-    let has_user = |cidr: &String| {
-        cidr.parse::<ipnet::IpNet>().is_ok_and(|range| source.is_some_and(|ip| range.contains(&ip)))
-    };
     vpcs.sort_by_key(|vpc| {
-        (
-            vpc.vswitches.len() < 2,
-            !vpc.cidrs.iter().chain(vpc.vswitches.iter().map(|one| &one.cidr)).any(has_user),
-        )
+        let has_user = source.is_some_and(|address| networks::contains(vpc, address));
+        (vpc.vswitches.len() < zones.len().min(SITES.len()), !has_user)
     });
     let needed: u32 = if instance.r#type() == InstanceType::Hardware { 4 } else { 1 };
     let vpc =
@@ -45,7 +66,7 @@ async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field
         (t!("networks-zone1"), t!("instances-vswitch1")),
         (t!("networks-zone2"), t!("instances-vswitch2")),
     ];
-    for (index, (zone, vswitch)) in SITES.into_iter().enumerate() {
+    for (index, (zone, vswitch)) in SITES.into_iter().take(zones.len()).enumerate() {
         let choices = vpcs.iter().flat_map(|vpc| {
             vpc.vswitches.iter().map(|one| {
                 let label = t!(
@@ -71,9 +92,10 @@ async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field
 
 pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
-    let summary = t!("instances-enable-summary");
-    let mut form =
-        Form::new(t!("instances-enable"), summary, &back).with(placement(r, &instance).await?);
+    let (summary, zones) = (t!("instances-enable-summary"), data_zones(r).await?);
+    let used = &SITES[..zones.len().min(SITES.len())];
+    let mut form = Form::new(t!("instances-enable"), summary, &back)
+        .with(placement(r, &instance, &zones).await?);
     let connects =
         |kind| instance.r#type() == kind && instance.status() != v1::InstanceStatus::Connected;
     if connects(InstanceType::Hardware) {
@@ -94,12 +116,12 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
             true => Some(external::request(r, &instance).await?),
             false => None,
         };
-        let hsm = hsm::request(&r.form, &instance)?;
+        let hsm = hsm::request(r, &instance).await?;
         let sites = hsm.zones.into_iter().filter(|site| zones.contains(&site.zone));
         let request = v1::EnableInstanceRequest {
             instance_id: instance.instance_id.clone(),
             vpc: r.form.text("vpc"),
-            vswitches: SITES.map(|(_, vswitch)| r.form.text(vswitch)).into(),
+            vswitches: used.iter().map(|(_, vswitch)| r.form.text(vswitch)).collect(),
             zones: sites
                 .map(|site| v1::InstanceHsmZone { zone: site.zone, endpoints: site.endpoints })
                 .collect(),
@@ -115,6 +137,7 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
         if let Some(proxy) = proxy {
             client.connect_external(proxy).await.map_err(refusal)?;
         }
+        until_started(r, &instance).await;
         revoked(
             &back.href,
             t!("instances-enabled"),
@@ -130,7 +153,7 @@ pub(crate) async fn assign(r: &Request<'_>) -> Result<Reply> {
     let fields = hsm::assignment_fields(r, &instance).await?;
     let action = async {
         let v1::ConnectHsmRequest { instance_id, zones, user, .. } =
-            hsm::request(&r.form, &instance)?;
+            hsm::request(r, &instance).await?;
         let withdraw = zones.is_empty();
         let user = if withdraw { String::new() } else { user };
         let request =
@@ -154,11 +177,13 @@ pub(crate) async fn reconnect(r: &Request<'_>) -> Result<Reply> {
         let (client, message) =
             (r.client.with_deadline(CONNECT_TIME_MAX), t!("instances-connected"));
         if is_hardware {
-            client.connect_hsm(hsm::request(&r.form, &instance)?).await.map_err(refusal)?;
+            client.connect_hsm(hsm::request(r, &instance).await?).await.map_err(refusal)?;
+            until_started(r, &instance).await;
             return done(&back.href, message);
         }
         let request = external::request(r, &instance).await?;
         let changed = client.connect_external(request).await.map_err(refusal)?;
+        until_started(r, &instance).await;
         revoked(&back.href, message, changed.effective_everywhere, &changed.pending_in)
     };
     Form::new(t!("instances-connect"), t!("instances-connect-summary"), &back)

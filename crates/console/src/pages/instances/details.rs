@@ -22,7 +22,13 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     page.cards.extend((!reason.is_empty()).then(|| Card::bare([Block::note(tone, reason)])));
     if instance.state() == InstanceState::Enabled {
         page.actions.push(
-            Action::link(t!("instances-application"), href("application", instance)).primary(),
+            r.action(
+                t!("instances-application"),
+                href("application", instance),
+                P::CreateToken,
+                On::Cluster,
+            )
+            .primary(),
         );
     }
     page.actions.extend(actions(r, instance));
@@ -165,7 +171,9 @@ fn network(
                 zones,
             ],
         )
-    } else if !described.zones.is_empty() && instance.state() != InstanceState::Failed {
+    } else if !described.zones.is_empty()
+        && !matches!(instance.state(), InstanceState::Failed | InstanceState::NotEnabled)
+    {
         Card::new(t!("instances-network"), [Block::note(Tone::Info, t!("instances-open")), zones])
             .with([r.action(
                 t!("instances-restrict"),
@@ -209,12 +217,6 @@ async fn storage(r: &Request<'_>, instance: &v1::Instance) -> Option<Card> {
             action(t!("instances-change-connection"), "connect", connect),
             action(t!("instances-disconnect"), "disconnect", disconnect).danger(),
         ]),
-        // Enabling connects it too.
-        InstanceStatus::Uninitialized
-            if instance.vpc.is_empty() && r.may(P::EnableInstance, On::Cluster) =>
-        {
-            card
-        }
         InstanceStatus::Uninitialized => {
             card.with([action(t!("instances-connect"), "connect", connect)])
         }

@@ -21,10 +21,16 @@ pub(crate) fn plain(error: &str) -> String {
         return message.to_owned();
     }
     let mut clauses = error.split("; ");
-    let cause = clauses.next().into_iter();
-    let kept: Vec<_> =
-        cause.chain(clauses.filter(|one| !one.contains("`twinkeep instance "))).collect();
-    sentence(&kept.join("; "))
+    let mut text = clauses.next().unwrap_or_default().to_owned();
+    for clause in clauses {
+        if !clause.contains("`twinkeep instance ") {
+            text = format!("{text}; {clause}");
+        } else if text.matches('"').count() % 2 == 1 {
+            // The advice is inside a proxy's quoted message, whose end must stay.
+            text += clause.find('"').map_or("", |end| &clause[end..]);
+        }
+    }
+    sentence(&text)
 }
 
 pub(super) fn refusal(error: twinkeep_client::Error) -> Problem {
@@ -38,4 +44,15 @@ pub(super) fn refusal(error: twinkeep_client::Error) -> Problem {
         _ => return problem,
     };
     Problem { message, ..problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quote_stays_closed_when_its_advice_is_dropped() {
+        let error = r#"it failed (404: "no such path; `twinkeep instance x` shows it"); retry"#;
+        assert_eq!(plain(error), r#"It failed (404: "no such path"); retry."#);
+    }
 }

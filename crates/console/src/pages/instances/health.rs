@@ -4,16 +4,16 @@ use twinkeep_client::v1::{self, InstanceState as State, InstanceType, when_stale
 
 use crate::view::{Tone, time};
 
-pub(super) struct Verdict {
-    pub(super) tone: Tone,
-    pub(super) label: &'static str,
+pub(crate) struct Verdict {
+    pub(crate) tone: Tone,
+    pub(crate) label: &'static str,
     /// Empty if every node serves.
-    pub(super) reason: String,
+    pub(crate) reason: String,
 }
 
 impl Verdict {
     /// Older nodes report no `health`.
-    pub(super) fn of(instance: &v1::Instance, health: Option<v1::InstanceHealth>) -> Self {
+    pub(crate) fn of(instance: &v1::Instance, health: Option<v1::InstanceHealth>) -> Self {
         let idle = |reason| Self { tone: Tone::Info, ..Self::down(reason) };
         match (instance.state(), health) {
             (State::Enabled, Some(health)) => Self::of_enabled(instance, health),
@@ -21,7 +21,9 @@ impl Verdict {
                 Self { label: t!("unknown"), ..idle(t!("health-unknown")) }
             }
             (State::NotEnabled, _) => idle(t!("health-not-enabled")),
-            (State::Creating, _) => idle(t!("health-connecting")),
+            (State::Creating, _) => {
+                Self { label: t!("health-starting"), ..idle(t!("health-connecting")) }
+            }
             (State::Releasing | State::Released, _) => idle(t!("health-released")),
             (State::Disabled, _) if is_external(instance) => {
                 Self::down(t!("health-proxy-disconnected"))

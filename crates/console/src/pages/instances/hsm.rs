@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use twinkeep_client::v1::{self, ErrorReason};
 
 use super::errors::plain;
-use crate::input::Input;
 use crate::pages::NODE_TIME_MAX;
+use crate::pages::networks::data_zones;
 use crate::problem::{Problem, Result};
 use crate::request::Request;
-use crate::view::{Block, Cell, Choice, Field, Kind, Tone, date, facts, row};
+use crate::view::{Block, Cell, Choice, Field, Kind, Tone, date, facts, node_label, row};
 
 /// Returns what each node knows, and the most recent of those responses.
 async fn survey(
@@ -113,12 +113,15 @@ pub(super) async fn fields(r: &Request<'_>, instance: &v1::Instance) -> Result<V
     ])
 }
 
-pub(super) fn request(form: &Input, instance: &v1::Instance) -> Result<v1::ConnectHsmRequest> {
-    let mut zones = BTreeMap::<_, Vec<_>>::new();
+pub(super) async fn request(
+    r: &Request<'_>,
+    instance: &v1::Instance,
+) -> Result<v1::ConnectHsmRequest> {
+    let (form, mut zones) = (&r.form, BTreeMap::<_, Vec<_>>::new());
     for (zone, name) in form.all("zones").iter().filter_map(|chosen| chosen.split_once('=')) {
         zones.entry(zone.to_owned()).or_default().push(name.to_owned());
     }
-    if zones.len() == 1 {
+    if zones.len() == 1 && data_zones(r).await?.len() > 1 {
         return Err(Problem::field("zones", t!("hsm-one-zone")));
     }
     Ok(v1::ConnectHsmRequest {
@@ -159,7 +162,8 @@ pub(super) async fn status(r: &Request<'_>, instance: &v1::Instance) -> Result<V
     ]);
     let mut rows = Vec::new();
     for (node, seen) in &nodes {
-        let name = t!("overview-node-in", id = node.node_id.to_string(), zone = node.zone);
+        let name =
+            t!("overview-node-in", id = node_label(node.node_id, &node.name), zone = node.zone);
         let Some(seen) = seen else {
             rows.push(row![name, "", Cell::badge(Tone::Bad, t!("hsm-node-unreachable")), ""]);
             continue;
@@ -171,6 +175,9 @@ pub(super) async fn status(r: &Request<'_>, instance: &v1::Instance) -> Result<V
                 Cell::badge(Tone::Good, t!("hsm-connected")),
                 t!("hsm-sessions", count = one.sessions)
             ],
+            false if one.problem.contains("agent is starting") => {
+                row![&name, &one.name, Cell::badge(Tone::Info, t!("health-starting")), ""]
+            }
             false => row![
                 &name,
                 &one.name,

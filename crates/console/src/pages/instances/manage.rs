@@ -10,14 +10,15 @@ use crate::request::{On, Reply, Request, done, revoked};
 use crate::view::{Choice, Field, Form, Kind};
 
 /// The form field of each engine's mounts, and its label.
-fn engines() -> [(v1::MountEngine, &'static str, &'static str); 2] {
+fn engines() -> [(v1::MountEngine, &'static str, &'static str); 3] {
     [
         (v1::MountEngine::Transit, "transit_mounts", t!("instances-transit-mounts")),
         (v1::MountEngine::Kv, "kv_mounts", t!("instances-kv-mounts")),
+        (v1::MountEngine::Kv1, "kv1_mounts", t!("instances-kv1-mounts")),
     ]
 }
 
-fn mount_fields(instance: &v1::Instance) -> [Field; 2] {
+fn mount_fields(instance: &v1::Instance) -> [Field; 3] {
     engines().map(|(engine, name, label)| {
         let mounts = instance.mounts.iter().filter(|mount| mount.engine() == engine);
         let paths: Vec<_> = mounts.map(|mount| mount.path.as_str()).collect();
@@ -30,7 +31,11 @@ fn mount_changes(form: &Input) -> (Vec<v1::Mount>, Vec<String>) {
     let (mut added, mut removed) = (Vec::new(), Vec::new());
     for (engine, name, _) in engines() {
         let (new, gone) = Input::changes(form.list(name), &form.list(&format!("{name}_before")));
-        added.extend(new.into_iter().map(|path| v1::Mount { path, engine: engine.into() }));
+        added.extend(new.into_iter().map(|path| v1::Mount {
+            path,
+            engine: engine.into(),
+            description: None,
+        }));
         removed.extend(gone);
     }
     (added, removed)
@@ -87,7 +92,12 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let saved = r.client.update_instance(request).await?;
-        revoked(&back.href, t!("instances-saved"), saved.effective_everywhere, &saved.pending_in)
+        revoked(
+            r.query.next_page(&back.href),
+            t!("instances-saved"),
+            saved.effective_everywhere,
+            &saved.pending_in,
+        )
     };
     form.with((!instance.vpc.is_empty()).then_some(vpcs))
         .with(mount_fields(&instance))

@@ -4,7 +4,7 @@ pub(super) mod connect;
 pub(super) mod details;
 pub(super) mod errors;
 mod external;
-mod health;
+pub(super) mod health;
 mod hsm;
 pub(super) mod manage;
 pub(super) mod terms;
@@ -112,9 +112,13 @@ fn actions(r: &Request<'_>, instance: &v1::Instance) -> Vec<Action> {
     all.into_iter().flatten().filter(|_| instance.release_unix_ms == 0).collect()
 }
 
-pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
+/// Lists the instances of the query's `type` that match its `search`.
+pub(super) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
     r.require(P::ListInstances, On::Any)?;
     let (mut all, kind) = (Directory::listed(r.client).await?, type_named(r.query.raw("type")));
+    let text = r.query.text("search").to_lowercase();
+    all.retain(|(one, _)| one.name.contains(&text) || one.instance_id == text);
+    all.retain(|(one, _)| !r.query.has("type") || one.r#type() == kind);
     all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let line = |(one, health): &(v1::Instance, Option<v1::InstanceHealth>)| {
         let Verdict { tone, label, reason } = Verdict::of(one, *health);
@@ -133,8 +137,9 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         };
         row![
             Cell::name(&one.name, &one.instance_id, &href("view", one)),
-            status(one),
             Cell::Explained(tone, label, reason),
+            status(one),
+            words(one.r#type().as_str_name(), "INSTANCE_TYPE_"),
             networks(one),
             limit(quotas.qps),
             limit(quotas.keys),
@@ -142,9 +147,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
             Cell::Actions([vec![manage], actions(r, one)].concat()),
         ]
     };
-    let mut matching = all
-        .iter()
-        .filter(|(one, _)| one.r#type() == kind && one.name.as_str() >= r.query.raw("page"));
+    let mut matching = all.iter().filter(|(one, _)| one.name.as_str() >= r.query.raw("page"));
     let rows = matching.by_ref().take(PAGE_SIZE as usize).map(line);
     let next_step = match kind {
         InstanceType::Hardware => {
@@ -158,8 +161,9 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let table = Block::table(
         &[
             t!("instance"),
-            t!("status"),
             t!("health"),
+            t!("status"),
+            t!("type"),
             t!("networks-vpcs"),
             "QPS",
             t!("instances-key-quota"),
@@ -168,8 +172,17 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         ],
         rows,
     );
-    let table = table.or_empty(t!("instances-empty"), next_step);
-    let pager = r.pager("instances", &["type"], matching.next().map_or("", |next| &next.0.name));
+    let table = match text.is_empty() {
+        true => table.or_empty(t!("instances-empty"), next_step),
+        false => table.or_empty(t!("list-no-match"), ""),
+    };
+    let pager =
+        r.pager("instances", &["type", "search"], matching.next().map_or("", |next| &next.0.name));
+    Ok(vec![table, pager])
+}
+
+pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
+    let kind = r.query.has("type").then(|| type_named(r.query.raw("type")));
     let mut page = Page::new(t!("instances"), t!("instances-summary"));
     page.actions = vec![
         r.action(
@@ -180,8 +193,9 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         )
         .primary(),
     ];
-    page.tabs = TYPES.map(|one| (tab(one), one == kind)).into();
-    page.cards = vec![Card::new("", [table, pager])];
+    page.tabs = vec![(Action::link(t!("list-all-instances"), "instances"), kind.is_none())];
+    page.tabs.extend(TYPES.map(|one| (tab(one), Some(one) == kind)));
+    page.cards = vec![Card::new("", find(r).await?)];
     page.is_live = true;
     Ok(page.into())
 }

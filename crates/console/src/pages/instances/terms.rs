@@ -64,19 +64,27 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 .required()
                 .reasons(&[ErrorReason::AlreadyExists]),
             Field::radios("type", t!("instances-storage"), &types).value(type_name(kind)),
+            Field::check("restrict", t!("instances-restrict"), false)
+                .hint(t!("instances-restrict-hint")),
         ]);
     let action = async {
         let request = v1::CreateInstanceRequest {
             name: r.form.text("name"),
             r#type: type_named(r.form.raw("type")).into(),
-            no_enable: true,
+            no_enable: r.form.has("restrict"),
             specification: Some(specification(&r.form, Default::default())?),
             expires_unix_ms: r.form.unix_ms("expires_unix_ms")?,
             auto_renew_months: r.form.count("auto_renew_months")?,
             ..Default::default()
         };
         let created = r.client.create_instance(request).await?.instance.unwrap_or_default();
-        done(&href("view", &created), t!("instances-created"))
+        match created.state() {
+            v1::InstanceState::Enabled => {
+                done(&href("view", &created), t!("instances-created-serving"))
+            }
+            _ if r.form.has("restrict") => done(&href("view", &created), t!("instances-created")),
+            _ => done(&href("connect", &created), t!("instances-created-unconnected")),
+        }
     };
     form.with(fields(&Default::default())).run(r, action).await
 }

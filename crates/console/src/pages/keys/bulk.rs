@@ -1,4 +1,4 @@
-//! Tagging and disabling the keys that are selected in the list. Each key is a call of its own.
+//! Tagging, enabling and disabling the keys that are selected in the list. Each key is a call of its own.
 
 use futures::future::join_all;
 use twinkeep_client::v1;
@@ -19,6 +19,7 @@ fn link(r: &Request<'_>, path: &str) -> String {
 pub(super) fn actions(r: &Request<'_>, on: On<'_>) -> Vec<Action> {
     vec![
         r.action(t!("keys-add-tags"), link(r, "keys/tag-selected"), P::TagKey, on),
+        r.action(t!("keys-enable-keys"), link(r, "keys/enable-selected"), P::EnableKey, on),
         r.action(t!("keys-disable-keys"), link(r, "keys/disable-selected"), P::DisableKey, on)
             .danger(),
     ]
@@ -118,6 +119,16 @@ pub(crate) async fn tag(r: &Request<'_>) -> Result<Reply> {
     };
     let form = selection.form(r, t!("keys-add-tags"), t!("keys-bulk-tag-summary"));
     form.with([Field::tags(&[]).required()]).run(r, action).await
+}
+
+pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
+    let selection = Selection::load(r, false).await?;
+    let change = |key_id| async move {
+        r.client.enable_key(v1::EnableKeyRequest { key_id, ..Default::default() }).await?;
+        Ok((true, Vec::new()))
+    };
+    let form = selection.form(r, t!("keys-enable-keys"), t!("keys-bulk-enable-summary"));
+    form.run(r, selection.apply(r, change)).await
 }
 
 pub(crate) async fn disable(r: &Request<'_>) -> Result<Reply> {

@@ -8,6 +8,8 @@ pub(super) mod import;
 pub(super) mod lifecycle;
 mod secrets;
 
+use std::collections::BTreeSet;
+
 use twinkeep_client::v1::{self, KeySpec, KeyState, KeyUsage};
 use twinkeep_core::access::Permission as P;
 
@@ -76,14 +78,34 @@ fn is_rotatable(key: &v1::Key) -> bool {
         && key.primary_version.as_ref().is_some_and(is_generated)
 }
 
+/// Returns the keys that the user's roles name.
+async fn granted(r: &Request<'_>) -> Vec<v1::Key> {
+    let mut ids: BTreeSet<_> = r.identity.grants.iter().map(|one| one.key_id.clone()).collect();
+    ids.remove("");
+    let mut keys = Vec::new();
+    for id in ids {
+        keys.extend(describe(r, id).await.ok().and_then(|found| found.key));
+    }
+    keys
+}
+
 async fn find(r: &Request<'_>, listing: &Listing<'_>) -> Result<Found<v1::Key>> {
     let (search, allowed) = (r.query.text("search"), r.require(P::ListKeys, listing.on()));
-    if search.parse::<twinkeep_core::id::KeyId>().is_ok()
-        || (allowed.is_err() && !search.is_empty())
-    {
-        return Ok(Found::complete(describe(r, search).await?.key.into_iter().collect()));
+    let is_id = search.parse::<twinkeep_core::id::KeyId>().is_ok();
+    if is_id || (allowed.is_err() && !search.is_empty()) {
+        let name =
+            if is_id || search.contains("alias/") { search } else { format!("alias/{search}") };
+        let name = match listing.instance.as_deref() {
+            Some(id) if !id.is_empty() && name.starts_with("alias/") => format!("{id}/{name}"),
+            _ => name,
+        };
+        return Ok(Found::complete(describe(r, name).await?.key.into_iter().collect()));
     }
     if let Err(mut problem) = allowed {
+        let keys = granted(r).await;
+        if !keys.is_empty() {
+            return Ok(Found::complete(keys));
+        }
         problem.message = t!("keys-unlisted", needs = problem.message);
         return Err(problem);
     }
@@ -135,11 +157,17 @@ fn results(r: &Request<'_>, listing: &Listing<'_>, found: &Found<v1::Key>) -> Ve
     listing.blocks(("keys", &FILTERS), found, (table, empty), bulk::actions(r, listing.on()))
 }
 
+/// Lists the keys that match the query, without the search bar.
+pub(super) async fn matches(r: &Request<'_>) -> Result<Vec<Block>> {
+    let listing = Listing::load(r, v1::ListOrder::Name).await?;
+    Ok(results(r, &listing, &find(r, &listing).await?))
+}
+
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let listing = Listing::load(r, v1::ListOrder::Newest).await?;
     let mut page = Page::new(t!("keys"), "");
     if listing.has_no_instance() {
-        page.cards = vec![Directory::none()];
+        page.cards = vec![Directory::none(r)];
         return Ok(page.into());
     }
     let states = (1..).map_while(|number| {

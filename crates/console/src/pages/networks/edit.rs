@@ -60,12 +60,23 @@ pub(crate) async fn vpc(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        revoked(LIST, t!("networks-vpc-saved"), saved.effective_everywhere, &saved.pending_in)
+        revoked(
+            r.query.next_page(LIST),
+            t!("networks-vpc-saved"),
+            saved.effective_everywhere,
+            &saved.pending_in,
+        )
     };
-    let summary = t!("networks-vpc-edit-summary", name = vpc.name);
+    let added = r.query.raw("add").parse::<ipnet::IpNet>().ok().map(|range| range.to_string());
+    let summary = match &added {
+        Some(range) => t!("networks-vpc-add-summary", name = vpc.name, range = range),
+        None => t!("networks-vpc-edit-summary", name = vpc.name),
+    };
+    let mut proposed = vpc.cidrs.clone();
+    proposed.extend(added.filter(|range| !vpc.cidrs.contains(range)));
     form(t!("networks-vpc-save"), &summary)
         .titled(t!("networks-vpc-edit"))
-        .with([cidrs.value(vpc.cidrs.join("\n")).tracked()])
+        .with([cidrs.value(vpc.cidrs.join("\n")).tracked().value(proposed.join("\n"))])
         .run(r, action)
         .await
 }

@@ -27,6 +27,15 @@ pub(super) async fn data_zones(r: &Request<'_>) -> Result<Vec<String>> {
     Ok(zones.into_iter().collect())
 }
 
+/// Returns the CIDRs of a VPC and of its vSwitches.
+pub(super) fn ranges(vpc: &v1::Vpc) -> impl Iterator<Item = &str> {
+    vpc.cidrs.iter().chain(vpc.vswitches.iter().map(|one| &one.cidr)).map(String::as_str)
+}
+
+pub(super) fn contains(vpc: &v1::Vpc, address: std::net::IpAddr) -> bool {
+    ranges(vpc).any(|cidr| cidr.parse::<ipnet::IpNet>().is_ok_and(|range| range.contains(&address)))
+}
+
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     r.require(P::DescribeNetwork, On::Cluster)?;
     let (network, directory) =

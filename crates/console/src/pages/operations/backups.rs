@@ -9,8 +9,8 @@ use twinkeep_core::access::Permission as P;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
 use crate::view::{
-    Action, Block, Card, Cell, Choice, Field, Form, Kind, Tone, duration, facts, number, sentence,
-    time,
+    Action, Block, Card, Cell, Choice, Field, Form, Kind, Tone, duration, facts, node_label,
+    number, sentence, time,
 };
 
 const PAGE: &str = "operations/backups";
@@ -193,7 +193,7 @@ async fn test_bucket(
     let test = |node: Client| async move { node.set_snapshot_schedule(request.clone()).await };
     let mut untested = Vec::new();
     for (node, result) in client.at_every_node(test).await? {
-        let id = node.node_id.to_string();
+        let id = node_label(node.node_id, &node.name);
         match result.map_err(Problem::from) {
             Ok(_) => {}
             Err(problem) if problem.reason == Some(ErrorReason::BucketRejected) => {

@@ -1,5 +1,6 @@
 //! The seal of each data node, and unsealing. A share is forwarded to the nodes and never kept.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,7 +14,7 @@ use crate::pages::NODE_TIME_MAX;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
 use crate::session;
-use crate::view::{Action, Block, Card, Cell, Field, Form, Kind, Tone, row, sentence};
+use crate::view::{Action, Block, Card, Cell, Field, Form, Kind, Tone, node_label, row, sentence};
 
 /// Deriving a key from a passphrase is slow on purpose.
 const UNSEAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -25,6 +26,44 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     let card =
         Card::loaded(t!("operations-data-nodes"), seals(r).await).with([discard, unseal.primary()]);
     Ok(super::page("operations", t!("operations-seals-summary"), vec![card]).into())
+}
+
+/// The seal of each data node, as far as a user without a cluster-wide view may know it.
+pub(crate) struct Seals(Vec<(v1::Endpoint, Result<v1::GetCallerIdentityResponse, Error>)>);
+
+impl Seals {
+    pub(crate) async fn load(r: &Request<'_>) -> Result<Self> {
+        let identity = |node: Client| async move {
+            node.with_deadline(NODE_TIME_MAX).get_caller_identity(Default::default()).await
+        };
+        Ok(Self(r.client.any_state().at_every_node(identity).await?))
+    }
+
+    /// Tells for each node that responded whether it is sealed; `None` for an older release.
+    pub(crate) fn states(&self) -> impl Iterator<Item = Option<bool>> {
+        self.0.iter().filter_map(|(_, seen)| Some(seen.as_ref().ok()?.sealed))
+    }
+
+    fn table(&self) -> Block {
+        let rows = self.0.iter().map(|(node, seen)| {
+            let state = match seen {
+                Ok(seen) if seen.sealed.is_none() => Cell::badge(Tone::Info, t!("unknown")),
+                Ok(seen) => progress(seen.sealed(), seen.shares_given, seen.shares_needed),
+                Err(_) => Cell::badge(Tone::Bad, t!("operations-unreachable")),
+            };
+            row![name(node), &node.zone, state]
+        });
+        Block::table(&[t!("node"), t!("zone"), t!("status")], rows)
+    }
+
+    /// Returns the progress, after the unseal form if a node may need it.
+    pub(crate) fn cards(&self, r: &Request<'_>) -> Vec<Card> {
+        let nodes = Card::new(t!("operations-data-nodes"), [self.table()]);
+        if self.states().all(|sealed| sealed == Some(false)) {
+            return vec![nodes];
+        }
+        vec![Card::new(t!("operations-unseal"), [form(r).into()]).half(), nodes.half()]
+    }
 }
 
 async fn statuses(
@@ -39,7 +78,7 @@ async fn statuses(
 
 async fn seals(r: &Request<'_>) -> Result<Vec<Block>> {
     if r.may(P::Unseal, On::Cluster) && !r.may(P::GetClusterStatus, On::Cluster) {
-        return Ok(vec![Block::note(Tone::Info, t!("operations-unsealer-only"))]);
+        return Ok(vec![Seals::load(r).await?.table()]);
     }
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
     for (node, status) in statuses(r).await? {
@@ -72,11 +111,15 @@ async fn seals(r: &Request<'_>) -> Result<Vec<Block>> {
 }
 
 fn name(node: &v1::Endpoint) -> Cell {
-    Cell::name(&t!("operations-node", id = node.node_id.to_string()), &node.address, "")
+    Cell::name(&t!("operations-node", id = node_label(node.node_id, &node.name)), &node.address, "")
 }
 
 fn node_note(node: &v1::Endpoint, text: &str) -> Block {
-    Block::Note(Tone::Warn, t!("operations-node", id = node.node_id.to_string()), text.to_owned())
+    Block::Note(
+        Tone::Warn,
+        t!("operations-node", id = node_label(node.node_id, &node.name)),
+        text.to_owned(),
+    )
 }
 
 fn progress(is_sealed: bool, given: u32, needed: u32) -> Cell {
@@ -87,8 +130,7 @@ fn progress(is_sealed: bool, given: u32, needed: u32) -> Cell {
     }
 }
 
-pub(crate) async fn unseal(r: &Request<'_>) -> Result<Reply> {
-    r.require(P::Unseal, On::Cluster)?;
+fn form(r: &Request<'_>) -> Form {
     let sources = [("file", t!("operations-from-file")), ("text", t!("operations-from-text"))];
     let fields = [
         Field::radios("source", t!("operations-source"), &sources),
@@ -101,6 +143,14 @@ pub(crate) async fn unseal(r: &Request<'_>) -> Result<Reply> {
             .required()
             .when("source", "text"),
     ];
+    let back = Action::link(t!("operations-seals"), "operations");
+    Form::new(t!("operations-unseal"), t!("operations-unseal-summary"), &back)
+        .with(fields)
+        .posted_to(r, "operations/unseal")
+}
+
+pub(crate) async fn unseal(r: &Request<'_>) -> Result<Reply> {
+    r.require(P::Unseal, On::Cluster)?;
     let action = async {
         let secret = secret(r)?;
         let client = if secret.pins.is_empty() {
@@ -110,11 +160,7 @@ pub(crate) async fn unseal(r: &Request<'_>) -> Result<Reply> {
         };
         submit(r, &client, &secret.request()).await
     };
-    let back = Action::link(t!("operations-seals"), "operations");
-    Form::new(t!("operations-unseal"), t!("operations-unseal-summary"), &back)
-        .with(fields)
-        .run(r, action)
-        .await
+    form(r).run(r, action).await
 }
 
 pub(crate) async fn discard(r: &Request<'_>) -> Result<Reply> {
@@ -144,19 +190,26 @@ async fn submit(r: &Request<'_>, client: &Client, request: &v1::UnsealRequest) -
     let nodes = topology.ok_or_else(|| Problem::unavailable(t!("sign-in-no-node")))?.endpoints;
     let client = client.any_state().with_deadline(UNSEAL_TIME_MAX);
     let results = join_all(nodes.iter().map(|node| submit_to(&client, node, request))).await;
-    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    if results.iter().any(|one| one.as_ref().is_err_and(|text| text == t!("operations-no-share"))) {
+        let field = if r.form.raw("source") == "file" { "share_file" } else { "share_text" };
+        return Err(Problem::field(field, t!("operations-no-share")));
+    }
+    let (mut rows, mut problems) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (node, result) in nodes.iter().zip(results) {
         let state = match result {
             Ok(now) => progress(now.sealed, now.shares_given, now.shares_needed),
             Err(problem) => {
-                notes.push(node_note(node, &problem));
+                problems.entry(problem).or_default().push(node_label(node.node_id, &node.name));
                 Cell::badge(Tone::Bad, t!("operations-failed"))
             }
         };
         rows.push(row![name(node), &node.zone, state]);
     }
-    notes.insert(0, Block::table(&[t!("node"), t!("zone"), t!("status")], rows));
-    Ok(Card::new(t!("operations-data-nodes"), notes).into())
+    let mut blocks = vec![Block::table(&[t!("node"), t!("zone"), t!("status")], rows)];
+    for (problem, names) in problems {
+        blocks.push(Block::Note(Tone::Warn, t!("operations-node", id = names.join(", ")), problem));
+    }
+    Ok(Card::new(t!("operations-data-nodes"), blocks).into())
 }
 
 async fn submit_to(
@@ -171,6 +224,9 @@ async fn submit_to(
         }
         Error::Unavailable { .. } if error.reason().is_none() => {
             t!("operations-unreachable-hint").to_owned()
+        }
+        error if error.to_string().contains("no seal that can be unsealed with a passphrase") => {
+            t!("operations-no-share").to_owned()
         }
         error => sentence(&Problem::from(error).message),
     })

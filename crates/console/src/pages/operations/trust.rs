@@ -2,12 +2,14 @@
 //! key files, and a CA rotation the applications' CA files.
 
 use twinkeep_client::v1;
+use twinkeep_core::access::Permission;
 
 use crate::problem::Result;
-use crate::request::{Reply, Request};
+use crate::request::{On, Reply, Request};
 use crate::view::{Block, Card, Cell, Tone, date, facts, row, time};
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
+    r.require(Permission::DescribeRoot, On::Cluster)?;
     let (root, cas) = tokio::join!(
         r.client.describe_root(Default::default()),
         r.client.describe_cas(Default::default())

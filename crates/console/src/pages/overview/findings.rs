@@ -1,11 +1,14 @@
 //! The findings of `twinkeep doctor`: one entry for each kind, with links to its remedy.
 
 use twinkeep_client::v1::{self, InstanceState, InstanceType};
+use twinkeep_core::access::Permission as P;
+use twinkeep_core::clock::parse_time_or_utc;
 
 use crate::health::{Backup, Finding, Health};
 use crate::pages::help;
 use crate::pages::instances::errors::{login_problem, plain};
-use crate::view::{Action, Advice, Block, Card, Tone, sentence, url, words};
+use crate::request::{On, Request};
+use crate::view::{Action, Advice, Block, Card, sentence, time, url, words};
 
 /// Findings that only follow from `all-sealed`.
 const EFFECTS_OF_SEALING: [&str; 2] = ["node-sealed", "state-old"];
@@ -15,20 +18,26 @@ const FIXED_AT_INSTANCE: [&str; 4] =
 /// Links to instances in one entry.
 const LINKS_MAX: usize = 5;
 
-/// Returns the warnings, and the notes if there are any.
-pub(super) fn cards(health: &Health, instances: &[v1::Instance]) -> (Card, Option<Card>) {
-    let all = collected(health, instances);
-    let blocks = |is_warning| -> Vec<_> {
+/// Returns the warnings and the notes, without the codes that are `shown` elsewhere on the page.
+pub(super) fn cards(
+    r: &Request<'_>,
+    health: &Health,
+    instances: &[v1::Instance],
+    shown: &[&str],
+) -> (Option<Card>, Option<Card>) {
+    let mut all = collected(health, instances);
+    all.retain(|one| !shown.contains(&one.code));
+    let block = |(code, kind): &(&str, Vec<&Finding>)| {
+        let mut advice = advice(kind, instances);
+        advice.actions.splice(..0, page(r, code));
+        Block::Advice(advice)
+    };
+    let card = |is_warning, title: &str| {
         let chosen = all.iter().filter(|one| one.is_warning == is_warning);
-        let kinds = grouped(chosen.map(|one| (one.code, one)));
-        kinds.iter().map(|(_, kind)| Block::Advice(advice(kind, instances))).collect()
+        let blocks: Vec<_> = grouped(chosen.map(|one| (one.code, one))).iter().map(block).collect();
+        (!blocks.is_empty()).then(|| Card::new(title, blocks))
     };
-    let (warnings, notes) = (blocks(true), blocks(false));
-    let warnings = match warnings.is_empty() {
-        true => Card::bare([Block::note(Tone::Good, t!("findings-none"))]),
-        false => Card::new(t!("findings-warnings"), warnings),
-    };
-    (warnings, (!notes.is_empty()).then(|| Card::new(t!("findings-notes"), notes).half()))
+    (card(true, t!("findings-warnings")), card(false, t!("findings-notes")).map(Card::half))
 }
 
 /// Adds the warnings that `doctor` leaves out, because they would change its exit code.
@@ -77,7 +86,7 @@ fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
         let href = url("instances/view", &[("instance", &one.instance_id)]);
         Action::link(t!("findings-open", name = one.name), href)
     };
-    let mut actions: Vec<_> = named.iter().take(LINKS_MAX).map(open).chain(page(code)).collect();
+    let mut actions: Vec<_> = named.iter().take(LINKS_MAX).map(open).collect();
     let mut lines = merged(kind);
     let has_form = matches!(*code, "all-sealed" | "node-sealed")
         || (!named.is_empty() && FIXED_AT_INSTANCE.contains(code));
@@ -88,23 +97,35 @@ fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
     let referenced = reference.and_then(|(page, section)| help::link(page, section));
     actions.extend(referenced.or_else(|| help::link("runbook.md", topic(code))));
     let readable = |line: &String| {
-        named.iter().fold(line.clone(), |line, one| {
+        named.iter().fold(with_plain_times(line), |line, one| {
             line.replace(&one.instance_id, &format!("`{}`", one.name))
         })
     };
+    let id = code.to_uppercase().replace('-', "_");
     Advice {
         is_warning: *is_warning,
-        title: words(&format!("FINDING_{}", code.to_uppercase().replace('-', "_")), "FINDING_"),
+        title: words(&format!("FINDING_{id}"), "FINDING_"),
+        translated: crate::i18n::find(&format!("REMEDY_{id}")).unwrap_or_default(),
         lines: lines.iter().filter(|line| !line.is_empty()).map(readable).collect(),
         actions,
     }
 }
 
+/// Writes the RFC 3339 times in a text as the console writes other times.
+fn with_plain_times(text: &str) -> String {
+    let word = |word: &str| {
+        let bare = word.trim_matches(['(', ')', ',', '.', ':', ';']);
+        let parsed = parse_time_or_utc(bare).filter(|_| bare.ends_with('Z'));
+        parsed.map_or_else(|| word.to_owned(), |unix_ms| word.replace(bare, &time(unix_ms)))
+    };
+    text.split(' ').map(word).collect::<Vec<_>>().join(" ")
+}
+
 /// Returns one line for the findings that differ only in their node. The doctor's texts are English.
 fn merged(kind: &[&Finding]) -> Vec<String> {
-    let parts = kind.iter().map(|one| ((&one.statement, &one.detail), one.subject));
-    let line = |((statement, detail), nodes): ((&String, &String), Vec<Option<u64>>)| {
-        let mut ids: Vec<_> = nodes.iter().flatten().map(u64::to_string).collect();
+    let parts = kind.iter().map(|one| ((&one.statement, &one.detail), one.subject.as_deref()));
+    let line = |((statement, detail), nodes): ((&String, &String), Vec<Option<&str>>)| {
+        let mut ids: Vec<_> = nodes.into_iter().flatten().collect();
         ids.dedup();
         let start = match &ids[..] {
             [] => statement.clone(),
@@ -120,10 +141,16 @@ fn merged(kind: &[&Finding]) -> Vec<String> {
 }
 
 /// Returns the page on which a finding is fixed or followed.
-fn page(code: &str) -> Option<Action> {
+fn page(r: &Request<'_>, code: &str) -> Option<Action> {
+    let form =
+        |label, href: &str, needed| Some(r.action(label, href, needed, On::Cluster).inviting());
     let (label, href) = match code {
-        "all-sealed" | "node-sealed" => (t!("findings-unseal"), "operations/unseal"),
-        "backup-unscheduled" | "backup-paused" => (t!("findings-schedule"), "operations/schedule"),
+        "all-sealed" | "node-sealed" => {
+            return form(t!("findings-unseal"), "operations/unseal", P::Unseal);
+        }
+        "backup-unscheduled" | "backup-paused" => {
+            return form(t!("findings-schedule"), "operations/schedule", P::SetSnapshotSchedule);
+        }
         "audit-backlog-full" | "audit-delivery-behind" => {
             (t!("findings-delivery"), "audit/delivery")
         }
@@ -151,12 +178,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn times_are_written_as_on_other_pages() {
+        let text = with_plain_times("Down since 2027-01-01T14:26:22.492Z: see 2027-01-02.");
+        assert_eq!(text, "Down since 2027-01-01 14:26:22 UTC: see 2027-01-02.");
+    }
+
+    #[test]
     fn same_finding_of_several_nodes_is_one_line_with_the_instances_name() {
         let [one, two] = [1, 2].map(|node| Finding {
             code: "hsm-down",
             is_warning: true,
             instances: vec!["kst-1".to_owned()],
-            subject: Some(node),
+            subject: Some(format!("a{node}")),
             statement: "cannot reach the HSM of kst-1".to_owned(),
             reference: Some(("runbook.md", "hsm-down")),
             ..Finding::default()
@@ -165,7 +198,7 @@ mod tests {
             v1::Instance { instance_id: "kst-1".into(), name: "pay".into(), ..Default::default() };
         let advice = advice(&[&one, &two], &[instance]);
         assert_eq!(advice.title, "An HSM is unreachable");
-        assert_eq!(advice.lines, ["Each of nodes 1, 2 cannot reach the HSM of `pay`."]);
+        assert_eq!(advice.lines, ["Each of nodes a1, a2 cannot reach the HSM of `pay`."]);
         let links: Vec<_> = advice.actions.iter().map(|action| &action.href).collect();
         assert_eq!(
             links,

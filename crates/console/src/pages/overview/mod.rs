@@ -1,6 +1,8 @@
 //! The overview: what needs action, and whether the service would survive a zone loss right now.
 
+mod checklist;
 mod findings;
+mod home;
 mod traffic;
 
 use std::time::Duration;
@@ -8,42 +10,59 @@ use std::time::Duration;
 use twinkeep_core::access::Permission;
 
 use super::directory::Directory;
+use super::operations::seals::Seals;
 use crate::health::{Backup, Health, Loss, Lost, Node, Role, State, Zone};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
-use crate::view::{Action, Block, Card, Cell, Page, Tone, facts, number, row, words};
+use crate::view::{Block, Card, Cell, Page, Tone, facts, node_label, number, row, words};
 
 pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     let mut page = Page::new(t!("overview"), "");
-    if let Err(problem) = r.require(Permission::Diagnose, On::Cluster) {
-        let links = [
-            (t!("keys"), "keys"),
-            (t!("secrets"), "secrets"),
-            (t!("operations"), "operations"),
-            (t!("overview-your-access"), "access/me"),
-        ];
-        let links = Block::Actions(links.map(|(label, href)| Action::link(label, href)).into());
-        page.cards = vec![Card::new(t!("overview-health"), [Block::from(&problem), links])];
-        return Ok(page.into());
+    if !r.may(Permission::Diagnose, On::Cluster) {
+        return Box::pin(home::show(r)).await;
     }
     let client = r.client.any_state().with_deadline(Duration::from_secs(4));
     let instances = async {
         match r.may(Permission::ListInstances, On::Any) {
-            true => Directory::listed(&client).await.unwrap_or_default(),
-            false => Vec::new(),
+            true => Directory::listed(&client).await.ok(),
+            false => None,
         }
     };
     let (health, instances) = tokio::join!(r.clusters.health(&client), instances);
     let health = health.map_err(Problem::unavailable)?;
-    let instances: Vec<_> = instances.into_iter().map(|(instance, _)| instance).collect();
-    let (warnings, notes) = findings::cards(&health, &instances);
-    page.is_live = true;
-    page.cards = match outage(&health) {
-        Some((title, text)) => vec![banner(Tone::Bad, &title, text), warnings],
-        None => vec![warnings, readiness(&health)],
+    let instances: Option<Vec<_>> = instances.map(|all| all.into_iter().map(|one| one.0).collect());
+    let checklist = match &instances {
+        Some(instances) => checklist::card(r, &client, &health, instances).await,
+        None => None,
     };
+    let has_sealed = health.zones.iter().flat_map(states).any(|state| state == State::Sealed);
+    let seals = match has_sealed && r.may(Permission::Unseal, On::Cluster) {
+        true => Seals::load(r).await.ok(),
+        false => None,
+    };
+    // Each cause is shown once, so these findings give way to a card of their own.
+    let mut shown = vec!["one-node", "one-zone"];
+    shown.extend(checklist.is_some().then_some("backup-unscheduled"));
+    shown.extend(seals.is_some().then_some("all-sealed"));
+    let (warnings, notes) = findings::cards(r, &health, &instances.unwrap_or_default(), &shown);
+    let outage = outage(&health);
+    page.is_live = true;
+    page.cards.extend(outage.as_ref().map(|(title, text)| banner(Tone::Bad, title, text)));
+    page.cards.extend(seals.map(|seals| seals.cards(r)).unwrap_or_default());
+    page.cards.extend([checklist, warnings].into_iter().flatten());
+    if page.cards.is_empty() {
+        page.cards.push(Card::bare([Block::note(Tone::Good, t!("findings-none"))]));
+    }
+    page.cards.extend(outage.is_none().then(|| readiness(&health)));
     page.cards.push(summary(&health));
-    page.cards.extend(health.zones.iter().map(|one| zone(one, health.takes_writes)));
+    page.cards.extend(health.zones.iter().map(|one| {
+        let card = zone(one, health.takes_writes);
+        match health.zones.len() {
+            1 => card,
+            2 => card.half(),
+            _ => card.third(),
+        }
+    }));
     page.cards.extend(traffic::charts(&health.traffic));
     page.cards.extend(health.takes_writes.then(|| losses(&health.losses)));
     page.cards.extend(notes);
@@ -82,6 +101,13 @@ fn outage(health: &Health) -> Option<(String, &'static str)> {
 }
 
 fn readiness(health: &Health) -> Card {
+    if health.is_single_zone {
+        let (title, text) = match health.findings.iter().any(|one| one.code == "one-node") {
+            true => (t!("FINDING_ONE_NODE"), t!("overview-one-node")),
+            false => (t!("FINDING_ONE_ZONE"), t!("overview-one-zone")),
+        };
+        return banner(Tone::Info, title, &format!("{text} {}", t!("overview-grow")));
+    }
     let zones = || health.losses.iter().filter(|loss| matches!(loss.what, Lost::Zone(_)));
     match zones().next().is_some() && zones().all(|loss| loss.keys && loss.writes && loss.durable) {
         true => banner(Tone::Good, t!("overview-ready"), t!("overview-ready-text")),
@@ -103,12 +129,13 @@ fn summary(health: &Health) -> Card {
         || health.zones.iter().flat_map(|zone| zone.nodes.iter().map(move |node| (zone, node)));
     let leader = match nodes().find(|(_, node)| health.takes_writes && node.role == Role::Leader) {
         Some((zone, node)) => {
-            t!("overview-node-in", id = node.id.to_string(), zone = zone.name).into()
+            t!("overview-node-in", id = node_label(node.id, &node.name), zone = zone.name).into()
         }
         None if is_sealed(health) => t!("overview-no-leader-sealed").into(),
         None => Cell::badge(Tone::Bad, t!("overview-no-leader")),
     };
     let replication = match health.replication {
+        _ if health.is_single_zone => Cell::from(t!("overview-single-zone")),
         "" => Cell::from(t!("unknown")),
         "SYNC" => Cell::badge(Tone::Good, t!("REPLICATION_SYNC")),
         other => Cell::badge(Tone::Warn, words(&format!("REPLICATION_{other}"), "REPLICATION_")),
@@ -162,14 +189,14 @@ fn zone(zone: &Zone, has_leader: bool) -> Card {
             Role::Learner => t!("overview-learner"),
             Role::Witness => t!("overview-witness"),
         };
-        let name = t!("overview-node", id = node.id.to_string());
-        (Cell::name(&format!("{name} · {role}"), &node.address, ""), state)
+        let name = t!("overview-node", id = node_label(node.id, &node.name));
+        let place = format!("ID {} · {}", node.id, node.address);
+        (Cell::name(&format!("{name} · {role}"), &place, ""), state)
     };
     Card::new(
         format!("{} · {}", t!("overview-zone", zone = zone.name), zone.cidr),
         [Block::List(zone.nodes.iter().map(node).collect())],
     )
-    .third()
 }
 
 fn losses(losses: &[Loss]) -> Card {

@@ -58,7 +58,7 @@ async fn value(r: &Request<'_>) -> Result<v1::GetSecretValueResponse> {
 }
 
 async fn find(r: &Request<'_>, listing: &Listing<'_>) -> Result<Vec<Block>> {
-    r.require(P::ListSecrets, On::Any)?;
+    r.require(P::ListSecrets, listing.on())?;
     let fetch = |Wanted { instance_id, order, page_size, page_token, include_total }| async move {
         let request = v1::ListSecretsRequest {
             instance_id,
@@ -106,11 +106,16 @@ async fn find(r: &Request<'_>, listing: &Listing<'_>) -> Result<Vec<Block>> {
     ))
 }
 
+/// Lists the secrets that match the query, without the search bar.
+pub(super) async fn matches(r: &Request<'_>) -> Result<Vec<Block>> {
+    find(r, &Listing::load(r, v1::ListOrder::Name).await?).await
+}
+
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let listing = Listing::load(r, v1::ListOrder::Name).await?;
     let mut page = Page::new(t!("secrets"), "");
     if listing.has_no_instance() {
-        page.cards = vec![Directory::none()];
+        page.cards = vec![Directory::none(r)];
         return Ok(page.into());
     }
     let mut filters = vec![
@@ -123,7 +128,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let create = url("secrets/create", &[("instance", instance)]);
     page.actions = vec![
         databases::link(r, instance),
-        r.action(t!("secrets-create-secret"), create, P::CreateSecret, On::Any).primary(),
+        r.action(t!("secrets-create-secret"), create, P::CreateSecret, listing.on()).primary(),
     ];
     // Both actions need one instance.
     page.actions.retain(|_| listing.instance.is_some());

@@ -20,17 +20,22 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
         cidr: zone.cidr.clone(),
         nodes: zone.nodes.iter().map(node).collect(),
     });
+    let label = |id: u64| {
+        let mut nodes = status.zones.iter().flat_map(|zone| &zone.nodes);
+        let named = nodes.find(|node| node.node_id == id && !node.name.is_empty());
+        named.map_or_else(|| id.to_string(), |node| node.name.clone())
+    };
     let losses = survives.into_iter().map(|one| Loss {
-        what: lost(one.lost),
+        what: lost(one.lost, label),
         keys: one.keys && one.without_hsm.is_empty(),
         writes: one.changes,
         durable: one.durable,
     });
-    let findings = findings.into_iter().map(|one| Finding {
+    let findings = findings.into_iter().filter(|one| one.caused_by.is_none()).map(|one| Finding {
         code: one.code,
         is_warning: one.level == Level::Warning,
         instances: one.instances,
-        subject: one.parts.subject,
+        subject: one.parts.subject.map(label),
         statement: one.parts.statement,
         detail: one.parts.detail,
         action: one.parts.remedy.action,
@@ -38,6 +43,7 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     });
     Ok(Health {
         takes_writes,
+        is_single_zone: status.single_zone,
         // Without a leader, the last recorded mode says nothing about the present.
         replication: status
             .replication
@@ -55,11 +61,11 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     })
 }
 
-fn lost(lost: twinkeep_doctor::Lost) -> Lost {
+fn lost(lost: twinkeep_doctor::Lost, label: impl Fn(u64) -> String) -> Lost {
     use twinkeep_doctor::Lost as Found;
     match lost {
         Found::AnyNode => Lost::AnyNode,
-        Found::Node(id) => Lost::Node(id.to_string()),
+        Found::Node(id) => Lost::Node(label(id)),
         Found::Zone(zone) => Lost::Zone(zone),
         Found::Witness => Lost::Witness,
         Found::ZoneAndWitness(zone) => Lost::ZoneAndWitness(zone),
@@ -94,5 +100,5 @@ fn node(node: &status::Node) -> Node {
         (None, _) => State::Unreachable,
     };
     let address = if node.is_witness() { &node.peer_address } else { &node.client_address };
-    Node { id: node.node_id, role, address: address.clone(), state }
+    Node { id: node.node_id, name: node.name.clone(), role, address: address.clone(), state }
 }
