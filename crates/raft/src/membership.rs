@@ -4,15 +4,18 @@
 //! vote; their `apply` checks zones and majorities. The leader, if it is a data node, then changes
 //! Raft's membership to match the records, one step at a time: recorded nodes become learners,
 //! learners recorded as voters are promoted once they have caught up, and removed nodes leave. So
-//! any later leader finishes an interrupted change, and a witness that leads cannot invent a
-//! member: followers refuse a membership that names a node without a record.
+//! any later leader finishes an interrupted change. Each step needs a signed [`approval`], so a
+//! witness that leads cannot change the membership.
+
+mod approval;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::ChangeMembers;
+use twinkeep_core::membership::Target;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::Standing;
 
+pub(crate) use self::approval::{Rule, target_of, toward};
 use crate::types::{Contact, Membership};
 
 /// Entries that a node may lack and still be promoted.
@@ -33,16 +36,17 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Returns the change for openraft; `None` while a node has to catch up.
-    pub(crate) fn change(self) -> Option<ChangeMembers<u64, Contact>> {
+    /// Returns the membership that the step leads to; `None` while a node has to catch up.
+    pub(crate) fn target(self, current: &Membership) -> Option<Target> {
+        let mut target = target_of(current);
         match self {
-            Self::AddLearner(node, contact) => {
-                Some(ChangeMembers::AddNodes(BTreeMap::from([(node, contact)])))
-            }
-            Self::SetVoters(voters) => Some(ChangeMembers::ReplaceAllVoters(voters)),
-            Self::RemoveLearners(nodes) => Some(ChangeMembers::RemoveNodes(nodes)),
-            Self::AwaitCatchUp(_) => None,
+            Self::AddLearner(node, contact) => target.nodes.extend([(node, contact.address)]),
+            // Removed voters stay as learners until the next step removes them.
+            Self::SetVoters(voters) => target.voters = voters,
+            Self::RemoveLearners(nodes) => target.nodes.retain(|node, _| !nodes.contains(node)),
+            Self::AwaitCatchUp(_) => return None,
         }
+        Some(target)
     }
 }
 

@@ -1,4 +1,7 @@
 use super::*;
+use crate::types::LeaderId;
+use twinkeep_core::id::Revision;
+use twinkeep_core::membership::{MembershipApproval, MembershipRecord};
 use twinkeep_testkit::records::node_record;
 
 fn record(id: u64, standing: Standing) -> NodeRecord {
@@ -69,4 +72,43 @@ fn a_change_left_half_done_is_finished() {
 #[test]
 fn without_records_nothing_changes() {
     assert_eq!(next_step(&BTreeMap::new(), &membership(&[&[1]], &[]), |_| Some(9), 9), None);
+}
+
+const LEADER: LeaderId = LeaderId { term: 7, node_id: 1 };
+
+fn approved(target: &Membership) -> Rule {
+    let approval = Some(MembershipApproval { term: 7, leader: 1, target: target_of(target) });
+    Rule::Signed(Some(MembershipRecord { approval, revision: Revision::FIRST }))
+}
+
+#[test]
+fn an_approval_covers_both_steps_and_only_in_order() {
+    let old = membership(&[&[1]], &[2, 3]);
+    let joint = membership(&[&[1], &[1, 2, 3]], &[]);
+    let new = membership(&[&[1, 2, 3]], &[]);
+    let rule = approved(&new);
+    let after = |applied| [&old, &joint, &new].map(|next| rule.approves(LEADER, applied, next));
+    assert_eq!(after(&old), [false, true, false]);
+    assert_eq!(after(&joint), [false, false, true]);
+    assert_eq!(after(&new), [false, false, true]);
+}
+
+#[test]
+fn an_approval_covers_no_other_leader_or_term() {
+    let (old, new) = (membership(&[&[1]], &[]), membership(&[&[1]], &[2]));
+    assert!(approved(&new).approves(LEADER, &old, &new));
+    for other in [LeaderId { term: 8, ..LEADER }, LeaderId { node_id: 5, ..LEADER }] {
+        assert!(!approved(&new).approves(other, &old, &new));
+    }
+    let before_any_change = Rule::Signed(None);
+    assert!(before_any_change.is_enforced() && !before_any_change.approves(LEADER, &old, &new));
+}
+
+#[test]
+fn an_interrupted_change_is_reversed_or_redirected_through_a_shared_voter_set() {
+    let joint = membership(&[&[1], &[2]], &[3]);
+    let next = |voter| toward(&joint, &Step::SetVoters([voter].into()).target(&joint).unwrap());
+    assert_eq!(next(1), Some(membership(&[&[1]], &[2, 3])));
+    assert_eq!(next(3), Some(membership(&[&[2], &[3]], &[1])));
+    assert_eq!(next(9), None);
 }

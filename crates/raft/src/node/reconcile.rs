@@ -8,13 +8,15 @@ use std::time::Duration;
 use openraft::errors::{InitializeError as RaftInitializeError, RaftError};
 use openraft::{Instant as _, Precondition};
 use tokio::time::{Instant, sleep, sleep_until};
+use twinkeep_core::command::Command;
+use twinkeep_core::membership::{MembershipApproval, Target};
 
 use super::{Node, Shared};
-use crate::membership::{Step, next_step};
+use crate::membership::{Rule, Step, next_step, target_of, toward};
 use crate::metrics::Elections;
-use crate::observe::{leads, observe, until_leading};
+use crate::observe::{observe, until_leading};
 use crate::timing::SILENCE_MAX;
-use crate::types::Contact;
+use crate::types::{Contact, LeaderId, Membership, Payload, StoredMembership};
 
 /// How often the leader compares membership and records.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,29 +93,83 @@ impl Shared {
     async fn reconcile_once(&self) {
         // A removed leader that has tried to transfer leadership can change nothing, and Raft would
         // log an error for each attempt.
-        if !leads(&self.raft) || (self.draining() && self.is_removed()) {
+        if self.draining() && self.is_removed() {
             return;
         }
-        let seen = observe(&self.raft, |metrics| *metrics.membership_config.log_id());
-        let Some(step) = self.next_step() else { return };
+        let Some((leader, current)) = self.settled_leadership() else { return };
+        let rule = match self.state.view(|state| Rule::read(state)) {
+            Ok(rule) => rule,
+            Err(error) => return tracing::error!(%error, "the membership approval cannot be read"),
+        };
+        if let Some(target) = self.due_target(current.membership()) {
+            if self.approve(&rule, leader, target.clone()).await {
+                self.change_membership(leader, current, &target).await;
+            }
+        } else if rule.awaits_first_approval() {
+            // No change is in progress, so followers can require approvals from now on.
+            self.approve(&rule, leader, target_of(current.membership())).await;
+        }
+    }
+
+    /// Returns this leader's id and the membership, once it has applied that membership and the
+    /// entries of all earlier leaders.
+    fn settled_leadership(&self) -> Option<(LeaderId, StoredMembership)> {
+        observe(&self.raft, |metrics| {
+            let (leader, applied) = (metrics.vote.leader_id, metrics.last_applied?);
+            let is_settled = metrics.state.is_leader()
+                && applied.leader_id == leader
+                && *metrics.membership_config.log_id() <= Some(applied);
+            is_settled.then(|| (leader, StoredMembership::clone(&metrics.membership_config)))
+        })
+    }
+
+    /// Returns the target of the next step, if that step can begin now.
+    fn due_target(&self, current: &Membership) -> Option<Target> {
+        let step = self.next_step()?;
         let notice = self.config.timing.removal_notice();
         if let Step::RemoveLearners(nodes) = &step
             && nodes.iter().any(|node| self.roster.removed_for(*node).is_some_and(|t| t < notice))
         {
-            return;
+            return None;
         }
-        let Some(change) = step.clone().change() else {
-            return tracing::debug!(?step, "the membership change waits for a node to catch up");
-        };
-        tracing::info!(?step, "changing the membership to match the node records");
-        // A follower accepts a membership only after it has applied its nodes' records, and those
-        // entries may still be held back for coalescing.
-        self.links.flush_all();
-        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: seen };
-        // Removed voters stay as learners until the next step removes them.
-        let changed = self.raft.change_membership_if(change, true, [unchanged]).await;
-        if let Err(error) = changed {
-            tracing::warn!(%error, ?step, "the membership change failed and will be retried");
+        tracing::debug!(?step, "the membership differs from the node records");
+        step.target(current)
+    }
+
+    /// Commits an approval if the cluster version has them. Returns whether the change may begin.
+    async fn approve(&self, rule: &Rule, leader: LeaderId, target: Target) -> bool {
+        if matches!(rule, Rule::Unsigned) {
+            return true;
+        }
+        let approval = MembershipApproval { term: leader.term, leader: leader.node_id, target };
+        let (approval, expected) = (Box::new(approval), rule.revision());
+        self.propose_internal(Command::ApproveMembership { approval, expected }).await
+    }
+
+    /// Commits the one or two membership entries that lead to a target.
+    async fn change_membership(
+        &self,
+        leader: LeaderId,
+        mut current: StoredMembership,
+        target: &Target,
+    ) {
+        tracing::info!(?target, "changing the membership to match the node records");
+        while let Some(next) = toward(current.membership(), target)
+            && next != *current.membership()
+        {
+            // A follower accepts a membership only after it has applied the entries before it, and
+            // those may still be held back for coalescing.
+            self.links.flush_all();
+            let unchanged = [
+                Precondition::CommittedLeaderId { committed_leader_id: leader },
+                Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() },
+            ];
+            match self.raft.append_membership(next.clone(), Payload::Blank, unchanged).await {
+                Ok(done) => current = StoredMembership::new(Some(done.log_id), next),
+                Err(error) => {
+                    return tracing::warn!(%error, "the membership change failed and will be retried");
+                }
+            }
         }
     }
 
@@ -151,7 +207,6 @@ impl Shared {
     /// Reconciles the membership with the records for as long as Raft runs.
     pub(super) async fn reconcile_membership(&self) {
         while until_leading(&self.raft).await {
-            // Sleep first, since a newly elected leader may still have records to apply.
             sleep(POLL_INTERVAL).await;
             self.reconcile_once().await;
         }

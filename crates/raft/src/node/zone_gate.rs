@@ -342,7 +342,7 @@ impl Shared {
 
     /// Proposes an internal command, and returns whether it was applied. Pauses briefly after a
     /// failure, so that the caller can retry at once.
-    async fn propose_internal(&self, command: Command) -> bool {
+    pub(super) async fn propose_internal(&self, command: Command) -> bool {
         let proposal = Proposal { actor: None, token: None, command };
         let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.replicated_ms());
         let batch = Batch { not_after_ms, commands: vec![proposal] };

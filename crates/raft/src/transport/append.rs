@@ -1,10 +1,9 @@
-//! Handles `AppendEntries`: validates a request, truncates it at a membership with an unrecorded
-//! node, passes it to Raft and responds.
+//! Handles `AppendEntries`: validates a request, truncates it at a membership that this node does
+//! not accept, passes it to Raft and responds.
 
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -23,9 +22,7 @@ use twinkeep_proto::peer::v1 as pb;
 use super::admission::{self, malformed};
 use super::boot_checks::StartsGeneration;
 use super::{server::PeerServer, wire};
-use crate::codec::Applied;
-use crate::observe::observe;
-use crate::types::{Membership, Payload, TypeConfig, Vote};
+use crate::types::{Payload, TypeConfig, Vote};
 
 /// Pause before a response that accepts no entries.
 const NO_PROGRESS_PAUSE: Duration = Duration::from_millis(10);
@@ -66,7 +63,7 @@ impl PeerServer {
         self.remember(from, acknowledged)?;
         let below = self.leader_below(&request.vote)?;
         self.check_genesis(&request)?;
-        let is_truncated = self.truncate_at_unrecorded_node(&mut request)?;
+        let is_truncated = self.check_memberships(&mut request)?;
         // Ignore a lease from the witness, which does not know what is acknowledged. A promise that
         // a deposed leader made while it led remains valid.
         if let Some(lease) = lease.filter(|_| self.shared.roster.is_data(from)) {
@@ -113,63 +110,6 @@ impl PeerServer {
         self.recheck_starts(starts_generation)?;
         let start = self.shared.boot.ledger.own().number;
         Ok(wire::append_response_out(response, self.shared.clock.elapsed(), start))
-    }
-
-    /// Truncates a request before a membership that names a node which no signed command has
-    /// recorded and which was not already a member.
-    ///
-    /// Such an entry is a forgery, or this node has not yet applied the command that records the
-    /// node. The leader learns how many entries were accepted and sends the rest again.
-    ///
-    /// A new leader resends old entries. Those that are already applied here pass: they may name
-    /// nodes that were removed since, and they can no longer change anything.
-    fn truncate_at_unrecorded_node(
-        &self,
-        request: &mut AppendEntriesRequest<TypeConfig>,
-    ) -> Result<bool, Status> {
-        let applied_index = self.shared.applied_index();
-        let mut known = None;
-        let mut unrecorded_at = None;
-        for (at, entry) in request.entries.iter().enumerate() {
-            let Payload::Membership(members) = &entry.payload else { continue };
-            if Some(entry.log_id.index) <= applied_index {
-                continue;
-            }
-            if known.is_none() {
-                known = Some(self.present_memberships()?);
-            }
-            let present = known.as_ref().expect("set just above");
-            let unrecorded = self.shared.roster.unrecorded(entry.log_id.index, members, present);
-            if let Some(node) = unrecorded {
-                self.log_unrecorded_node(node, entry.log_id.index);
-                unrecorded_at = Some(at);
-                break;
-            }
-        }
-        request.entries.truncate(unrecorded_at.unwrap_or(request.entries.len()));
-        Ok(unrecorded_at.is_some())
-    }
-
-    /// Returns the applied membership and the effective one. The effective one may never be
-    /// committed, and the next membership then follows from the applied one.
-    fn present_memberships(&self) -> Result<[Membership; 2], Status> {
-        let unreadable = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "the applied membership cannot be read");
-            Status::internal("the applied membership cannot be read")
-        };
-        let marker = self.shared.state.applied().map_err(|error| unreadable(&error))?;
-        let applied = marker.map(|marker| Applied::decode(&marker.meta)).transpose();
-        let applied = applied.map_err(|error| unreadable(&error))?.unwrap_or_default();
-        let effective =
-            observe(&self.shared.raft, |metrics| metrics.membership_config.membership().clone());
-        Ok([applied.membership.membership().clone(), effective])
-    }
-
-    /// Logs once per entry, although the leader keeps resending it.
-    fn log_unrecorded_node(&self, node: u64, index: u64) {
-        if self.unrecorded_logged.swap(index, Ordering::Relaxed) != index {
-            tracing::info!(node, index, "a membership names a node that is not recorded here yet");
-        }
     }
 
     /// Records the sender as the leader, unless this node has a higher vote.

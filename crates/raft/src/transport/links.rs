@@ -453,7 +453,7 @@ impl Peer {
     /// Raises a request's commit index to the last entry that this node knows to be committed.
     ///
     /// openraft starts each leadership without a commit index, until an entry of its own term
-    /// commits. A peer must apply a node's record before it accepts a membership with that node, so
+    /// commits. A peer must apply a membership's approval before it accepts that membership, so
     /// it would be stuck. If the quorum needed that peer, nothing would ever commit again.
     pub(super) fn raise_leader_commit(&self, request: &mut AppendEntriesRequest<TypeConfig>) {
         let known =

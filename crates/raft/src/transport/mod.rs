@@ -18,6 +18,7 @@ mod cancellation;
 mod client;
 mod coalesce;
 mod links;
+mod membership_checks;
 mod round_trips;
 mod server;
 mod snapshot_in;

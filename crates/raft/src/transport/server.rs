@@ -2,12 +2,12 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::Stream;
 use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use twinkeep_core::record::ClusterVersion;
@@ -24,7 +24,7 @@ use crate::node::{
 };
 use crate::observe::observe;
 use crate::returned_leases::Receipt;
-use crate::types::TypeConfig;
+use crate::types::{LeaderId, TypeConfig};
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -37,8 +37,8 @@ pub(crate) struct PeerServer {
     pub(super) admission: Admission,
     pub(super) shared: Arc<Shared>,
     pub(super) snapshot_permits: SnapshotPermits,
-    /// Index of the last entry that was logged for naming an unrecorded node.
-    pub(super) unrecorded_logged: Arc<AtomicU64>,
+    /// The last leader that sent a membership without an approval.
+    pub(super) unapproved_from: Arc<Mutex<Option<LeaderId>>>,
 }
 
 impl PeerServer {
@@ -48,8 +48,8 @@ impl PeerServer {
         shared: Arc<Shared>,
     ) -> PeerServiceServer<Self> {
         let admission = Admission { me: shared.me, wire, roster: Arc::clone(&shared.roster) };
-        let (snapshot_permits, unrecorded_logged) = (SnapshotPermits::default(), Arc::default());
-        PeerServiceServer::new(Self { admission, shared, snapshot_permits, unrecorded_logged })
+        let (snapshot_permits, unapproved_from) = (SnapshotPermits::default(), Arc::default());
+        PeerServiceServer::new(Self { admission, shared, snapshot_permits, unapproved_from })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

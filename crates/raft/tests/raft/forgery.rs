@@ -185,6 +185,29 @@ async fn a_membership_with_an_unrecorded_node_is_not_accepted() {
     }
 }
 
+/// Before cluster version 24, followers checked only that the members were recorded.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_that_makes_itself_the_only_voter_is_no_longer_followed() {
+    let mut cluster = Cluster::five(config()).await;
+    let to = follower(&cluster);
+    // The approval is replicated state, so a restarted node enforces it too.
+    cluster.kill(to);
+    cluster.start(to).await;
+    cluster.all_applied(cluster.tick(to).await).await;
+    let nodes = std::collections::BTreeMap::from([(5, Contact::new("127.0.3.5:1"))]);
+    let alone = Payload::Membership(Membership::new(vec![[5].into()], nodes).unwrap());
+    let mut request = with_known_starts(&cluster, claim(&cluster, 5, to, vec![alone])).await;
+    cluster.client(5, to).append_entries(request.clone()).await.unwrap();
+    request.entries.clear();
+    let heartbeat = cluster.client(5, to).append_entries(request).await;
+    assert_eq!(heartbeat.unwrap_err().code(), Code::PermissionDenied);
+    cluster.all_applied(cluster.tick(to).await).await;
+    for number in 1..=5 {
+        let members = cluster.node(number).status().members;
+        assert_eq!(members.iter().filter(|member| member.is_voter).count(), 5);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_batch_is_signed_by_its_sender_or_refused() {
     let cluster = Cluster::five(config()).await;

@@ -158,9 +158,10 @@ async fn a_zone_never_gets_a_majority_without_saying_so() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
     cluster.join(2, "a", NodeRole::Data).await;
-    let revision = cluster.node(1).roster().records()[&2].revision;
-    let change = StandingChange { node: id(2), to: Standing::Voter, expected: revision };
-    let done = cluster.propose(1, vec![Command::SetStandings { changes: vec![change] }]).await;
+    cluster.join(3, "b", NodeRole::Data).await;
+    let expected = cluster.node(1).roster().records()[&2].revision;
+    let changes = [2, 3].map(|n| StandingChange { node: id(n), to: Standing::Voter, expected });
+    let done = cluster.propose(1, vec![Command::SetStandings { changes: changes.into() }]).await;
     let outcomes = done.unwrap().outcomes;
     assert!(matches!(outcomes[0], Outcome::Refused(Refusal::Misplaced(_))), "{outcomes:?}");
     assert_eq!(voters(&cluster, 1), [1]);

@@ -13,7 +13,7 @@ use twinkeep_core::record::{
 use twinkeep_core::root::{
     Files, Group, Handout, Handover, Member, NewKeys, RootChange, RootOrder, Staged, Starter,
 };
-use twinkeep_core::topology::NodeRole;
+use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_raft::CommandSigner as _;
 
 use crate::support::{
@@ -123,4 +123,8 @@ async fn joiner_with_a_later_key_waits_for_a_snapshot() {
         assert_eq!(machine.test_signer.epoch(), Epoch::new(2).ok());
         assert_eq!(cluster.node(number).roster().records(), cluster.node(1).roster().records());
     }
+    // Both steps need these nodes, which accept an approval that is signed with the new key.
+    cluster.set_standings(&[2, 3], Standing::Voter).await;
+    cluster.wait_reconciled().await;
+    cluster.all_applied(cluster.tick(3).await).await;
 }

@@ -347,6 +347,8 @@ impl Cluster {
         cluster.join(5, "w", NodeRole::Witness).await;
         cluster.set_standings(&[2, 3, 4, 5], Standing::Voter).await;
         cluster.wait_reconciled().await;
+        // A lagging node counts as reconciled, although it may not even know the witness yet.
+        cluster.all_applied(cluster.node(1).status().last_index.unwrap()).await;
         cluster
     }
 

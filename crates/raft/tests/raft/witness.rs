@@ -3,28 +3,29 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use twinkeep_raft::RaftRole;
+use twinkeep_core::timing::TimingProfile;
+use twinkeep_raft::{Config, RaftRole, Timing};
 
 use crate::support::{Cluster, config};
 
-/// The zones are partitioned, the witness reaches both, and writes continue in zone a. When zone a
-/// then fails, only the witness has the newest entries, and zone b could never elect a leader on
-/// its own.
+/// Zone b is cut off, and writes continue in zone a. When zone a then fails, only the witness has
+/// the newest entries, and zone b could never elect a leader on its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_witness_brings_a_data_node_up_to_date_and_hands_over() {
-    let mut cluster = Cluster::five(config()).await;
-    let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
-    let (near, far) = if leader <= 2 { ([1, 2], [3, 4]) } else { ([3, 4], [1, 2]) };
-    cluster.partitions.between(&near, &far);
-    let mut last = 0;
-    for _ in 0..20 {
-        last = cluster.tick(leader).await;
-    }
+    // With the default timing, a busy machine takes too long to open a replication stream.
+    let timing = Timing::of(TimingProfile::WideArea);
+    let mut cluster = Cluster::five(Config { timing, ..config() }).await;
+    let (near, far) = ([1, 2], [3, 4]);
+    // If zone b reached the witness, any election could give it the entries, or leadership.
+    cluster.partitions.between(&[1, 2, 5], &far);
+    let last = cluster.tick(near[0]).await;
     cluster.node(5).wait_applied(last, crate::support::soon()).await.unwrap();
-    let behind = cluster.node(far[0]).status().last_index.unwrap();
-    assert!(behind < last, "the far zone must lack entries");
+    near.into_iter().for_each(|number| cluster.kill(number));
     for number in near {
-        cluster.kill(number);
+        cluster.wait_stopped(number).await;
+    }
+    for number in far {
+        assert!(cluster.node(number).status().last_index < Some(last), "zone b must lack entries");
     }
     cluster.partitions.heal();
     let new = cluster.leader_among(&far).await;
