@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use twinkeep_raft::codec::{decode_entry, decode_vote};
-use twinkeep_raft::types::LeaderId;
+use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload};
 use twinkeep_storage::engine::{
     Change, DEFAULT, Durable, Engine, EngineFactory, Error, Family, Rows, Scan,
 };
@@ -172,6 +172,15 @@ impl Disk {
         self.log.synced(DEFAULT, &key)
     }
 
+    /// Returns the membership in a synced entry, if it has one.
+    pub fn synced_membership(&self, index: u64) -> Option<Membership> {
+        let key = [ENTRIES, &index.to_be_bytes()].concat();
+        match entry(&key, &self.log.synced(DEFAULT, &key)?).payload {
+            Payload::Membership(membership) => Some(membership),
+            Payload::Blank | Payload::Normal(_) => None,
+        }
+    }
+
     /// Returns the vote that a power cut at this moment would leave.
     pub fn synced_vote(&self) -> Option<LeaderId> {
         let row = self.log.synced(DEFAULT, VOTE)?;
@@ -184,9 +193,18 @@ impl Disk {
         let contents = self.log.0.lock();
         let last = contents.now.0.get(DEFAULT)?.last_key_value();
         let (key, row) = last.filter(|(key, _)| key.starts_with(ENTRIES))?;
-        let entry = unframe("log entry", key, row).expect("no bit flips here");
-        let entry = decode_entry(Bytes::copy_from_slice(entry)).expect("a node wrote it");
-        Some(entry.log_id.leader_id)
+        Some(entry(key, row).log_id.leader_id)
+    }
+
+    /// Returns the last membership among the log entries that `counts` selects, synced or not.
+    pub fn membership(&self, counts: impl Fn(LogId) -> bool) -> Membership {
+        let contents = self.log.0.lock();
+        let rows = contents.now.0[DEFAULT].iter().filter(|(key, _)| key.starts_with(ENTRIES));
+        let last = rows.rev().find_map(|(key, row)| match entry(key, row) {
+            Entry { log_id, payload: Payload::Membership(found) } if counts(log_id) => Some(found),
+            _ => None,
+        });
+        last.unwrap_or_default()
     }
 
     /// Returns a copy of what a power cut at this moment would leave.
@@ -216,6 +234,11 @@ impl Disk {
         self.log.lose_power(random);
         self.states.lock().values().for_each(|state| state.lose_power(random));
     }
+}
+
+fn entry(key: &[u8], row: &[u8]) -> Entry {
+    let entry = unframe("log entry", key, row).expect("no bit flips here");
+    decode_entry(Bytes::copy_from_slice(entry)).expect("a node wrote it")
 }
 
 impl EngineFactory for Disk {

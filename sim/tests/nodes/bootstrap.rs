@@ -37,6 +37,8 @@ const ORDER_LIFETIME_MS: u64 = 600_000;
 const DOWN_MAX_MS: u64 = 20_000;
 /// About as long as a join takes.
 const JOIN_MS: u64 = 20;
+/// About as long as a promotion takes.
+const PROMOTION_MS: u64 = 400;
 /// How long a call is retried, and the pause between two attempts.
 const TRIES_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -74,7 +76,24 @@ pub(crate) fn begin(world: &mut World) -> anyhow::Result<[Identity; 2]> {
         let (app, request) = (app.clone(), request.clone());
         async move { Ok(app.promote_nodes(request).await?) }
     };
+    let interrupted = world.spawn_on_client_machine(promote())?;
+    interrupt_promotion(world)?;
+    world.until(|_| interrupted.is_finished())?;
     world.on_client_machine(until(promote))?.map(|_| operators)
+}
+
+/// Cuts a node's power while the voters change, and restarts it at once. Half of the time, the node
+/// is the leader.
+fn interrupt_promotion(world: &mut World) -> anyhow::Result<()> {
+    let after = Duration::from_millis(world.random.random_range(0..PROMOTION_MS));
+    world.pass(after)?;
+    let other = Node::ALL[world.random.random_range(1..Node::ALL.len())];
+    let node = if world.random.random() { Node::A1 } else { other };
+    world.note(format_args!("{node} loses power during the promotion"));
+    world.kill(node);
+    world.machine(node).lose_power();
+    world.start(node);
+    Ok(())
 }
 
 /// Gives a sealed node its shares: the first set, until a refusal names another.

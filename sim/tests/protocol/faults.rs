@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::Instant;
 
-use crate::world::{NODES, World, data_of};
+use crate::world::World;
 
 /// Longest time between two faults.
 const PAUSE_MAX_MS: u64 = 700;
@@ -39,11 +39,12 @@ pub(crate) struct Faults {
     /// By when, then by number.
     ends: BTreeMap<(Duration, u64), End>,
     pub(crate) count: u64,
+    pub(crate) restores_old_disks: bool,
 }
 
 impl Faults {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { next: now, ends: BTreeMap::new(), count: 0 }
+        Self { next: now, ends: BTreeMap::new(), count: 0, restores_old_disks: true }
     }
 
     /// Ends the faults that are over, and starts the next one when it is due.
@@ -54,8 +55,8 @@ impl Faults {
             let ((_, fault), end) = first.remove_entry();
             finish(world, fault, end);
         }
-        if world.now.as_millis().is_multiple_of(COPY_INTERVAL_MS) {
-            let (node, _) = *NODES.choose(&mut world.random).expect("there are nodes");
+        if self.restores_old_disks && world.now.as_millis().is_multiple_of(COPY_INTERVAL_MS) {
+            let node = *world.nodes().choose(&mut world.random).expect("there are nodes");
             world.copy_disk(node);
         }
         if self.next <= world.now {
@@ -74,11 +75,7 @@ impl Faults {
         for ((_, fault), end) in std::mem::take(&mut self.ends) {
             finish(world, fault, end);
         }
-        for (node, _) in NODES {
-            if !world.running.contains_key(&node) && !world.is_refused(node) {
-                world.start(node);
-            }
-        }
+        start(world, world.nodes());
     }
 }
 
@@ -88,7 +85,7 @@ pub(crate) fn kill(world: &mut World, fault: u64, victims: &[u64]) {
     let is_silent = world.random.random();
     world.note(format_args!("fault {fault}: kill {victims:?}, silent: {is_silent}"));
     if is_silent {
-        world.net.partition(fault, victims, &all_but(victims));
+        world.net.partition(fault, victims, &world.all_but(victims));
     }
     victims.iter().for_each(|node| world.kill(*node));
 }
@@ -109,26 +106,21 @@ fn stop_cleanly(world: &World, fault: u64, victims: &[u64]) {
 /// Cuts the zones from each other, and neither from the witness.
 pub(crate) fn partition_zones(world: &World, fault: u64) {
     world.note(format_args!("fault {fault}: zones a and b apart, both see the witness"));
-    let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
-    world.net.partition(fault, &a, &b);
+    world.net.partition(fault, &world.data_of("a"), &world.data_of("b"));
 }
 
 /// Chooses one node, or all data nodes of a zone.
 fn victims(world: &mut World) -> Vec<u64> {
     match world.random.random_range(0..8) {
-        0 => data_of("a").collect(),
-        1 => data_of("b").collect(),
-        _ => vec![NODES.choose(&mut world.random).expect("there are nodes").0],
+        0 => world.data_of("a"),
+        1 if !world.data_of("b").is_empty() => world.data_of("b"),
+        _ => vec![*world.nodes().choose(&mut world.random).expect("there are nodes")],
     }
-}
-
-pub(crate) fn all_but(nodes: &[u64]) -> Vec<u64> {
-    NODES.iter().map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
 }
 
 fn begin(world: &mut World, fault: u64) -> End {
     let victims = victims(world);
-    let others = all_but(&victims);
+    let others = world.all_but(&victims);
     let one = victims[0];
     match world.random.random_range(0..13) {
         0..3 => {
@@ -199,7 +191,8 @@ fn finish(world: &mut World, fault: u64, end: End) {
     }
 }
 
-fn start(world: &mut World, nodes: Vec<u64>) {
+/// Starts those of `nodes` that are off and may start.
+pub(crate) fn start(world: &mut World, nodes: Vec<u64>) {
     for node in nodes {
         // Another fault may have started it, or not have ended yet: then it starts all the same.
         if !world.running.contains_key(&node) && !world.is_refused(node) {

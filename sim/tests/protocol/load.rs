@@ -335,6 +335,8 @@ async fn change(node: Node, proposal: Proposal) -> Reply {
         [Outcome::Refused(Refusal::RevisionMismatch { .. })] => Response::Changed,
         [Outcome::Refused(Refusal::NoKey(_))] => Response::Missing,
         [Outcome::Refused(Refusal::IllegalTransition(_))] => Response::Illegal,
+        // The node was removed, and has not learned of it yet.
+        [Outcome::Refused(Refusal::Unsigned)] => return Reply::Nothing,
         other => panic!("an outcome that no change of a key has: {other:?}"),
     };
     let is_everywhere = is_move && {

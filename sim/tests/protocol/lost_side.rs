@@ -7,18 +7,18 @@
 
 use rand::seq::IndexedRandom;
 
+use crate::Scenario;
 use crate::invariants::Violation;
-use crate::world::{WITNESS, data_of};
+use crate::world::WITNESS;
 use crate::zone_loss::{FAULT, is_changed_in_time};
-use crate::{Scenario, faults};
 
 /// Runs this scenario on a healthy cluster, and then reconnects the zones.
 pub(crate) fn come_back(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     let world = &mut *scenario.world;
     let zone = *["a", "b"].choose(&mut world.random).expect("there are two");
-    let side: Vec<_> = data_of(zone).chain([WITNESS]).collect();
+    let side = [world.data_of(zone), vec![WITNESS]].concat();
     world.note(format_args!("zone {zone} and the witness are lost, and come back alone"));
-    world.net.partition(FAULT, &side, &faults::all_but(&side));
+    world.net.partition(FAULT, &side, &world.all_but(&side));
     side.iter().for_each(|node| world.kill(*node));
     side.iter().for_each(|node| world.start(*node));
     if is_changed_in_time(scenario, side[0])? {

@@ -10,12 +10,14 @@
 
 mod clock;
 mod faults;
+mod hostile_witness;
 mod invariants;
 mod load;
 mod lost_side;
 mod net;
 mod partitions;
 mod profile;
+mod resizing;
 mod world;
 mod zone_loss;
 
@@ -24,19 +26,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rand::RngExt;
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::replication::Mode;
 use twinkeep_raft::RaftRole;
 use twinkeep_sim::event_log::EventLog;
 use twinkeep_sim::seeds::{Invocation, SeedResult, Simulation};
 use twinkeep_sim::system;
 use twinkeep_testkit::records::{INSTANCE, create_instance};
+use twinkeep_testkit::tier;
 
 use crate::faults::Faults;
 use crate::invariants::{Invariants, Violation};
 use crate::load::Load;
 use crate::partitions::Case;
 use crate::profile::Profiles;
-use crate::world::{DATA, NODES, World};
+use crate::world::{NODES, World};
 
 /// How long faults are injected.
 const FAULT_PHASE: Duration = Duration::from_secs(5);
@@ -72,8 +76,15 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Invocation::Many(seeds) => {
+            let first = |start: u64, quick, full| start..start + tier::sized(quick, full);
+            let scenarios = [
+                partitions::seeds(),
+                first(resizing::SEEDS.start, 5, 144),
+                // Begins two seeds before a cluster of the previous version.
+                first(hostile_witness::SEEDS.start + 6, 4, 48),
+            ];
             if SIMULATION.has_default_seeds()
-                && SIMULATION.run(partitions::seeds()) != ExitCode::SUCCESS
+                && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
             {
                 return ExitCode::FAILURE;
             }
@@ -98,12 +109,23 @@ fn prepare(seed: u64, log: &str) -> Prepared {
     let profiles = Profiles::of_group(seed / SIMULATION.seeds_per_process);
     let mut world = World::new(first, profiles, event_log.clone());
     world.note(format_args!("timing profiles: {profiles:?}"));
-    world.begin();
-    let is_in_sync = |world: &World| DATA.iter().all(|node| mode(world, *node) == Mode::Sync);
+    let nodes = if resizing::SEEDS.contains(&seed) { &resizing::NODES[..1] } else { &NODES[..] };
+    world.begin(nodes, initial_version(seed));
+    let is_in_sync =
+        |world: &World| world.running.keys().all(|node| mode(world, *node) == Mode::Sync);
     assert!(world.until(HEALING_MAX, is_in_sync), "a cluster in which nothing goes wrong begins");
     world.apply(vec![create_instance("main", INSTANCE)]);
     world.note("the cluster is initialized");
     Prepared { world, event_log }
+}
+
+/// Returns the version at which a seed's cluster begins. In the membership scenarios, every other
+/// cluster begins without membership approvals.
+fn initial_version(seed: u64) -> ClusterVersion {
+    match seed >= resizing::SEEDS.start && seed / SIMULATION.seeds_per_process % 2 == 1 {
+        true => ClusterVersion(ClusterVersion::SIGNED_MEMBERSHIP.0 - 1),
+        false => ClusterVersion::NEWEST,
+    }
 }
 
 impl Prepared {
@@ -115,12 +137,8 @@ impl Prepared {
         let mut faults = Faults::new(world.now);
         let (load, invariants) = (Load::new(world.now), Invariants::default());
         let mut scenario = Scenario { world, load, invariants, event_log };
-        let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| match Case::of(seed) {
-            Some(case) => case
-                .run(&mut scenario)
-                .and_then(|()| scenario.invariants.check_at_end(scenario.world, &scenario.load)),
-            None => run_faults(&mut scenario, &mut faults),
-        }));
+        let run = || run_scenario(&mut scenario, &mut faults, seed);
+        let ended = panic::catch_unwind(panic::AssertUnwindSafe(run));
         let (faults, calls) = (faults.count, scenario.load.answered);
         let violation = match ended {
             Ok(ended) => ended.err(),
@@ -133,6 +151,24 @@ impl Prepared {
     fn end(self) {
         self.world.remove_folder();
     }
+}
+
+/// Runs the scenario that a seed belongs to.
+fn run_scenario(
+    scenario: &mut Scenario<'_>,
+    faults: &mut Faults,
+    seed: u64,
+) -> Result<(), Violation> {
+    if hostile_witness::SEEDS.contains(&seed) {
+        return hostile_witness::run(scenario, initial_version(seed), seed);
+    } else if resizing::SEEDS.contains(&seed) {
+        resizing::run(scenario, faults, seed)?;
+    } else if let Some(case) = Case::of(seed) {
+        case.run(scenario)?;
+    } else {
+        return run_faults(scenario, faults);
+    }
+    scenario.invariants.check_at_end(scenario.world, &scenario.load)
 }
 
 /// Runs a cluster through random faults, and checks every invariant.
@@ -223,7 +259,7 @@ fn is_healthy(world: &World) -> bool {
             && status.last_index == first.last_index
     };
     leaders == 1
-        && all.len() + usize::from(world.lost.is_some()) == NODES.len()
+        && all.len() + usize::from(world.lost.is_some()) == world.nodes().len()
         && all.iter().all(is_same)
         && world.running.values().all(|running| running.node.is_participating())
         && world.running.keys().all(|node| mode(world, *node) == Mode::Sync)

@@ -161,7 +161,7 @@ impl Case {
             Failure::Killed => faults::kill(scenario.world, FAULT, &[node]),
             Failure::Paused => {
                 scenario.world.stop(node);
-                scenario.world.net.partition(FAULT, &[node], &faults::all_but(&[node]));
+                scenario.world.net.partition(FAULT, &[node], &scenario.world.all_but(&[node]));
             }
         }
         Ok(())

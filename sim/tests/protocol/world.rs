@@ -22,8 +22,8 @@ use twinkeep_core::command::{
     StandingChange,
 };
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
-use twinkeep_core::outcome::{Applied, Outcome};
-use twinkeep_core::record::{Binding, ClusterRecord, NodeRecord, Token};
+use twinkeep_core::outcome::Outcome;
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Token};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_raft::{
     CommandSigner, Config, Contact, Fatal, Node, NodeIdentity, Parts, Pin, ProposeError, Proposed,
@@ -40,7 +40,7 @@ use crate::load::{OF_ANOTHER_INCARNATION, UNSIGNED};
 use crate::net::{Net, Port};
 use crate::profile::Profiles;
 
-const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
+pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
 /// Public halves of keys that only simulations know.
 const COMMAND_KEY: [u8; 32] = [7; 32];
 const OPERATOR_KEY: [u8; 32] = [9; 32];
@@ -50,16 +50,11 @@ const RESPONSE_MAX: Duration = Duration::from_secs(60);
 /// The deadline of a forged proposal.
 const FORGING_MAX: Duration = Duration::from_secs(1);
 
-/// The data nodes and the witness, with their zones.
+/// The data nodes and the witness of a 2+2+1 cluster, with their zones.
 pub(crate) const NODES: [(u64, &str); 5] = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "w")];
 /// Those that serve.
 pub(crate) const DATA: [u64; 4] = [1, 2, 3, 4];
 pub(crate) const WITNESS: u64 = 5;
-
-/// Returns the data nodes of a zone.
-pub(crate) fn data_of(zone: &str) -> impl Iterator<Item = u64> {
-    NODES.iter().filter(move |(node, of)| *of == zone && *node != 5).map(|(node, _)| *node)
-}
 
 pub(crate) fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("no node is 0")
@@ -106,7 +101,7 @@ impl CommandSigner for TestSigner {
 }
 
 /// A node as it joins, in a zone with a vSwitch of its own.
-fn placed(node: u64, zone: &str) -> NodeRecord {
+pub(crate) fn placed(node: u64, zone: &str) -> NodeRecord {
     let net = match zone {
         "a" => 1,
         "b" => 2,
@@ -170,6 +165,9 @@ impl Slowness {
 /// What is left of a node while it is down.
 pub(crate) struct Machine {
     record: NodeRecord,
+    pub(crate) zone: &'static str,
+    /// Whether the node was removed from the cluster, and stays off.
+    is_retired: bool,
     pub(crate) disk: Arc<Disk>,
     pub(crate) slowness: Arc<Slowness>,
     pub(crate) clocks: Arc<Clocks>,
@@ -339,19 +337,53 @@ impl World {
         }
     }
 
-    /// Initializes the cluster: all nodes joined and voting, in both zones.
-    pub(crate) fn begin(&mut self) {
-        for (node, zone) in NODES {
-            let (disk, slowness, clocks) = (Arc::default(), Arc::default(), Clocks::new());
-            let record = placed(node, zone);
-            self.machines.insert(node, Machine { record, disk, slowness, clocks });
+    /// Returns the nodes that have joined and were not removed.
+    pub(crate) fn nodes(&self) -> Vec<u64> {
+        self.all_but(&[])
+    }
+
+    /// As [`Self::nodes`], without some.
+    pub(crate) fn all_but(&self, nodes: &[u64]) -> Vec<u64> {
+        let members = self.machines.iter().filter(|(_, machine)| !machine.is_retired);
+        members.map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
+    }
+
+    /// Returns the data nodes of a zone.
+    pub(crate) fn data_of(&self, zone: &str) -> Vec<u64> {
+        let data = self.all_but(&[WITNESS]).into_iter();
+        data.filter(|node| self.machines[node].zone == zone).collect()
+    }
+
+    /// Adds a machine with an empty disk.
+    pub(crate) fn add_machine(&mut self, node: u64, zone: &'static str) {
+        let (disk, slowness, clocks) = (Arc::default(), Arc::default(), Clocks::new());
+        let (record, is_retired) = (placed(node, zone), false);
+        self.machines.insert(node, Machine { record, zone, is_retired, disk, slowness, clocks });
+    }
+
+    /// Turns off a removed node permanently.
+    pub(crate) fn retire(&mut self, node: u64) {
+        self.note(format_args!("node {node} is retired"));
+        self.kill(node);
+        self.machines.get_mut(&node).expect("it has joined").is_retired = true;
+    }
+
+    /// Initializes a cluster in which all of `nodes` vote.
+    pub(crate) fn begin(&mut self, nodes: &[(u64, &'static str)], version: ClusterVersion) {
+        for (node, zone) in nodes {
+            self.add_machine(*node, zone);
         }
+        // Earlier versions allow several voters in one zone only if that zone is preferred.
+        let is_preferred = nodes.len() == 1 && version < ClusterVersion::SIZES;
+        let preferred_zone = is_preferred.then(|| self.machines[&1].record.placement.zone.clone());
         self.start(1);
         let contact = Contact::new(self.machines[&1].record.placement.peer_address.to_string());
         let begun = self.ask(1, |node| async move { node.initialize(contact).await });
         self.answered(begun).expect("it runs").expect("it is new");
         let genesis = Genesis {
             cluster: ClusterRecord {
+                version,
+                preferred_zone,
                 freshness_lease_ms: Some(LEASE_MS * self.profiles.fault_scale()),
                 ..cluster_record(CLUSTER, COMMAND_KEY, OPERATOR_KEY)
             },
@@ -367,7 +399,7 @@ impl World {
             unix_ms: self.machines[&1].clocks.unix_ms(),
         };
         self.apply(vec![Command::Genesis(Box::new(genesis))]);
-        for (node, _) in &NODES[1..] {
+        for (node, _) in &nodes[1..] {
             self.join(*node);
         }
         let change = |node: &u64| StandingChange {
@@ -375,9 +407,9 @@ impl World {
             to: Standing::Voter,
             expected: Revision::FIRST,
         };
-        let changes = [2, 3, 4, 5].iter().map(change).collect();
+        let changes = self.all_but(&[1]).iter().map(change).collect();
         self.apply(vec![Command::SetStandings { changes }]);
-        for (node, _) in NODES {
+        for node in self.nodes() {
             let followed = self.ask(node, |node| async move {
                 node.wait_membership_reconciled(Instant::now() + RESPONSE_MAX).await
             });
@@ -387,21 +419,21 @@ impl World {
 
     fn join(&mut self, node: u64) {
         let record = self.machines[&node].record.clone();
+        self.apply(vec![self.admission(&record)]);
+        self.apply(vec![Command::JoinNode { node: Box::new(record) }]);
+        self.start(node);
+    }
+
+    /// Returns the command that admits a node, with the operator's approval.
+    pub(crate) fn admission(&self, record: &NodeRecord) -> Command {
         let (spki_sha256, role) = (record.spki_sha256, record.role);
         let zone = record.placement.zone.clone();
-        let expires_ms = self.machines[&node].clocks.unix_ms() + 60_000;
+        let expires_ms = self.machines[&1].clocks.unix_ms() + 60_000;
         let cluster = cluster_record(CLUSTER, COMMAND_KEY, OPERATOR_KEY);
         let order = cluster.admission_order(spki_sha256, role, zone.clone(), expires_ms);
         let signature = checksum(&OPERATOR_KEY, &order.message());
         let approvals = vec![Approval { operator: "operator".parse().expect("a name"), signature }];
-        let admit = Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals };
-        let outcomes = self.apply(vec![admit]);
-        let [Outcome::Applied(Applied::Admission(admission))] = outcomes.as_slice() else {
-            panic!("{outcomes:?}")
-        };
-        assert_eq!(admission.node, record.id);
-        self.apply(vec![Command::JoinNode { node: Box::new(record) }]);
-        self.start(node);
+        Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals }
     }
 
     /// Applies commands while nothing is broken yet.
@@ -568,9 +600,9 @@ impl World {
             || self.rolled_back.as_ref().is_some_and(|(rolled_back, _, _)| *rolled_back == number)
     }
 
-    /// Returns whether a node was refused, and waits for its newest disk or is lost.
+    /// Returns whether a node must stay off: it was removed, is lost, or waits for its newest disk.
     pub(crate) fn is_refused(&self, number: u64) -> bool {
-        if self.lost == Some(number) {
+        if self.lost == Some(number) || self.machines[&number].is_retired {
             return true;
         }
         self.rolled_back

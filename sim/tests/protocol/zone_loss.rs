@@ -13,7 +13,7 @@ use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_testkit::records::create_key;
 
 use crate::invariants::{Violation, check_on_every_node};
-use crate::world::{DATA, World, data_of};
+use crate::world::{WITNESS, World};
 use crate::{Scenario, describe_nodes, faults};
 
 /// Longest time from the loss until a write is acknowledged. The 1.1 s target applies to a healthy
@@ -40,15 +40,16 @@ pub(crate) fn survive(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     let [lost, left] =
         *[["a", "b"], ["b", "a"]].choose(&mut scenario.world.random).expect("there are two");
     scenario.world.note(format_args!("zone {lost} is lost and stays so"));
-    faults::kill(scenario.world, FAULT, &data_of(lost).collect::<Vec<_>>());
-    let through = data_of(left).next().expect("a zone has nodes");
+    let victims = scenario.world.data_of(lost);
+    faults::kill(scenario.world, FAULT, &victims);
+    let through = scenario.world.data_of(left)[0];
     if !is_changed_in_time(scenario, through)? {
         let nodes = describe_nodes(scenario.world);
         let limit = WITHOUT_CHANGES_MAX * scenario.world.profiles.limit_scale();
         return Err(format!("nothing is changed {limit:?} after zone {lost} was lost: {nodes}"));
     }
     scenario.world.net.heal(FAULT);
-    data_of(lost).for_each(|node| scenario.world.start(node));
+    faults::start(scenario.world, victims);
     scenario.until_healthy()?;
     check_on_every_node(scenario.world, AFTER_LOSS)
 }
@@ -59,7 +60,7 @@ fn leave_a_zone_behind(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     let world = &mut *scenario.world;
     faults::partition_zones(world, FAULT);
     // Callers may all be waiting for nodes that reach no leader.
-    for node in DATA {
+    for node in world.all_but(&[WITNESS]) {
         drop(world.propose(node, vec![create_key(WHILE_APART)], TIMEOUT));
     }
     let end = world.now + Duration::from_millis(world.random.random_range(20..APART_MAX_MS));

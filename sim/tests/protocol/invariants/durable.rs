@@ -1,13 +1,16 @@
 //! An acknowledged write is never lost, and a response that says *every zone* means the disks of
 //! every zone (docs/internals/architecture.md, "Durability guarantees").
 
+use std::collections::BTreeSet;
+
 use twinkeep_core::id::KeyVersionNumber;
 use twinkeep_core::record::{KeyVersionRecord, Record};
 use twinkeep_core::replication::Durability;
 
 use super::Violation;
+use super::applied::Applied;
 use crate::load::{Load, key};
-use crate::world::{NODES, World, data_of};
+use crate::world::World;
 
 /// Returns the log entry that created a key, as the nodes that run know it.
 pub(super) fn created_index(world: &World, number: u8) -> Option<u64> {
@@ -24,27 +27,47 @@ pub(super) fn is_on_disk(world: &World, node: u64, number: u8, index: u64) -> bo
     entry.is_some_and(|entry| entry.windows(16).any(|bytes| bytes == [number; 16]))
 }
 
-/// Returns how many disks have the entry that created a key.
-pub(super) fn copies(world: &World, number: u8, index: u64) -> usize {
-    NODES.iter().filter(|(node, _)| is_on_disk(world, *node, number, index)).count()
+/// The disks that have the entry that created a key, and the voters at that entry.
+pub(super) struct Copies<'a> {
+    pub(super) holders: BTreeSet<u64>,
+    voters: &'a [BTreeSet<u64>],
 }
 
-/// Returns a zone none of whose data nodes has the entry that created a key on its disk.
-pub(super) fn zone_without(world: &World, number: u8, index: u64) -> Option<&'static str> {
-    let has_it = |zone: &&str| data_of(zone).any(|node| is_on_disk(world, node, number, index));
-    ["a", "b"].into_iter().find(|zone| !has_it(zone))
+impl<'a> Copies<'a> {
+    pub(super) fn of(world: &World, applied: &'a Applied, number: u8, index: u64) -> Self {
+        let nodes = world.machines.keys().copied();
+        let holders = nodes.filter(|node| is_on_disk(world, *node, number, index)).collect();
+        Self { holders, voters: applied.voters_at(index) }
+    }
+
+    pub(super) fn are_majority(&self) -> bool {
+        self.voters.iter().any(|set| set.intersection(&self.holders).count() > set.len() / 2)
+    }
+
+    /// Returns a zone that has data voters, but no copy.
+    pub(super) fn zone_without(&self, world: &World) -> Option<&'static str> {
+        ["a", "b"].into_iter().find(|zone| {
+            let is_in_zone = |node: &u64| world.machines[node].zone == *zone;
+            self.voters.iter().flatten().any(is_in_zone) && !self.holders.iter().any(is_in_zone)
+        })
+    }
 }
 
 /// Checks the replicas of a key that was just acknowledged.
-pub(super) fn check(world: &World, load: &Load, number: u8) -> Result<(), Violation> {
+pub(super) fn check(
+    world: &World,
+    applied: &Applied,
+    load: &Load,
+    number: u8,
+) -> Result<(), Violation> {
     // The nodes that have applied it may be down by now.
     let Some(index) = created_index(world, number) else { return Ok(()) };
     let durability = load.keys[&number].acknowledged.expect("it was just acknowledged");
-    let copies = copies(world, number, index);
-    if copies <= NODES.len() / 2 {
-        return Err(format!("key {number} is acknowledged and on {copies} disks"));
+    let copies = Copies::of(world, applied, number, index);
+    if !copies.are_majority() {
+        return Err(format!("key {number} is acknowledged and on {} disks", copies.holders.len()));
     }
-    match zone_without(world, number, index) {
+    match copies.zone_without(world) {
         Some(zone) if durability != Some(Durability::SingleZone) => {
             Err(format!("key {number} is acknowledged as {durability:?} and not in zone {zone}"))
         }

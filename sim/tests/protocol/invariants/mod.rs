@@ -39,11 +39,11 @@ impl Invariants {
     ) -> Result<(), Violation> {
         self.votes.check(world)?;
         self.applied.check(world)?;
-        self.usable.check(world, load)?;
+        self.usable.check(world, &self.applied, load)?;
         for event in events {
             match event {
                 Event::Acknowledged(number) => {
-                    durable::check(world, load, *number)?;
+                    durable::check(world, &self.applied, load, *number)?;
                     leases::check(world, *number)?;
                 }
                 Event::Used(number, called) => revoked::check(load, *number, *called)?,

@@ -8,7 +8,7 @@ use twinkeep_core::record::{KeyRecord, Record};
 
 use super::Violation;
 use crate::load::{Load, key, may_use};
-use crate::world::{DATA, World};
+use crate::world::{WITNESS, World};
 
 /// Tries a key on every node at the moment of the response. Callers rarely do: they are blocked on
 /// partitioned nodes, whose leases soon expire.
@@ -17,7 +17,7 @@ pub(super) fn check_at_once(
     number: u8,
     disabled: Revision,
 ) -> Result<(), Violation> {
-    for (node, running) in DATA.iter().filter_map(|node| world.running.get_key_value(node)) {
+    for (node, running) in world.running.iter().filter(|(node, _)| **node != WITNESS) {
         let record = KeyRecord::load(&running.state.latest(), &key(number));
         // A later revision may have enabled it again.
         let is_behind =

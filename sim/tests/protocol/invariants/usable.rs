@@ -8,9 +8,10 @@ use twinkeep_core::replication::Mode;
 use twinkeep_raft::Node;
 
 use super::Violation;
-use super::durable::{copies, created_index, zone_without};
+use super::applied::Applied;
+use super::durable::{Copies, created_index};
 use crate::load::Load;
-use crate::world::{NODES, World};
+use crate::world::World;
 
 /// The keys that were seen to be usable already.
 #[derive(Default)]
@@ -21,7 +22,12 @@ pub(super) struct Usable {
 }
 
 impl Usable {
-    pub(super) fn check(&mut self, world: &World, load: &Load) -> Result<(), Violation> {
+    pub(super) fn check(
+        &mut self,
+        world: &World,
+        log: &Applied,
+        load: &Load,
+    ) -> Result<(), Violation> {
         // A node cannot use a key that it has not applied, whatever its marker says.
         let usable_up_to =
             |node: &Node| node.applied_index().unwrap_or(0).min(node.replication().usable_up_to());
@@ -41,11 +47,14 @@ impl Usable {
         for number in load.keys.keys() {
             let index = created_index(world, *number).filter(|index| *index <= up_to);
             let Some(index) = index.filter(|_| self.seen.insert(*number)) else { continue };
-            let copies = copies(world, *number, index);
-            if copies <= NODES.len() / 2 {
-                return Err(format!("key {number} may be used and is on {copies} disks"));
+            let copies = Copies::of(world, log, *number, index);
+            if !copies.are_majority() {
+                return Err(format!(
+                    "key {number} may be used and is on {} disks",
+                    copies.holders.len()
+                ));
             }
-            if let Some(zone) = zone_without(world, *number, index).filter(|_| is_in_sync(index)) {
+            if let Some(zone) = copies.zone_without(world).filter(|_| is_in_sync(index)) {
                 return Err(format!("key {number} may be used and is not in zone {zone}"));
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use twinkeep_raft::types::LeaderId;
 
 use super::Violation;
-use crate::world::{NODES, World};
+use crate::world::World;
 
 /// The leaders whose votes were counted already.
 #[derive(Default)]
@@ -18,14 +18,19 @@ pub(super) struct Votes {
 impl Votes {
     /// Counts the votes of a leader whose first entry has just reached a disk.
     pub(super) fn check(&mut self, world: &World) -> Result<(), Violation> {
-        let leaders = world.machines.values().filter_map(|machine| machine.disk.last_leader());
-        for leader in leaders.filter(|leader| self.counted.insert(*leader)) {
+        let disks = world.machines.values().map(|machine| &machine.disk);
+        let leaders = disks.filter_map(|disk| Some((disk.last_leader()?, disk)));
+        for (leader, disk) in leaders.filter(|(leader, _)| self.counted.insert(*leader)) {
             // A greater vote keeps older leaders out as well.
             let is_bound = |node: u64| {
                 world.machines[&node].disk.synced_vote() >= Some(leader) || world.has_old_disk(node)
             };
-            let bound = NODES.iter().filter(|(node, _)| is_bound(*node)).count();
-            if bound <= NODES.len() / 2 {
+            let electors = disk.membership(|entry| entry.leader_id < leader);
+            for voters in electors.get_joint_config() {
+                let bound = voters.iter().filter(|node| is_bound(**node)).count();
+                if bound > voters.len() / 2 {
+                    continue;
+                }
                 let LeaderId { term, node_id } = leader;
                 return Err(format!(
                     "node {node_id} leads in term {term}, and a power cut would leave its votes on {bound} disks"
