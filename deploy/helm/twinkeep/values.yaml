@@ -7,7 +7,12 @@ image:
   tag: ""
   pullSecrets: []
 
-# Required, and fixed once the cluster is initialized. Zones a and b have the data nodes, and w has the witness.
+# one-node, one-zone (three nodes) or two-zones. The first two use only zone a.
+size: two-zones
+# While growing from one-zone to two-zones: keeps zone a's third pod until bootstrap has removed its node.
+keepThirdPod: false
+
+# Required for each zone in use, and fixed once it has a node. Zones a and b have the data nodes, and w has the witness.
 # `topologyZone` is the value of the label topology.kubernetes.io/zone. `cidr` contains all pod addresses of that zone, and of no other.
 zones:
   a: { topologyZone: "", cidr: "" }
@@ -28,7 +33,7 @@ podAnnotations: {}
 storageClassName: ""
 
 data:
-  # In each zone. Every node needs its own machine.
+  # In each zone, with `size: two-zones`. Every node needs its own machine.
   replicas: 2
   storage: 50Gi
   resources:

@@ -33,6 +33,12 @@ def check_bad_values_name_their_key():
         ("zones.w.cidr=", "zones.w.cidr is required"),
         ("zones.a.cidr=10.0.0.0", "/zones/a/cidr"),
         ("zones.w.topologyZone=eu-west-1a", "zones.w.topologyZone: each zone"),
+        ("zones.a.cidr=10.66.0.0/22", "zones.b.cidr overlaps that of zone a"),
+        ("zones.w.cidr=10.0.0.0/8", "zones.w.cidr overlaps that of zone a"),
+        ("zones.a.cidr=fd00:a::/32,zones.b.cidr=FD00:000A:1::/64", "zones.b.cidr overlaps"),
+        ("zones.a.cidr=10.66.256.0/24", "zones.a.cidr: expected"),
+        ("zones.a.cidr=10.66.1.0/33", "zones.a.cidr: expected"),
+        ("size=3", "/size"),
         ("data.replicas=0", "/data/replicas"),
         ("data.replica=1", "'replica' not allowed"),
         ("data.config.node.zone=b", "data.config.node.zone: the chart sets"),
@@ -40,6 +46,22 @@ def check_bad_values_name_their_key():
         ("console.enabled=true", "console.url"),
     ]:
         assert words in run(f"helm template kms -f prod.yaml --set {value}", CHART, code=1), value
+
+
+def check_each_size_has_its_pods_and_a_valid_cluster_file():
+    operators = "[operators]\n" + "".join(f'o{n} = "age1{"q" * 58}:{n * 64}"\n' for n in "12")
+    for values, pods, nodes in [
+        ("size=one-node,zones.b.cidr=,zones.w.topologyZone=", [1], 1),
+        ("size=one-zone", [3], 3),
+        ("keepThirdPod=true", [3, 2, 1], 5),
+        ("size=null,zones.a.cidr=fd00:a::/64,zones.b.cidr=fd00:b::/64", [2, 2, 1], 5),
+    ]:
+        objects = list(yaml.safe_load_all(run(f"helm template kms -f prod.yaml --set {values}", CHART)))
+        by_kind = {o["kind"]: o for o in objects}
+        assert [o["spec"]["replicas"] for o in objects if o["kind"] == "StatefulSet"] == pods
+        assert by_kind["PodDisruptionBudget"]["spec"]["minAvailable"] == sum(pods) - 1
+        Path("size.toml").write_text(by_kind["ConfigMap"]["data"]["cluster.toml"] + operators)
+        assert f"{nodes} node" in run("twinkeep cluster bootstrap size.toml --check")
 
 
 def check_copy_of_the_chart_renders():
@@ -103,6 +125,15 @@ def upgrade(options):
         return done.stderr
 
 
+def release_grows_without_deleting_a_voter():
+    resize = f"{HELM} upgrade kms {CHART} -f prod.yaml --set checkConfig=false,size="
+    run(resize + "one-zone")
+    assert "size: the release has one-zone" in run(resize + "one-node", code=1)
+    assert "keepThirdPod: set it" in run(resize + "two-zones", code=1)
+    run(resize + "two-zones,keepThirdPod=true")
+    run(resize + "two-zones")
+
+
 def refused_upgrades_change_nothing():
     before = items("api", "configmaps"), items("apis/apps", "statefulsets")
     assert "key-cache-mib" in upgrade("--set data.config.api.key-cache-mib=0")
@@ -127,7 +158,8 @@ def check_apiserver_accepts_the_objects_and_their_pods_are_restricted():
         kube("/api/v1/namespaces", {"metadata": {"name": "twinkeep", "labels": labels}})
         define("PodMonitor")
         define("PrometheusRule")
-        run(f"{HELM} install kms -f prod.yaml", CHART)
+        run(f"{HELM} install kms -f prod.yaml --set size=one-node", CHART)
+        release_grows_without_deleting_a_voter()
         refused_upgrades_change_nothing()
         assert not upgrade(f"{EXTRAS} {CREDENTIAL} --set image.pullSecrets={{pull}}")
 

@@ -12,13 +12,14 @@ app.kubernetes.io/component: node
 
 {{/* Lists the nodes as YAML. */}}
 {{- define "twinkeep.nodes" -}}
-{{- range $zone, $_ := .Values.zones }}
-{{- range until (eq $zone "w" | ternary 1 (int $.Values.data.replicas)) }}
+{{- range $zone, $replicas := include "twinkeep.replicas" . | fromYaml }}
+{{- range until (int $replicas) }}
 {{- $pod := printf "%s-%s-%d" $.Release.Name $zone . }}
 - name: {{ $zone }}-{{ . }}
   pod: {{ $pod }}
   zone: {{ $zone }}
   role: {{ eq $zone "w" | ternary "witness" "data" }}
+  leaving: {{ and (eq (include "twinkeep.size" $) "two-zones") (ge . (int $.Values.data.replicas)) }}
   host: {{ $pod }}.{{ $.Release.Name }}-nodes.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
 {{- end }}
 {{- end }}

@@ -1,16 +1,8 @@
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" .Release.Name) }}
 {{- fail "the release name becomes part of host names: use at most 40 letters, digits and hyphens, starting with a letter" }}
 {{- end }}
-{{- range $key := list "topologyZone" "cidr" }}
-{{- $seen := list }}
-{{- range $name, $zone := $.Values.zones }}
-{{- $value := required (printf "zones.%s.%s is required; see values.yaml" $name $key) (get $zone $key) }}
-{{- if and $value (has $value $seen) }}
-{{- fail (printf "zones.%s.%s: each zone needs its own" $name $key) }}
-{{- end }}
-{{- $seen = append $seen $value }}
-{{- end }}
-{{- end }}
+{{- include "twinkeep.checkZones" . }}
+{{- include "twinkeep.checkSize" . }}
 {{- $nodes := include "twinkeep.nodes" . | fromYamlArray }}
 apiVersion: v1
 kind: ConfigMap
@@ -19,6 +11,7 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "twinkeep.labels" . | nindent 4 }}
 data:
+  size: {{ include "twinkeep.size" . }}
   {{- /* Pods that the chart of 0.3.0 created read these files. */}}
   {{- range $nodes }}
   {{ .pod }}.toml: | {{- include "twinkeep.config" (list $ .) | trim | nindent 4 }}
@@ -33,6 +26,7 @@ data:
     data-dir = "/var/lib/twinkeep/data"
     start = "touch /var/lib/twinkeep/enabled && sync /var/lib/twinkeep"
     # Stopping the node would also end the shell.
+    reconfigure = false
     stop = """
     rm -f /var/lib/twinkeep/enabled
     if grep -qx twinkeepd /proc/1/comm; then echo 'delete pod {host} to stop its node' >&2; exit 1; fi
@@ -40,11 +34,13 @@ data:
     logs = "echo see kubectl logs -n {{ .Release.Namespace }} {host}"
 
     [zones]
-    {{- range $name, $zone := .Values.zones }}
-    {{ $name }} = { cidr = "{{ .cidr }}" }
+    {{- range $name, $_ := include "twinkeep.replicas" . | fromYaml }}
+    {{ $name }} = { cidr = "{{ (get $.Values.zones $name).cidr }}" }
     {{- end }}
 
     [nodes]
     {{- range $nodes }}
+    {{- if not .leaving }}
     {{ .name }} = { zone = "{{ .zone }}", role = "{{ .role }}", host = "{{ .pod }}", address = "{{ .host }}" }
+    {{- end }}
     {{- end }}

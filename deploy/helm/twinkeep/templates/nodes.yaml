@@ -1,4 +1,5 @@
-{{- range $name, $zone := .Values.zones }}
+{{- range $name, $replicas := include "twinkeep.replicas" . | fromYaml }}
+{{- $zone := get $.Values.zones $name }}
 {{- $isData := ne $name "w" }}
 {{- $role := ternary "data" "witness" $isData }}
 {{- $values := get $.Values $role }}
@@ -20,7 +21,7 @@ metadata:
   labels: {{- include "twinkeep.labels" $ | nindent 4 }}
 spec:
   serviceName: {{ $.Release.Name }}-nodes
-  replicas: {{ $values.replicas | default 1 }}
+  replicas: {{ $replicas }}
   # A sealed node is not ready, and must not delay the others.
   podManagementPolicy: Parallel
   # The StatefulSets would roll at the same time and lose the quorum.
@@ -121,6 +122,6 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "twinkeep.labels" . | nindent 4 }}
 spec:
-  minAvailable: {{ mul 2 .Values.data.replicas }}
+  minAvailable: {{ sub (include "twinkeep.nodes" . | fromYamlArray | len) 1 }}
   selector:
     matchLabels: {{- include "twinkeep.nodeLabels" . | nindent 6 }}
