@@ -56,8 +56,13 @@ impl Context {
             Some(Source::Named(name)) => name,
             None => DEFAULT.to_owned(),
         };
-        let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-        let home = home.context("$HOME is not set; pass --socket")?;
-        Ok(Path::new(&home).join(format!(".cache/twinkeep/console-{name}.sock")))
+        console_socket_of(&name)
     }
+}
+
+/// Returns the default control socket of a named context's console.
+pub(crate) fn console_socket_of(name: &str) -> anyhow::Result<PathBuf> {
+    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
+    let home = home.context("$HOME is not set; pass --socket")?;
+    Ok(Path::new(&home).join(format!(".cache/twinkeep/console-{name}.sock")))
 }

@@ -11,11 +11,11 @@ use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_access_key_secret;
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Credential {
     /// The bucket's access key id. Its secret is read from --secret-file, a prompt or standard input.
     #[arg(long, value_name = "ID", requires = "bucket")]
-    access_key_id: Option<String>,
+    pub(crate) access_key_id: Option<String>,
     /// File with the access key's secret on its first line.
     #[arg(long, value_name = "FILE", requires = "access_key_id")]
     secret_file: Option<PathBuf>,

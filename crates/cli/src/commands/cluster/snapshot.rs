@@ -2,7 +2,7 @@
 //! from a snapshot.
 
 mod restore;
-mod schedule;
+pub(super) mod schedule;
 mod stored;
 mod verify;
 mod verify_bucket;

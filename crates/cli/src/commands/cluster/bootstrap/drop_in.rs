@@ -1,4 +1,4 @@
-//! The systemd drop-in that lets the hardened service use its configured directories and ports.
+//! The systemd drop-in that lets the hardened service use its configured directories, ports and unseal credential.
 
 use anyhow::ensure;
 use toml::Value;
@@ -12,8 +12,7 @@ const HEADER: &str =
 
 /// Returns the drop-in for a configuration, which is empty if none is needed; `None` unless systemd runs the node.
 pub(super) fn generate(host: Host<'_>, config: &str) -> anyhow::Result<Option<String>> {
-    let start: Vec<_> = host.cluster.hosts.start.split_whitespace().collect();
-    if !matches!(start[..], ["systemctl", .., "twinkeepd" | "twinkeepd.service"]) {
+    if !host.cluster.hosts.uses_systemd() {
         return Ok(None);
     }
     let settings = settings::parse(config)?;
@@ -38,6 +37,14 @@ pub(super) fn generate(host: Host<'_>, config: &str) -> anyhow::Result<Option<St
         addresses.filter_map(|(_, value)| value.as_str()?.rsplit_once(':')?.1.parse::<u16>().ok());
     if ports.any(|port| port < 1024) {
         text += "\n[Service]\nAmbientCapabilities=CAP_NET_BIND_SERVICE\n";
+    }
+    let credential = settings.get("unseal.credential").and_then(Value::as_str);
+    if let Some(name) = credential.filter(|_| host.cluster.unseal.create_credential) {
+        // host.sh creates the file. Without DeviceAllow, PrivateDevices=yes can hide the TPM.
+        text += &format!(
+            "\n[Service]\nLoadCredentialEncrypted={name}:/etc/twinkeep/{name}.cred\n\
+             DeviceAllow=/dev/tpmrm0 rw\n"
+        );
     }
     Ok(Some(if text.is_empty() { text } else { format!("{HEADER}{text}") }))
 }

@@ -13,7 +13,7 @@ use crate::ui::exit::Usage;
 use crate::ui::output::{plain, said, show};
 
 /// How long a call that tests the bucket may take, unless `--timeout` says otherwise.
-const TEST_CALL: Duration = Duration::from_secs(15);
+pub(crate) const TEST_CALL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Schedule {
@@ -108,26 +108,7 @@ impl Set {
         {
             check_history(&current, &request)?;
         }
-        // Any data node may become the leader, so a missing allow-list entry must show now and not during a zone loss.
-        let test = &v1::SetSnapshotScheduleRequest { validate_only: true, ..request.clone() };
-        let test =
-            |node: Client| async move { patient(node).set_snapshot_schedule(test.clone()).await };
-        let mut untested = Vec::new();
-        for (v1::Endpoint { node_id, .. }, result) in client.at_every_node(test).await? {
-            match result {
-                Ok(_) => {}
-                Err(error) if error.reason() == Some(v1::ErrorReason::BucketRejected) => {
-                    return Err(anyhow::Error::new(error).context(format!(
-                        "node {node_id} cannot use the bucket, and the schedule was not changed"
-                    )));
-                }
-                Err(error) => {
-                    untested.push(format!("node {node_id} did not test the bucket: {error}"))
-                }
-            }
-        }
-        let set = patient(client).set_snapshot_schedule(request).await?;
-        untested.iter().for_each(|warning| eprintln!("twinkeep: {}", plain(warning)));
+        let set = test_and_set(client, request, patient).await?;
         // An older node ignores the field.
         anyhow::ensure!(
             !self.continuous || set.schedule.as_ref().is_some_and(|set| set.continuous),
@@ -135,6 +116,33 @@ impl Set {
         );
         Ok(set.schedule)
     }
+}
+
+/// Tests the bucket from every data node, then sets the schedule. `patient` gives each call its deadline.
+pub(crate) async fn test_and_set(
+    client: Client,
+    request: v1::SetSnapshotScheduleRequest,
+    patient: impl Fn(Client) -> Client + Copy,
+) -> anyhow::Result<v1::SetSnapshotScheduleResponse> {
+    // Any data node may become the leader, so a missing allow-list entry must show now and not during a zone loss.
+    let test = &v1::SetSnapshotScheduleRequest { validate_only: true, ..request.clone() };
+    let test =
+        |node: Client| async move { patient(node).set_snapshot_schedule(test.clone()).await };
+    let mut untested = Vec::new();
+    for (v1::Endpoint { node_id, .. }, result) in client.at_every_node(test).await? {
+        match result {
+            Ok(_) => {}
+            Err(error) if error.reason() == Some(v1::ErrorReason::BucketRejected) => {
+                return Err(anyhow::Error::new(error).context(format!(
+                    "node {node_id} cannot use the bucket, and the schedule was not changed"
+                )));
+            }
+            Err(error) => untested.push(format!("node {node_id} did not test the bucket: {error}")),
+        }
+    }
+    let set = patient(client).set_snapshot_schedule(request).await?;
+    untested.iter().for_each(|warning| eprintln!("twinkeep: {}", plain(warning)));
+    Ok(set)
 }
 
 /// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an hour.

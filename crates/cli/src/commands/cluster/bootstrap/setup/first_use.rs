@@ -1,0 +1,105 @@
+//! The first instance and key, and the context from which one person can use and operate them.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use twinkeep_client::v1::{self, Role};
+use twinkeep_client::{Client, Error};
+
+use super::super::ADMIN;
+use super::super::output_dir::OutputDir;
+use crate::commands::context::edit::Edit;
+use crate::context::file::{Config, File};
+use crate::context::{CallerFiles, Context, Endpoint};
+use crate::service::lookup;
+use crate::ui::output::shown;
+
+pub(super) const INSTANCE: &str = "main";
+pub(super) const CONTEXT: &str = "admin";
+const KEY: &str = "alias/first";
+
+/// Creates the instance and the key unless they exist, gives the admin access, and returns the key's alias.
+pub(super) async fn create_key(admin: &Client) -> anyhow::Result<&'static str> {
+    eprintln!("creating the instance {INSTANCE} and the key {KEY}");
+    let request = v1::CreateInstanceRequest {
+        name: INSTANCE.to_owned(),
+        r#type: v1::InstanceType::Software.into(),
+        ..Default::default()
+    };
+    unless_exists(admin.create_instance(request).await).context("cannot create the instance")?;
+    let instance_id = lookup::instance_id(admin, INSTANCE).await?;
+    grant(admin, &instance_id).await.context("cannot give the admin access")?;
+    let request = v1::CreateKeyRequest {
+        instance_id,
+        spec: v1::KeySpec::Aes256.into(),
+        usage: v1::KeyUsage::EncryptDecrypt.into(),
+        setup: Some(v1::KeySetup { alias: KEY.to_owned(), ..Default::default() }),
+        ..Default::default()
+    };
+    unless_exists(admin.create_key(request).await).context("cannot create the key")?;
+    Ok(KEY)
+}
+
+async fn grant(admin: &Client, instance_id: &str) -> Result<(), Error> {
+    let roles = [
+        (Role::Operator, ""),
+        (Role::Auditor, ""),
+        (Role::KeyAdmin, instance_id),
+        (Role::KeyUser, instance_id),
+    ];
+    let grants = roles.map(|(role, scope)| v1::Grant {
+        role: role.into(),
+        instance_id: scope.to_owned(),
+        ..Default::default()
+    });
+    let (caller, grants) = (ADMIN.to_owned(), grants.into());
+    admin.grant_roles(v1::GrantRolesRequest { caller, grants, ..Default::default() }).await?;
+    let (caller, instance_id) = (ADMIN.to_owned(), instance_id.to_owned());
+    let request = v1::PutPolicyRequest {
+        target: Some(v1::PolicyTarget { caller, instance_id, ..Default::default() }),
+        template: "secret-admin".to_owned(),
+        ..Default::default()
+    };
+    admin.put_policy(request).await.map(drop)
+}
+
+fn unless_exists<T>(created: Result<T, Error>) -> Result<(), Error> {
+    match created {
+        Ok(_) | Err(Error::Exists(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Refuses to replace a context of the same name that belongs to another cluster.
+pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()> {
+    let path = context.file_path()?;
+    let is_ours = |config: &Config| config.root.as_ref().is_some_and(|root| root.starts_with(out));
+    ensure!(
+        File::read_if_there(&path)?.contexts.get(CONTEXT).is_none_or(is_ours),
+        "{} already has a context `{CONTEXT}`; rename it, or choose another file with --config",
+        shown(&path)
+    );
+    Ok(())
+}
+
+/// Creates the admin's context and makes it current. Later runs only update its endpoints. Returns its file.
+pub(super) fn save_context(
+    context: &Context,
+    out: &OutputDir,
+    endpoints: Vec<Endpoint>,
+    is_complete: bool,
+) -> anyhow::Result<PathBuf> {
+    let (path, files) = (context.file_path()?, out.caller(ADMIN));
+    let mut edit = Edit::open(&path)?;
+    let mut config = Config { endpoints, ..Config::default() };
+    if !is_complete || !File::read_if_there(&path)?.contexts.contains_key(CONTEXT) {
+        config.root = Some(files.folder.join(CallerFiles::ROOT));
+        config.certificate = Some(files.path("pem"));
+        config.private_key = Some(files.path("key"));
+        config.instance = Some(INSTANCE.to_owned());
+        edit.make_current(CONTEXT);
+    }
+    edit.set(CONTEXT, &config)?;
+    edit.save()?;
+    Ok(path)
+}

@@ -1,0 +1,288 @@
+//! Where this host keeps its files, and how its node runs: under systemd, or as a plain process.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf, absolute};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use toml::Value;
+use twinkeep_pki::input;
+use twinkeep_pki::text::is_unsafe;
+
+use super::super::cluster_file::{ClusterFile, Hosts};
+use super::super::host::quote;
+use super::address::Address;
+use super::{NODE, ZONE, own_node, recovery};
+use crate::system::programs::beside;
+use crate::system::work_dir::WorkDir;
+use crate::ui::exit::Usage;
+use crate::ui::output::shown;
+
+const CREDENTIAL: &str = "twinkeep-unseal";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Systemd,
+    /// The package on a host without systemd.
+    Package,
+    Volume {
+        foreground: bool,
+    },
+}
+
+pub(super) struct Layout {
+    mode: Mode,
+    user: String,
+    config: PathBuf,
+    data: PathBuf,
+    /// The directory of the unseal credential, unless systemd provides it.
+    credentials: PathBuf,
+    pub(super) setup: PathBuf,
+    /// The default location of the backup.
+    pub(super) backup: PathBuf,
+}
+
+impl Layout {
+    pub(super) fn new(volume: Option<&Path>, foreground: bool) -> anyhow::Result<Self> {
+        let Some(volume) = volume else { return Self::package() };
+        let volume = absolute(volume)?;
+        ensure!(
+            volume.to_str().is_some_and(|text| !text.contains(is_unsafe) && !text.contains('{')),
+            Usage("--volume: use a UTF-8 path without `{` and control characters".to_owned())
+        );
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|path| !path.is_empty());
+        Ok(Self {
+            mode: Mode::Volume { foreground },
+            user: shell("id -un").context("the current user needs an entry in /etc/passwd")?,
+            data: volume.join("data"),
+            credentials: absolute(credentials.unwrap_or_else(|| "/run/secrets".into()))?,
+            setup: volume.join("setup"),
+            backup: volume.join("backup"),
+            config: volume,
+        })
+    }
+
+    fn package() -> anyhow::Result<Self> {
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            Usage("run setup as root, or pass --volume to run the node as this user".to_owned())
+        );
+        let Hosts { user, config_dir, data_dir, .. } = Hosts::default();
+        shell(&format!("id {user}")).context("install the package first, or pass --volume")?;
+        let config = PathBuf::from(config_dir);
+        Ok(Self {
+            mode: if Path::new("/run/systemd/system").exists() {
+                Mode::Systemd
+            } else {
+                Mode::Package
+            },
+            user,
+            data: data_dir.into(),
+            credentials: config.clone(),
+            setup: config.join("setup"),
+            backup: "/var/backups/twinkeep".into(),
+            config,
+        })
+    }
+
+    pub(super) fn has_node(&self) -> bool {
+        self.data.join("identity.toml").exists()
+    }
+
+    /// Tells whether systemd or a container runtime starts the node.
+    pub(super) fn is_supervised(&self) -> bool {
+        matches!(self.mode, Mode::Systemd | Mode::Volume { foreground: true })
+            || fs::read("/proc/1/comm").is_ok_and(|name| name == b"twinkeepd\n")
+    }
+
+    /// Checks that the data of an earlier run and the credential that the user supplies are there.
+    pub(super) fn check(&self, is_complete: bool) -> anyhow::Result<()> {
+        ensure!(
+            !is_complete || self.has_node(),
+            "this host was set up, but {} has no node; mount its disk, or restore the backup as in \
+             docs/operations/install.md",
+            shown(&self.data)
+        );
+        let Mode::Volume { .. } = self.mode else { return Ok(()) };
+        let path = self.credentials.join(CREDENTIAL);
+        self.check_credential(&path).with_context(|| {
+            format!(
+                "mount an unseal credential at {}, with the output of `openssl rand -hex 32`, mode \
+                 0400 and owner {}",
+                shown(&path),
+                rustix::process::geteuid().as_raw()
+            )
+        })
+    }
+
+    fn check_credential(&self, path: &Path) -> anyhow::Result<()> {
+        let (text, real) = (input::secret(path)?, path.canonicalize()?);
+        let digits = input::without_bom(&text).trim();
+        ensure!(
+            digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
+            "the file does not have 64 hexadecimal digits"
+        );
+        ensure!(real.metadata()?.permissions().mode() & 0o037 == 0, "others can access the file");
+        ensure!(
+            !self.config.canonicalize().is_ok_and(|volume| real.starts_with(volume)),
+            "the file must be outside the volume, whose keys it protects"
+        );
+        Ok(())
+    }
+
+    /// Refuses a host with a node that setup did not create.
+    pub(super) fn check_unused(&self) -> anyhow::Result<()> {
+        let files = ["identity.toml", "twinkeepd.toml"].map(|name| self.config.join(name));
+        for path in files.into_iter().chain([self.data.join("identity.toml")]) {
+            ensure!(
+                !path.exists(),
+                "{} belongs to a node whose cluster file is not in {}; put that directory back, or \
+                 use `twinkeep cluster bootstrap`",
+                shown(&path),
+                shown(&self.setup)
+            );
+        }
+        Ok(())
+    }
+
+    /// Creates and locks setup's directory.
+    pub(super) fn open(&self) -> anyhow::Result<WorkDir> {
+        shell(&format!("umask 022; mkdir -p {}", word(&self.config)))?;
+        let dir = WorkDir::open(self.setup.clone(), "setup")?;
+        fs::set_permissions(&self.setup, Permissions::from_mode(recovery::FOLDER_MODE))?;
+        Ok(dir)
+    }
+
+    /// Creates a directory for the node if it is missing, and checks that the node can write there.
+    pub(super) fn provide_directory(&self, path: &Path) -> anyhow::Result<()> {
+        let hidden = ["/home", "/root", "/tmp", "/var/tmp"];
+        ensure!(
+            self.mode != Mode::Systemd || !hidden.iter().any(|top| path.starts_with(top)),
+            "the service cannot see {}; choose another directory",
+            hidden.join(", ")
+        );
+        ensure!(!path.starts_with(&self.data), "choose a directory outside {}", shown(&self.data));
+        let (user, path) = (quote(&self.user), word(path));
+        shell(&format!("[ -d {path} ] || install -d -m 0700 -o {user} {path}"))?;
+        let tested = shell(&format!("{}test -w {path}", self.as_user())).ok();
+        tested.map(drop).with_context(|| format!("give the user {user} write access to {path}"))
+    }
+
+    pub(super) fn start(&self, cluster: &ClusterFile) -> anyhow::Result<()> {
+        let command = own_node(cluster)?.expand(&cluster.hosts.start);
+        shell(&command).map(drop).context("cannot start the node")
+    }
+
+    pub(super) fn stop(&self, cluster: &ClusterFile) -> anyhow::Result<()> {
+        let command = own_node(cluster)?.expand(&cluster.hosts.stop);
+        shell(&command).map(drop).context("cannot stop the node")
+    }
+
+    /// Replaces this process with the node, or returns why that failed.
+    pub(super) fn exec_node(&self) -> anyhow::Error {
+        let exec = || {
+            fs::write(self.config.join("twinkeepd.pid"), std::process::id().to_string())?;
+            let mut node = Command::new(beside("twinkeepd")?);
+            node.args(["run", "--config"]).arg(self.config.join("twinkeepd.toml"));
+            anyhow::Ok(node.env("CREDENTIALS_DIRECTORY", &self.credentials).exec())
+        };
+        exec().map_or_else(|error| error, Into::into).context("cannot run the node")
+    }
+
+    pub(super) fn cluster_file(&self, address: &Address, operators: &[String; 2]) -> String {
+        let listen = if address.host.contains(':') { "[{address}]" } else { "{address}" };
+        format!(
+            include_str!("cluster.toml.in"),
+            operator_1 = operators[0],
+            operator_2 = operators[1],
+            credential = CREDENTIAL,
+            create_credential = self.mode == Mode::Systemd,
+            zone = ZONE,
+            cidr = address.cidr,
+            node = NODE,
+            address = Value::from(address.host.as_str()),
+            key_files =
+                Value::Array(recovery::key_files(&self.setup).map(|path| text(&path)).into()),
+            // Metrics have no authentication.
+            metrics = if address.is_public() { "127.0.0.1" } else { listen },
+            listen = listen,
+            hosts = if self.mode == Mode::Systemd { String::new() } else { self.hosts() },
+        )
+    }
+
+    /// Returns the `[hosts]` that run the node without systemd. A running node locks its data directory.
+    /// The lock on its log lasts until the process has exited and freed its ports.
+    fn hosts(&self) -> String {
+        let [config, pid, log] =
+            ["toml", "pid", "log"].map(|end| word(&self.config.join(format!("twinkeepd.{end}"))));
+        let (data, credentials, user) = (word(&self.data), word(&self.credentials), &self.user);
+        let (log, create_credential) = match self.mode {
+            Mode::Volume { .. } => (log, String::new()),
+            _ => (
+                "/var/log/twinkeepd.log".to_owned(),
+                format!(
+                    "[ -s {credentials}/{CREDENTIAL} ] || od -vAn -N32 -tx1 /dev/urandom | tr -d ' \\n' |\n  \
+                     install -m 0400 -o {user} /dev/stdin {credentials}/{CREDENTIAL}\n\
+                     sync {credentials}/{CREDENTIAL} {credentials}\n"
+                ),
+            ),
+        };
+        let start = format!(
+            "flock -n {data} true || exit 0\n{create_credential}\
+             export CREDENTIALS_DIRECTORY={credentials}\n\
+             (flock -s 1; exec setsid {}twinkeepd run --config {config}) </dev/null >>{log} 2>&1 &\n\
+             echo $! >{pid}\n",
+            self.as_user()
+        );
+        let signal = |name| {
+            format!("pid=$(cat {pid}) && grep -qx twinkeepd /proc/$pid/comm && kill -{name} $pid")
+        };
+        // Stopping a container's node would also end the shell that must start it again.
+        let stop = format!(
+            "flock -n {data} true && exit\n\
+             if grep -qx 1 {pid}; then echo edit {config} and restart the container >&2; exit 1; fi\n\
+             {} && flock -w 60 {data} flock -w 60 {log} true\n",
+            signal("TERM")
+        );
+        let settings = [
+            ("user", user.as_str().into()),
+            ("config-dir", text(&self.config)),
+            ("data-dir", text(&self.data)),
+            ("start", start.into()),
+            ("stop", stop.into()),
+            ("logs", format!("tail {log}").into()),
+            ("reload", signal("HUP").into()),
+        ];
+        format!("\n[hosts]\n{}", settings.map(|(key, value)| format!("{key} = {value}\n")).concat())
+    }
+
+    /// Returns the prefix that runs a command as the node's user.
+    fn as_user(&self) -> String {
+        match self.mode {
+            Mode::Volume { .. } => String::new(),
+            _ => format!("setpriv --reuid {0} --regid {0} --init-groups ", self.user),
+        }
+    }
+}
+
+fn word(path: &Path) -> String {
+    quote(&path.to_string_lossy())
+}
+
+fn text(path: &Path) -> Value {
+    path.to_string_lossy().into_owned().into()
+}
+
+fn shell(script: &str) -> anyhow::Result<String> {
+    output_of(Command::new("sh").args(["-c", script]).current_dir("/"))
+}
+
+/// Runs a command and returns its output, or its errors if it fails.
+pub(super) fn output_of(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stdin(Stdio::null()).output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{} ({})", errors.trim(), output.status);
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}

@@ -1,0 +1,234 @@
+//! `twinkeep setup`: writes a cluster file for this host, bootstraps it, and prepares the first use.
+//!
+//! Every step can be repeated. Once the cluster file exists, it is the source of the node's settings.
+
+mod address;
+mod backup;
+mod console;
+mod first_use;
+mod layout;
+mod recovery;
+mod summary;
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use ipnet::IpNet;
+use twinkeep_client::Client;
+use twinkeep_delivery::Access;
+
+use self::address::Address;
+use self::layout::Layout;
+use self::summary::Summary;
+use super::cluster_file::{ClusterFile, Node};
+use super::output_dir::OutputDir;
+use super::{ADMIN, Bootstrap, OPS};
+use crate::commands::audit::bucket::Credential;
+use crate::commands::cluster::admission::LIFETIME_S;
+use crate::context::{Context, Endpoint};
+use crate::system::work_dir::{EXIT_WAITING, WorkDir};
+use crate::ui::exit::Usage;
+use crate::ui::output::{show, shown};
+use crate::ui::prompt::is_interactive;
+
+const CLUSTER_FILE: &str = "cluster.toml";
+/// Bootstrap's default output directory for that file.
+const OUTPUT: &str = "cluster";
+/// Exists once a run has succeeded. Later runs do not bring back roles or keys that were removed.
+const COMPLETE: &str = "complete";
+const NODE: &str = "a1";
+const ZONE: &str = "a";
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Set up this host as a production cluster of one node, with a backup and a first key.
+///
+/// On a terminal, asks for the address and the backup's location. Run it again to continue after an
+/// error, or to change the backup. To add nodes later, edit the cluster file that it writes.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Setup {
+    /// The IP address or host name that callers connect to. Default: this host's private IPv4
+    /// address, if it has only one.
+    #[arg(long)]
+    address: Option<String>,
+    /// The address range of this zone, for nodes that you add later. Default: the address's subnet.
+    #[arg(long)]
+    cidr: Option<IpNet>,
+    /// A directory, or a bucket such as `s3://BUCKET/PREFIX?region=REGION`. Default:
+    /// /var/backups/twinkeep, or `backup` in the volume.
+    #[arg(long = "backup", value_name = "FOLDER|URL")]
+    bucket: Option<String>,
+    #[command(flatten)]
+    credential: Credential,
+    /// Keep all files in this directory, and run the node as the current user, without systemd. The
+    /// unseal credential is then `twinkeep-unseal` in $CREDENTIALS_DIRECTORY or /run/secrets.
+    #[arg(long, value_name = "FOLDER")]
+    volume: Option<PathBuf>,
+    /// Then run the node in this process, as a container's command. Later starts only run the node.
+    #[arg(long, requires = "volume", conflicts_with = "console")]
+    foreground: bool,
+    /// Start the console and print its sign-in link, even if the output is not a terminal.
+    #[arg(long)]
+    console: bool,
+}
+
+impl Setup {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+        let layout = Layout::new(self.volume.as_deref(), self.foreground)?;
+        let is_complete = layout.setup.join(COMPLETE).exists();
+        if is_complete && self.foreground && layout.has_node() {
+            eprintln!("the node is already set up; starting it with its saved settings");
+            return Err(layout.exec_node());
+        }
+        layout.check(is_complete)?;
+        first_use::check_context(context, &layout.setup.join(OUTPUT))?;
+        let dir = layout.open()?;
+        let (cluster, access) = self.write_cluster_file(&layout, &dir).await?;
+
+        if layout.has_node() {
+            layout.start(&cluster)?;
+        }
+        let out = OutputDir::open(dir.path(OUTPUT))?;
+        let bootstrap =
+            Bootstrap { lifetime: LIFETIME_S, wait: WAIT_MAX.as_secs(), ..Bootstrap::default() };
+        let report = Box::pin(bootstrap.advance(&cluster, &out)).await?;
+        if !report.complete {
+            show(context.format(), &report)?;
+            let file = shown(&dir.path(CLUSTER_FILE));
+            eprintln!("finish with `twinkeep cluster bootstrap {file}`, then repeat this command");
+            return Ok(EXIT_WAITING.into());
+        }
+
+        let ops = out.caller(OPS).client(endpoints(&cluster))?;
+        let cluster_id = check_auto_unseal(&ops, own_node(&cluster)?).await?;
+        let mut key = None;
+        if !is_complete {
+            let admin = out.caller(ADMIN).client(endpoints(&cluster))?;
+            key = Some(first_use::create_key(&admin).await?);
+            recovery::collect(&dir, &out, &admin).await?;
+        }
+        let backup = backup::enable(&ops, access).await?;
+        let context_file =
+            first_use::save_context(context, &out, endpoints(&cluster), is_complete)?;
+        dir.write(&dir.path(COMPLETE), "")?;
+
+        let wants_console = self.console || (is_interactive() && !self.foreground);
+        let console_url = match wants_console {
+            true => console::start(&context_file, &dir).await.map(Some).or_else(|error| {
+                // Only a console that was asked for decides the exit code.
+                ensure!(!self.console, error);
+                eprintln!("warning: {error:#}");
+                Ok(None)
+            })?,
+            false => None,
+        };
+        let summary = Summary {
+            cluster_id,
+            endpoint: own_node(&cluster)?.client_address(),
+            nodes: cluster.nodes.len(),
+            key,
+            backup,
+            context_file,
+            directory: layout.setup.clone(),
+            recovery_directory: Some(dir.path(recovery::FOLDER)).filter(|path| path.exists()),
+            supervised: layout.is_supervised(),
+            console_url,
+        };
+        show(context.format(), &summary)?;
+        if self.foreground {
+            layout.stop(&cluster)?;
+            return Err(layout.exec_node());
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Creates or updates the cluster file. Also returns the backup's location, if one must be set.
+    async fn write_cluster_file(
+        &self,
+        layout: &Layout,
+        dir: &WorkDir,
+    ) -> anyhow::Result<(ClusterFile, Option<Access>)> {
+        let path = dir.path(CLUSTER_FILE);
+        let parse = |text: &str| {
+            ClusterFile::parse(text).with_context(|| format!("{} is not valid", shown(&path)))
+        };
+        let mut text = match dir.read(CLUSTER_FILE)? {
+            Some(text) => {
+                self.check_unchanged(&parse(&text)?, &shown(&path))?;
+                text
+            }
+            None => {
+                layout.check_unused()?;
+                let address = Address::choose(self.address.clone(), self.cidr)?;
+                layout.cluster_file(&address, &recovery::operator_keys(dir)?)
+            }
+        };
+        let mut access = None;
+        if self.bucket.is_some() || !dir.path(COMPLETE).exists() {
+            // A run that continues must not replace the chosen location with the default.
+            let default = (!path.exists() || text.contains(&*layout.backup.to_string_lossy()))
+                .then(|| layout.backup.to_string_lossy().into_owned());
+            let chosen = backup::choose(self.bucket.clone(), default, self.credential.clone())?;
+            text = backup::allow(&text, &chosen, layout).await.context("--backup")?;
+            access = Some(chosen);
+        }
+        let cluster = parse(&text)?;
+        dir.write(&path, &text)?;
+        Ok((cluster, access))
+    }
+
+    fn check_unchanged(&self, cluster: &ClusterFile, file: &str) -> anyhow::Result<()> {
+        let node = own_node(cluster)?;
+        let cidr = self.cidr.map(|cidr| cidr.trunc().to_string());
+        for (flag, given, saved) in [
+            ("--address", &self.address, node.address.clone()),
+            ("--cidr", &cidr, cluster.cidr(&node.zone).to_string()),
+        ] {
+            ensure!(
+                given.as_ref().is_none_or(|given| *given == saved),
+                Usage(format!("{flag}: {file} has {saved}; omit the flag, or edit that file"))
+            );
+        }
+        Ok(())
+    }
+}
+
+fn own_node(cluster: &ClusterFile) -> anyhow::Result<&Node> {
+    cluster.nodes.get(NODE).with_context(|| {
+        format!("the cluster file no longer has node {NODE}; use `twinkeep cluster bootstrap`")
+    })
+}
+
+fn endpoints(cluster: &ClusterFile) -> Vec<Endpoint> {
+    let data = cluster.nodes.values().filter(|node| node.is_data());
+    data.map(|node| Endpoint { zone: Some(node.zone.clone()), address: node.client_address() })
+        .collect()
+}
+
+/// Fails if the node reports that it could not unseal itself. Returns the cluster's id.
+async fn check_auto_unseal(ops: &Client, node: &Node) -> anyhow::Result<String> {
+    let client = ops.at(&node.client_address()).context("the node's address is not valid")?;
+    let status = client.get_status(Default::default()).await?;
+    let problem = status.seal.unwrap_or_default().problem;
+    ensure!(
+        problem.is_empty(),
+        "the node would stay sealed after a restart: {problem}; see docs/operations/auto-unseal.md"
+    );
+    Ok(status.cluster_id)
+}
+
+/// Asks on a terminal. An empty reply, or a script, gets the default.
+fn ask(question: &str, default: Option<String>) -> anyhow::Result<Option<String>> {
+    if !is_interactive() {
+        return Ok(default);
+    }
+    eprint!(
+        "{question}{}: ",
+        default.as_ref().map(|text| format!(" [{text}]")).unwrap_or_default()
+    );
+    let mut reply = String::new();
+    ensure!(io::stdin().read_line(&mut reply)? > 0, "setup was cancelled");
+    Ok(Some(reply.trim().to_owned()).filter(|reply| !reply.is_empty()).or(default))
+}

@@ -1,0 +1,54 @@
+//! The directory that must leave the host: operator keys, unseal shares and the recovery bundle.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use twinkeep_client::Client;
+
+use super::super::output_dir::OutputDir;
+use super::layout::output_of;
+use crate::system::private::private_folder;
+use crate::system::programs::beside;
+use crate::system::work_dir::WorkDir;
+use crate::ui::output::shown;
+
+pub(super) const FOLDER: &str = "recovery";
+/// Lets the node see whether the keys are still there, for `doctor`. The files are private.
+pub(super) const FOLDER_MODE: u32 = 0o711;
+
+pub(super) fn key_files(setup: &Path) -> [PathBuf; 2] {
+    [1, 2].map(|number| setup.join(FOLDER).join(format!("operator-{number}.age")))
+}
+
+/// Creates the operator keys that are missing, and returns the public keys.
+pub(super) fn operator_keys(dir: &WorkDir) -> anyhow::Result<[String; 2]> {
+    private_folder(&dir.path(FOLDER))?;
+    fs::set_permissions(dir.path(FOLDER), Permissions::from_mode(FOLDER_MODE))?;
+    let [first, second] = key_files(&dir.path("")).map(|path| {
+        let flag = if path.exists() { "--public" } else { "--out" };
+        output_of(Command::new(beside("twinkeepd")?).args(["operator-key", flag]).arg(path))
+    });
+    Ok([first?, second?])
+}
+
+/// Moves bootstrap's one-time output beside the operator keys, and checks that they open the bundle.
+pub(super) async fn collect(dir: &WorkDir, out: &OutputDir, admin: &Client) -> anyhow::Result<()> {
+    let folder = dir.path(FOLDER);
+    let audit = admin.describe_audit(Default::default()).await?;
+    dir.write(&dir.path("audit.pem"), &audit.public_key_pem)?;
+    for name in [OutputDir::SHARES, OutputDir::BUNDLE] {
+        if out.path(name).exists() {
+            fs::rename(out.path(name), folder.join(name))
+                .with_context(|| format!("cannot move {name} into {}", shown(&folder)))?;
+        }
+    }
+    let mut verify = Command::new(beside("twinkeepd")?);
+    verify.arg("recovery-verify").arg(folder.join(OutputDir::BUNDLE));
+    for path in key_files(&dir.path("")) {
+        verify.arg("--identity").arg(path);
+    }
+    output_of(&mut verify).map(drop).context("cannot verify the recovery bundle")
+}

@@ -1,0 +1,90 @@
+//! The result of setup, and what its user must do next.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::CLUSTER_FILE;
+use super::console::PORT;
+use super::first_use::CONTEXT;
+use crate::ui::output::{Show, plain, shown};
+
+#[derive(Serialize)]
+pub(super) struct Summary {
+    pub(super) cluster_id: String,
+    pub(super) endpoint: String,
+    pub(super) nodes: usize,
+    /// Absent if an earlier run created it.
+    pub(super) key: Option<&'static str>,
+    pub(super) backup: String,
+    pub(super) context_file: PathBuf,
+    pub(super) directory: PathBuf,
+    /// Absent once it has been moved away.
+    pub(super) recovery_directory: Option<PathBuf>,
+    /// Whether systemd or a container runtime starts the node.
+    pub(super) supervised: bool,
+    pub(super) console_url: Option<String>,
+}
+
+impl Show for Summary {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "\nCluster {} is ready at {}.", self.cluster_id, self.endpoint)?;
+        writeln!(out, "  Context  {CONTEXT}, in {}", shown(&self.context_file))?;
+        writeln!(out, "  Backup   {}", plain(&self.backup))?;
+        match &self.console_url {
+            Some(url) => writeln!(
+                out,
+                "  Console  {url}\n           \
+                 The link works once; `twinkeep console link` prints another.\n           \
+                 From another machine, first run `ssh -L {PORT}:127.0.0.1:{PORT} HOST`."
+            )?,
+            None => writeln!(out, "  Console  run `twinkeep console --port {PORT}`")?,
+        }
+        if let Some(key) = self.key {
+            writeln!(
+                out,
+                "\nTry the first key:\n  echo hello | twinkeep encrypt --key {key} -o hello.enc\n  \
+                 twinkeep decrypt hello.enc"
+            )?;
+        }
+        self.duties(out)
+    }
+}
+
+impl Summary {
+    fn duties(&self, out: &mut dyn Write) -> io::Result<()> {
+        if let Some(recovery) = &self.recovery_directory {
+            writeln!(
+                out,
+                "\nBefore you store real data:\n  \
+                 1. Copy {} to a safe place off this host. No backup can be restored without it.\n  \
+                 2. Delete {} here. Its operator keys and shares unlock every key.",
+                shown(&self.directory),
+                shown(recovery)
+            )?;
+        }
+        if self.backup.starts_with("file:") {
+            writeln!(
+                out,
+                "\nUnless the backup's directory is a network mount, it is lost with this host.\n\
+                 Copy it elsewhere regularly, or run setup again with --backup and a bucket's URL."
+            )?;
+        }
+        if !self.supervised {
+            writeln!(
+                out,
+                "\nsystemd does not manage this node. After a reboot or a crash, run setup again to start it."
+            )?;
+        }
+        if self.nodes == 1 {
+            writeln!(
+                out,
+                "\nOne node does not survive the loss of its host: calls fail until it is back or restored.\n\
+                 To add nodes, edit {}; see docs/operations/grow.md.",
+                shown(&self.directory.join(CLUSTER_FILE))
+            )?;
+        }
+        Ok(())
+    }
+}

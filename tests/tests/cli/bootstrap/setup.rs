@@ -1,0 +1,65 @@
+//! `twinkeep setup` with a volume. `scripts/test-setup` covers the package, systemd and the image.
+
+use anyhow::ensure;
+use twinkeep_tests::in_private_network;
+
+use super::Workstation;
+
+const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
+const KILL: &str = "test -d my*/data; flock -n my*/data true || kill -KILL $(cat my*/twinkeepd.pid); flock -w 60 my*/data true";
+
+struct Node<'a>(&'a Workstation);
+
+impl Drop for Node<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.run(KILL);
+    }
+}
+
+#[test]
+fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Result<()> {
+    // The ports are fixed.
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _node = Node(&shell);
+    let setup = |flags: &str, code, phrases: &[&str]| {
+        shell.exits(&format!("{SETUP} {flags}"), code, phrases)
+    };
+    setup("", 1, &["mount an unseal credential"])?;
+    shell.succeeds("umask 077; printf '%064d\\r\\n' 7 >twinkeep-unseal")?;
+    for (flags, phrase) in [
+        ("", "--address: give one of"),
+        ("--address 192.0.2.1", "--address: give one of"),
+        ("--address 127.0.1.1 --cidr 127.0.2.0/24", "--cidr: give a range"),
+        ("--address 127.0.1.1 --backup here", "--backup: give an absolute path"),
+    ] {
+        setup(flags, 2, &[phrase])?;
+    }
+
+    setup("--address 127.0.1.1", 0, &["off this host", "does not survive"])?;
+    shell.succeeds("echo hello | twinkeep encrypt --key alias/first -o hello.enc")?;
+    shell.succeeds("echo value | twinkeep secret create first")?;
+    shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
+    ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
+    shell.succeeds("mv my*/setup/recovery .")?;
+    shell.exits("grep -rlIE 'tkshare1|AGE-SECRET-KEY' my*", 1, &[])?;
+    shell.succeeds("twinkeep access revoke admin --role KEY_ADMIN --instance main")?;
+
+    shell.succeeds(KILL)?;
+    setup("--address 127.0.1.2", 2, &["has 127.0.1.1"])?;
+    let again = setup("--backup $PWD/other", 0, &["/other"])?;
+    ensure!(!again.contains("off this host"), "{again}");
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"])?;
+    // The second run has not granted the role again.
+    shell.exits("twinkeep key create", 3, &[])?;
+    shell.succeeds(
+        "cd recovery; twinkeep backup rehearse --bucket file://$HOME/other --bundle recovery-bundle \
+         --identity operator-1.age --identity operator-2.age",
+    )?;
+
+    // A lost disk must not lead to a new, empty cluster.
+    shell.succeeds(&format!("{KILL}; rm -r my*/data"))?;
+    setup("--foreground", 1, &["restore the backup"]).map(drop)
+}
