@@ -1,4 +1,4 @@
-//! Initializes the cluster and heals a node, with the commands of docs/operations/install.md and
+//! Initializes the cluster and heals a node, with the commands of docs/operations/install-cluster.md and
 //! docs/operations/incidents.md.
 //!
 //! All secrets are stored in the shared volume, which is acceptable only for a testbed.

@@ -12,7 +12,7 @@
 //! | ` ```text ` after a block | the expected output; `…` is anything in a line, a line of `…` alone any lines |
 //!
 //! Runs of spaces compare equal, because column widths depend on the content. The runbook describes the cluster of
-//! docs/operations/install.md; [`Workstation`] maps its addresses, files and names to this cluster's. `systemctl`
+//! docs/operations/install-cluster.md; [`Workstation`] maps its addresses, files and names to this cluster's. `systemctl`
 //! starts and stops a node's process through its pid file.
 
 use std::collections::BTreeMap;
