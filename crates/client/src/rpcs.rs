@@ -154,4 +154,5 @@ twinkeep_proto::secret_service_rpcs!(methods { SecretServiceClient by control })
 twinkeep_proto::database_service_rpcs!(methods { DatabaseServiceClient by control });
 twinkeep_proto::policy_service_rpcs!(methods { PolicyServiceClient by control });
 twinkeep_proto::credential_service_rpcs!(methods { CredentialServiceClient by control });
+twinkeep_proto::login_service_rpcs!(methods { LoginServiceClient by control });
 twinkeep_proto::access_point_service_rpcs!(methods { AccessPointServiceClient by control });

@@ -170,6 +170,11 @@ random_id! {
     TokenId, "tok-", "a token id"
 }
 
+random_id! {
+    /// Names a secret id. It is no secret.
+    Accessor, "sid-", "a secret id's accessor"
+}
+
 impl InstanceId {
     /// Stands for "the cluster itself" where a record belongs to no instance.
     pub const CLUSTER: Self = Self([0; 16]);

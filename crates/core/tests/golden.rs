@@ -102,6 +102,9 @@ fn mounts_keep_their_bytes() {
     properties.mounts.add("a".parse().unwrap(), MountEngine::Transit).unwrap();
     properties.mounts.add("b/c".parse().unwrap(), MountEngine::Kv).unwrap();
     check("instance-mounts", &properties);
+    assert!(properties.mounts.set_kv_version(&name("secret"), MountEngine::Kv1));
+    properties.mount_descriptions.insert(name("a"), name("x"));
+    check("instance-mounts-kv1", &properties);
 }
 
 #[test]
@@ -639,6 +642,14 @@ fn rate_limits_keep_their_bytes() {
 }
 
 #[test]
+fn node_names_keep_their_bytes() {
+    let (node, revision) = (NodeId::FIRST, Revision::FIRST);
+    let rename = Command::RenameNode { node, name: name("a1"), expected: Some(revision) };
+    let names = twinkeep_core::topology::NodeNames { names: [(node, name("a1"))].into(), revision };
+    check("node-names", &(rename, names));
+}
+
+#[test]
 fn ca_rotation_keeps_its_bytes() {
     use twinkeep_core::ca::{CaChange, CaEdit, CaRecord, CaRefusal, CaSet, key_id};
     use twinkeep_core::credential::Details;
@@ -825,12 +836,13 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         protected: true,
         mounts: Default::default(),
         secret_defaults: Default::default(),
+        mount_descriptions: Default::default(),
     };
     let edits = [
         InstanceEdit::Enable {
             wanted: instance::PlacementRequest {
                 vpc: name("v"),
-                vswitches: [name("a"), name("b")],
+                vswitches: vec![name("a"), name("b")],
                 may_move: true,
             },
             hsm: Some(Box::new((connection(), sealed()))),
@@ -878,7 +890,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         awaits_enable: true,
         placement: Some(instance::Placement {
             vpc: name("v"),
-            subnets: [subnet("a", "10.0.0.254"), subnet("b", "fd00::1")],
+            subnets: vec![subnet("a", "10.0.0.254"), subnet("b", "fd00::1")],
         }),
         terms,
         properties,
@@ -1060,6 +1072,19 @@ fn continuous_backup_and_restore_records_keep_their_encoding() {
         is_recorded: true,
     };
     check("continuous-backup", &(commands, restore, Refusal::StaleLogReport));
+}
+
+#[test]
+fn membership_approvals_keep_their_encoding() {
+    use twinkeep_core::membership::{MembershipApproval, MembershipRecord, Target};
+    let target = Target { voters: [2].into(), nodes: [(2, "a".into()), (3, "b".into())].into() };
+    let (approval, revision) = (MembershipApproval { term: 7, leader: 2, target }, Revision::FIRST);
+    let records =
+        [None, Some(approval.clone())].map(|approval| MembershipRecord { approval, revision });
+    let command =
+        Command::ApproveMembership { approval: Box::new(approval), expected: Some(revision) };
+    assert_eq!(command.min_version(), ClusterVersion(24));
+    check("membership", &(command, records));
 }
 
 #[test]
@@ -1454,7 +1479,12 @@ fn secret_versions_and_settings_keep_their_encoding() {
         tags: Default::default(),
         version: None,
         metadata: metadata.clone(),
+        created_ms: None,
     };
+    let dated = NewSecret { created_ms: Some(5), ..new.clone() };
+    check("dated-secret", &dated);
+    let dated = Command::from(dated.into_change(Revision::FIRST));
+    assert_eq!(dated.min_version(), ClusterVersion::VAULT_MIGRATION);
     let selection = Selection { ids: vec![name("a")], numbers: vec![2], current: true };
     let edits = [
         (Some(0), SecretEdit::Restore),
@@ -1578,6 +1608,11 @@ fn transit_keys_keep_their_encoding() {
         transit,
         history: Some(KeyHistory { primary, imported_primary_ms: Some(6), earlier }),
     };
+    let sized = transit.map(|transit| Transit { hmac_key_bytes: Some(64), ..transit });
+    check("sized-hmac-key", &sized);
+    let sized = Some(Box::new(KeySetup { transit: sized, ..Default::default() }));
+    let sized = Command::CreateKey(Box::new(CreateKey { setup: sized, ..new_key() }));
+    assert_eq!(sized.min_version(), ClusterVersion::VAULT_MIGRATION);
     let commands = [
         Command::CreateKey(Box::new(CreateKey { setup: Some(Box::new(setup)), ..new_key() })),
         Command::RotateKey {
@@ -1803,6 +1838,7 @@ fn secret_rotation_keeps_its_encoding() {
         tags: Default::default(),
         version: None,
         metadata: None,
+        created_ms: None,
     };
     let mut commands: Vec<Command> = vec![
         SecretChange::CreateRotating(new, revision, setup.clone()).into(),
@@ -1923,6 +1959,14 @@ fn secret_rotation_keeps_its_encoding() {
 }
 
 #[test]
+fn vault_acl() {
+    use twinkeep_core::policy::{Capability, Test, VaultAcl};
+
+    let rules = [("k/*".to_owned(), Capability::ALL.iter().copied().collect())].into();
+    check("vault-acl", &Test::Vault(VaultAcl { mount: name("k"), engine: name("kv"), rules }));
+}
+
+#[test]
 fn access_rules() {
     use twinkeep_core::lifecycle::{AliasName, Lifecycle, LifecycleEdit, LifecycleRefusal};
     use twinkeep_core::policy::{ResourcePattern, Test};
@@ -1933,4 +1977,84 @@ fn access_rules() {
     let test = Test::Destination(vec![InstanceId::from_bytes([0x20; 16])]);
     let refusal = LifecycleRefusal::NoFormerAlias(name.clone());
     check("access-rules", &(LifecycleEdit::ForgetAlias(name), refusal, lifecycle, resource, test));
+}
+
+#[test]
+fn logins_keep_their_encoding() {
+    use twinkeep_core::id::{Accessor, TokenId};
+    use twinkeep_core::login::*;
+    use twinkeep_core::policy::Glob;
+    use twinkeep_core::record::Record as _;
+
+    let (instance, id, expected) =
+        (InstanceId::from_bytes([1; 16]), TokenId::from_bytes([2; 16]), Revision::FIRST);
+    let (key, accessor) =
+        (RoleKey { instance, mount: name("a/b"), name: name("c") }, Accessor::from_bytes([3; 16]));
+    let cidrs = || vec![name("10.0.0.0/8")];
+    let app =
+        AppRole { role_id: name("id"), secret_ttl_s: 4, secret_uses: 5, secret_cidrs: cidrs() };
+    let jwt = JwtRole {
+        issuer: name("k8s"),
+        audiences: vec!["kms".into()],
+        claims: vec![("sub".into(), vec![Glob::new("*")])],
+    };
+    let [settings, of_jwt] = [Method::AppRole(app), Method::Jwt(jwt)].map(|method| RoleSettings {
+        caller: caller(),
+        method,
+        ttl_s: 6,
+        max_ttl_s: 7,
+        is_periodic: true,
+        token_cidrs: cidrs(),
+        allows_children: false,
+        policy_names: vec!["p".into()],
+        description: Default::default(),
+    });
+    let role = LoginRole {
+        key: key.clone(),
+        id,
+        generation: expected,
+        settings: of_jwt,
+        is_default: true,
+        longest_ttl_s: 8,
+    };
+    let secret = SecretId {
+        key: (key.clone(), accessor),
+        id,
+        created_ms: 9,
+        expires_ms: Some(10),
+        uses_left: Some(11),
+        cidrs: cidrs(),
+        description: Default::default(),
+        needed_ms: 12,
+    };
+    let own = Link { id, expires_ms: 13 };
+    let claims = |source| Claims {
+        own,
+        caller: caller(),
+        source,
+        issued_ms: 14,
+        max_ms: Some(15),
+        parents: vec![own],
+    };
+    let login = |via| claims(Source::Role { key: key.clone(), version: (id, expected), via });
+    let commands = [
+        LoginChange::CreateKey(sealed()),
+        LoginChange::PutRole { key: key.clone(), id, settings, may_be_default: true, expected },
+        LoginChange::DeleteRole(key.clone(), expected),
+        LoginChange::AddSecret(secret.clone(), expected),
+        LoginChange::RevokeSecret(secret.key.clone(), expected),
+        LoginChange::UseSecret(secret.key.clone(), id, 16),
+        LoginChange::Extend(login(Via::Secret(accessor, id)), 17),
+        LoginChange::Revoke(login(Via::Jwt(18))),
+        LoginChange::Revoke(claims(Source::Token { id, tenant: instance })),
+        LoginChange::Revoke(claims(Source::Jwt {
+            issuer: (name("k8s"), expected),
+            tenant: instance,
+            default_instance: Some(instance),
+        })),
+    ];
+    let token = TokenState { id, owner: (instance, caller()), expires_ms: 19, is_revoked: true };
+    let usage = LoginUsage { instance, revision: expected, roles: 20, secrets: 21, tokens: 22 };
+    let rows = [role.own_row(), secret.own_row(), token.own_row(), usage.own_row()];
+    check("logins", &(commands.map(Command::from), role, token, usage, rows));
 }

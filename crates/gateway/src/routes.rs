@@ -154,7 +154,14 @@ impl Route {
         audit::note(&head, |notes| {
             (notes.peer, notes.operation) = (Some(Arc::clone(&peer)), Some(self.rpc.method.name));
         });
-        let message = if self.operations.accepts(&peer).await {
+        let message = if self.rpc.method == twinkeep_proto::v1::method::LOGIN {
+            let body = read_body(body, crate::limits::VAULT_AUTH_BODY_BYTES_MAX).await;
+            let body = body.map_err(|_| {
+                invalid("the body of a login is incomplete or over the limit of 32 KiB".to_owned())
+            })?;
+            check_content_type(&head.headers)?;
+            json::to_protobuf(input, &body).map_err(invalid)?
+        } else if self.operations.accepts(&peer).await {
             let body = read(body).await?;
             check_content_type(&head.headers)?;
             json::to_protobuf(input, &body).map_err(invalid)?

@@ -22,6 +22,7 @@ use twinkeep_proto::v1::external_service_server::SERVICE_NAME as EXTERNAL;
 use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
 use twinkeep_proto::v1::key_service_server::SERVICE_NAME as KEY;
+use twinkeep_proto::v1::login_service_server::SERVICE_NAME as LOGIN;
 use twinkeep_proto::v1::network_service_server::SERVICE_NAME as NETWORK;
 use twinkeep_proto::v1::policy_service_server::SERVICE_NAME as POLICY;
 use twinkeep_proto::v1::secret_service_server::SERVICE_NAME as SECRET;
@@ -54,6 +55,7 @@ const SERVICES: &[(&str, bool)] = &[
     (EXTERNAL, true),
     (SECRET, true),
     (DATABASE, true),
+    (LOGIN, true),
     (POLICY, true),
     (CREDENTIAL, true),
     // The node as a whole: where callers are sent.

@@ -31,6 +31,7 @@ const PUBLIC_FILES: &[&str] = &[
     "hsm",
     "instance",
     "key",
+    "login",
     "network",
     "options",
     "credential",

@@ -21,6 +21,8 @@ const CRYPTO_ACTIONS: &str = "AsymmetricDecrypt AsymmetricEncrypt AsymmetricSign
 /// Their reads, besides `Describe…` and `List…`. `GetParametersForImport` is a write.
 const READ_ACTIONS: &str = "GetClientKey GetDefaultKmsInstance GetKeyLastUsage GetKeyPolicy \
     GetKeyRotationStatus GetKmsInstance GetKmsInstanceQuotaInfos GetSecretPolicy OpenKmsService";
+/// A renewal is safe to repeat. A node responds 428 to a login that would use a counted secret id.
+const AUTH_READS: [&str; 5] = ["/login", "/lookup", "/lookup-self", "/renew-self", "/token/create"];
 const TRANSIT_OPERATIONS: [&str; 8] =
     ["encrypt", "decrypt", "rewrap", "datakey", "sign", "verify", "hmac", "random"];
 
@@ -138,7 +140,9 @@ fn vault(head: &Parts, body: &[u8]) -> Option<Class> {
     match head.method.as_str() {
         "GET" if has(&["data", "subkeys"]) => Some(Class::Crypto),
         "GET" | "HEAD" | "LIST" => Some(Class::Read),
-        "POST" | "PUT" if path.starts_with("/v1/auth/") => Some(Class::Read),
+        "POST" | "PUT" if path.starts_with("/v1/auth/") => {
+            AUTH_READS.iter().any(|end| path.ends_with(end)).then_some(Class::Read)
+        }
         "POST" | "PUT" if has(&TRANSIT_OPERATIONS) => {
             let is_batch = memchr::memmem::find(body, b"\"batch_input\"").is_some();
             Some(if is_batch { Class::Batch } else { Class::Crypto })
@@ -178,6 +182,7 @@ pub(super) static RPCS: LazyLock<Table> = LazyLock::new(|| {
     twinkeep_proto::crypto_service_rpcs!(add { table });
     twinkeep_proto::data_key_service_rpcs!(add { table });
     twinkeep_proto::database_service_rpcs!(add { table });
+    twinkeep_proto::login_service_rpcs!(add { table });
     twinkeep_proto::external_service_rpcs!(add { table });
     twinkeep_proto::hsm_service_rpcs!(add { table });
     twinkeep_proto::instance_service_rpcs!(add { table });

@@ -18,6 +18,7 @@ mod hsm;
 mod instances;
 mod keys;
 mod list_summary;
+mod logins;
 pub mod maintenance;
 mod material;
 mod mounts;

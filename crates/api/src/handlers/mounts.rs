@@ -4,18 +4,21 @@
 //! sender's roles and policies let it find out, and the RPC that follows is authorized as usual.
 
 use std::fmt;
+use std::sync::Arc;
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::AliasName;
-use twinkeep_core::mount::Mounts;
-use twinkeep_core::policy::{Request, Subject};
-use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord};
+use twinkeep_core::login::{AuthMount, LoginRole};
+use twinkeep_core::mount::{MountPath, Mounts};
+use twinkeep_core::policy::{Request, Subject, VaultRequest};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord, Record as _};
 use twinkeep_core::state::Fault;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{Peer, has_access_to, namespace_candidates};
+use twinkeep_proto::v1;
 
 use super::Directory;
 
@@ -24,6 +27,7 @@ pub struct Namespace {
     instance: Cached<InstanceRecord>,
     caller: Cached<Caller>,
     source: Option<std::net::IpAddr>,
+    request: Option<Arc<VaultRequest>>,
 }
 
 /// Why no instance serves a request.
@@ -56,6 +60,13 @@ impl Namespace {
         &self.instance.settings.properties.mounts
     }
 
+    /// Returns a mount's description, or the empty string.
+    #[must_use]
+    pub fn description(&self, mount: &MountPath) -> &str {
+        let all = &self.instance.settings.properties.mount_descriptions;
+        all.get(mount).map_or("", |text| text.as_str())
+    }
+
     /// Tells whether the instance's keys are software keys.
     #[must_use]
     pub fn is_software(&self) -> bool {
@@ -63,7 +74,8 @@ impl Namespace {
     }
 
     fn allows(&self, permission: Permission, subject: Subject<'_>) -> bool {
-        self.caller.decide(&Request::new(permission, subject, self.source)).is_allowed()
+        let call = Request::new(permission, subject, self.source);
+        self.caller.decide(&Request { vault: self.request.as_deref(), ..call }).is_allowed()
     }
 }
 
@@ -87,7 +99,7 @@ impl Directory<'_> {
         use NamespaceError::Denied;
         let name = self.gate.bearer_caller(peer).await.ok_or(Denied)?;
         let records = &self.caches.records;
-        let caller = records.caller(&name)?;
+        let caller = records.caller_in(&name, peer.token_instance())?;
         let id = match (named.map(str::parse), peer.instance) {
             (Some(Ok(InstanceRef::Id(id))), _) | (None, Some(id)) => id,
             (Some(Ok(InstanceRef::Name(name))), _) => {
@@ -105,7 +117,31 @@ impl Directory<'_> {
             return Err(Denied);
         }
         let source = peer.remote.map(|remote| remote.ip().to_canonical());
-        Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source })
+        let request = peer.vault_request.clone();
+        Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source, request })
+    }
+
+    /// Tells whether the issuer's rules decide a JWT login, rather than a login role. `peer` has
+    /// the JWT as its token.
+    pub async fn is_login_by_rules(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {
+        let view = || self.ports.control.view();
+        let is_empty = |roles: Result<Vec<LoginRole>, Fault>| roles.is_ok_and(|all| all.is_empty());
+        let has_no_roles = is_empty(LoginRole::list(&*view(), LoginRole::PREFIX, &[], 1));
+        let Ok(mount) = request.mount.parse::<AuthMount>() else { return true };
+        if has_no_roles {
+            return true;
+        }
+        if !self.gate.accepts(peer).await {
+            return false;
+        }
+        let named = Some(request.instance_id.as_str()).filter(|name| !name.is_empty());
+        match self.namespace(peer, named).await {
+            _ if request.role.is_empty() => true,
+            Ok(own) => is_empty(LoginRole::page(&*view(), own.id(), Some(&mount), None, 1)),
+            // The rules' token would be useless, so a mistyped role must fail.
+            Err(NamespaceError::Denied) => false,
+            Err(_) => self.gate.login_role(request, peer).is_none(),
+        }
     }
 
     /// Tells whether an alias does not exist, if the caller could describe a new key of that name.

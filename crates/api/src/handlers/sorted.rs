@@ -180,11 +180,7 @@ impl<R: Listed> SortedList<'_, R> {
     /// Tells whether it is certain that no policy hides an entry from the caller.
     async fn sees_all(&self) -> Result<bool, CallError> {
         let (call, control) = (self.call, self.call.records().control());
-        if !is_allowed_on_all(
-            &*call.records().caller(call.caller())?,
-            call.permission(),
-            self.instance,
-        ) {
+        if !is_allowed_on_all(call.access(), call.permission(), self.instance) {
             return Ok(false);
         }
         let prefix = [&PolicyLocation::prefix(Some(self.instance)), R::KIND.as_bytes()].concat();

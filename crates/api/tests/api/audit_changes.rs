@@ -26,6 +26,8 @@ const READS: &[&str] = &[
     "ValidatePolicy",
     "ListCredentials",
     "ListJwtIssuers",
+    "ListLoginRoles",
+    "ListSecretIds",
     "GetCallerIdentity",
     "DescribeExternal",
     "ListAccessKeys",
@@ -108,7 +110,14 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
     let requested = format!("grant/ADMIN@cluster grant/KEY_USER@{key} grant/AUDITOR@{main}");
     let granted =
         format!("caller/eve {requested} {}", requested.replace("grant/", "resolved-grant/"));
-    let mut covered = Vec::new();
+    // These need a token; see `logins`.
+    let mut covered = vec!["CreateChildToken", "RenewOwnToken", "RevokeOwnToken"];
+    let role = || v1::LoginRoleName {
+        instance_id: main.clone(),
+        mount: "approle".into(),
+        name: "web".into(),
+        cluster_wide: false,
+    };
     // `*` in an expected resource stands for the rest of it.
     macro_rules! rows {
         ($($name:literal $request:ident { $($field:ident: $value:expr),* } => $expected:expr;)*) => {$(
@@ -155,6 +164,12 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "RevokeToken" RevokeTokenRequest { token_id: token.clone() } => format!("token-id/{token}");
         "PutJwtIssuer" PutJwtIssuerRequest { issuer: Some(v1::JwtIssuer { name: "k8s".to_owned(), ..Default::default() }) } => "issuer/k8s";
         "DeleteJwtIssuer" DeleteJwtIssuerRequest { name: "k8s" } => "issuer/k8s";
+        "PutLoginRole" PutLoginRoleRequest { role: v1::LoginRole { name: Some(role()), caller: "eve".into(), app_role: Some(v1::AppRoleLogin { role_id: "id".into(), ..Default::default() }), ..Default::default() } }
+            => format!("{main} login-role/approle/web caller/eve secret-id-ttl-s/0 secret-id-uses/0 ttl-s/3600 max-ttl-s/2764800 child-tokens/true");
+        "CreateSecretId" CreateSecretIdRequest { role: role(), secret_id: "canary".repeat(3), uses: 2_u32 } => format!("{main} login-role/approle/web secret-id/sid-* expires-unix-ms/0 uses/2");
+        "Login" LoginRequest { role_id: "id", secret_id: "canary".repeat(3) } => "login-role/approle/web secret-id/sid-* token/tok-* expires-unix-ms/1*";
+        "RevokeSecretId" RevokeSecretIdRequest { role: role(), secret_id: "canary".repeat(3) } => format!("{main} login-role/approle/web secret-id/sid-*");
+        "DeleteLoginRole" DeleteLoginRoleRequest { role: role() } => format!("{main} login-role/approle/web");
         "PutNetworkRule" PutNetworkRuleRequest { network_rule: v1::NetworkRule { name: "lan".into(), source_cidrs: vec!["10.0.0.1".into()], ..Default::default() } }
             => "network-rule/lan cidr/10.0.0.1/32";
         "PutAccessPointPolicy" PutAccessPointPolicyRequest { policy: v1::AccessPointPolicy { name: "p".into(), instance_id: "main".into(), permissions: vec![1], resources: vec!["alias/a".into()], network_rules: vec!["lan".into()], ..Default::default() } }
@@ -240,6 +255,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             => "role/WITNESS zone/w operator/ann";
         "PromoteNodes" PromoteNodesRequest { node_ids: vec![2, 3] } => "node-2 node-3";
         "RemoveNode" RemoveNodeRequest { node_id: 2_u64 } => "node-2";
+        "RenameNode" RenameNodeRequest { node_id: 2_u64, name: "b1" } => "node-2 name/b1";
         "DrainZone" DrainZoneRequest { zone: "zone-a" } => "zone/zone-a";
         "UndrainZone" UndrainZoneRequest { zone: "zone-a" } => "zone/zone-a";
         "PreferZone" PreferZoneRequest { zone: "zone-b" } => "zone/zone-b";

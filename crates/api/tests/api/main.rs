@@ -46,6 +46,7 @@ mod keys;
 mod lifecycle;
 mod limits;
 mod log_backup;
+mod logins;
 mod many_tenants;
 mod node;
 mod non_interference;

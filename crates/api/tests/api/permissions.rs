@@ -25,6 +25,11 @@ async fn call(channel: As, method: &Method) -> Result<(), Status> {
     }
 }
 
+/// Login ignores the credential of its call.
+fn methods() -> impl Iterator<Item = &'static Method> {
+    method::ALL.iter().filter(|method| **method != method::LOGIN)
+}
+
 fn permission(method: &Method) -> Permission {
     let named = Permission::ALL.iter().find(|p| **p as i32 == method.permission as i32);
     assert_eq!(format!("PERMISSION_{}", named.unwrap()), method.permission.as_str_name());
@@ -53,7 +58,7 @@ fn denied(method: &Method) -> String {
 #[tokio::test]
 async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
     let node = TestNode::start().await;
-    for method in method::ALL {
+    for method in methods() {
         for role in ROLES {
             let result = call(node.channel_as(role.as_str()), method).await;
             let code = result.as_ref().err().map_or(Code::Ok, Status::code);
@@ -70,12 +75,13 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
         let stranger = call(node.channel_as("stranger"), method)
             .await
             .map_err(|status| (status.code(), status.message().to_owned()));
-        let expected = if method.name == "GetCallerIdentity" {
-            Ok(())
-        } else {
-            Err((Code::PermissionDenied, denied(method)))
-        };
-        assert_eq!(stranger, expected, "{}", method.name);
+        match method.name {
+            "GetCallerIdentity" => stranger.unwrap(),
+            "CreateChildToken" | "RenewOwnToken" | "RevokeOwnToken" => {
+                assert!(stranger.unwrap_err().1.contains("only a token"))
+            }
+            name => assert_eq!(stranger, Err((Code::PermissionDenied, denied(method))), "{name}"),
+        }
         let nobody = call(node.channel_as(""), method).await.unwrap_err();
         assert_eq!(nobody.code(), Code::Unauthenticated, "{}", method.name);
         assert!(nobody.message().contains("client certificate"), "{}", nobody.message());
@@ -85,7 +91,7 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
 #[tokio::test]
 async fn every_call_leaves_one_record_with_its_caller_and_decision() {
     let mut node = TestNode::start().await;
-    for method in method::ALL {
+    for method in methods() {
         // Beyond 100 refusals without a credential, a node only counts them.
         if method.index % 64 == 63 {
             node = TestNode::start().await;

@@ -9,7 +9,11 @@ use twinkeep_proto::v1::{self, KeySpec, method, method::Method};
 use crate::node::{Json, MAIN, OTHER, ROLES, base64, on_instance, reason_of};
 
 /// RPCs that name no resource. They show only what the caller may see.
-const WITHOUT_RESOURCE: [&str; 6] = [
+const WITHOUT_RESOURCE: [&str; 10] = [
+    "Login",
+    "CreateChildToken",
+    "RenewOwnToken",
+    "RevokeOwnToken",
     "GenerateRandom",
     "GenerateRandomBatch",
     "GetRandomPassword",
@@ -65,6 +69,7 @@ fn request(method: Method, fields: &Value) -> Value {
             Some((field.json_name().to_owned(), fields.get(field.json_name())?.clone()))
         })
         .collect();
+    let role = json!({"instanceId": "main", "mount": "approle", "name": "r"});
     let more = match method.name {
         "CreateSecret" | "UpdateSecret" | "ReEncryptSecret" | "ListAliases" => {
             body.remove("keyId").map(|_| json!({}))
@@ -81,6 +86,10 @@ fn request(method: Method, fields: &Value) -> Value {
         "CreateEndpointService" => Some(
             json!({"endpoints": [{"zone": "a", "endpoint": "a.invalid"}, {"zone": "b", "endpoint": "b.invalid"}]}),
         ),
+        "PutLoginRole" => Some(json!({"role": {"name": role, "caller": "mallory", "appRole": {}}})),
+        "DeleteLoginRole" | "CreateSecretId" | "RevokeSecretId" | "ListSecretIds" => {
+            Some(json!({"role": role}))
+        }
         "PutAccessPoint" => Some(json!({"accessPoint": {"name": "p"}})),
         "PutAccessPointPolicy" => Some(
             json!({"policy": {"name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"]}}),
@@ -125,11 +134,18 @@ async fn no_rpc_crosses_instances() {
     )
     .await;
     let fields = fields(&node, 0, &recipient(&node).await).await;
+    // A login as a cluster-wide admin, who also has every role in the tenant's instance.
+    let scopes = [Scope::Cluster, Scope::Instance(OTHER)];
+    node.bind("both", &scopes.map(|scope| ROLES.map(|role| Grant { role, scope })).concat());
+    for instance in ["", "other"] {
+        node.template("both", instance, "secret-admin", &[]).await;
+    }
+    let token = crate::logins::token_in_other(&node, "mallory", "both").await;
     let (applied, mut crossed) = (node.control.applied(), Vec::new());
     // Neither by the caller's access, nor for anybody on another instance's endpoint.
-    for (caller, endpoint) in [("mallory", None), ("owner", Some(OTHER))] {
+    for (caller, endpoint) in [("mallory", None), (&token, None), ("owner", Some(OTHER))] {
         node.endpoint = endpoint;
-        for method in unary() {
+        for method in unary().filter(|method| method.name != "RevokeOwnToken") {
             let (reason, response) = reason(&node, caller, method, &fields).await;
             let is_fine = match WITHOUT_RESOURCE.contains(&method.name) {
                 true => !response.to_string().contains(&MAIN.to_string()),

@@ -96,6 +96,7 @@ impl Permission {
             Self::AdmitNode => (Administer, &[Operator], UNGATED),
             Self::PromoteNodes => (Administer, &[Operator], UNGATED),
             Self::RemoveNode => (Administer, &[Operator], UNGATED),
+            Self::RenameNode => (Administer, &[Operator], ClusterVersion::SIZES),
             Self::Unseal => (Administer, &[Operator, Unsealer], UNGATED),
             Self::Seal => (Administer, &[Operator], UNGATED),
             Self::DrainZone => (Administer, &[Operator], UNGATED),
@@ -152,6 +153,16 @@ impl Permission {
             Self::DeleteJwtIssuer => (Administer, &[Admin], UNGATED),
             Self::ListJwtIssuers => (Administer, &[Admin, Auditor], UNGATED),
             Self::GetCallerIdentity => (Basic, Role::ALL, UNGATED),
+            Self::Login | Self::CreateChildToken | Self::RenewOwnToken | Self::RevokeOwnToken => {
+                (Basic, Role::ALL, ClusterVersion::LOGINS)
+            }
+            Self::PutLoginRole
+            | Self::DeleteLoginRole
+            | Self::CreateSecretId
+            | Self::RevokeSecretId => (Administer, &[Admin], ClusterVersion::LOGINS),
+            Self::ListLoginRoles | Self::ListSecretIds => {
+                (Administer, &[Admin, Auditor], ClusterVersion::LOGINS)
+            }
             Self::SetDefaultInstances => (Administer, &[Admin], ClusterVersion::TENANTS),
             Self::AssignHsm => (Administer, &[Admin], ClusterVersion::TENANTS),
             Self::ConnectHsm => (Administer, &[Admin], UNGATED),
@@ -251,6 +262,19 @@ impl Permission {
             Self::DestroySecretVersions => Some(Self::DeleteSecret),
             _ => None,
         }
+    }
+
+    /// Tells whether even a caller without any role or policy has the permission.
+    #[must_use]
+    pub const fn is_universal(self) -> bool {
+        matches!(
+            self,
+            Self::GetCallerIdentity
+                | Self::Login
+                | Self::CreateChildToken
+                | Self::RenewOwnToken
+                | Self::RevokeOwnToken
+        )
     }
 
     /// Tells whether the permission is for a cryptographic operation with a key.

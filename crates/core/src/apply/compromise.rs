@@ -62,6 +62,7 @@ impl Apply<'_> {
         let now = now_ms(self.state)?;
         self.revoke_all_credentials(now)?;
         self.revoke_all_access_keys(now)?;
+        self.delete_all_logins()?;
         for key in ClientKey::stored(self.state, None)? {
             key.revoke(self.state)?;
         }

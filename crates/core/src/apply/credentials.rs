@@ -89,6 +89,7 @@ impl Apply<'_> {
         if has_stepped {
             sweep.stepped_ms = now;
         } else if now.abs_diff(sweep.stepped_ms) >= Credential::EXPIRED_KEPT_MS {
+            self.sweep_logins(now)?;
             let (table, prefix) = (Credential::TABLE, Credential::INDEX_PREFIX);
             let rows = self.state.scan(table, prefix, &sweep.next, SWEPT_MAX + 1)?;
             sweep.next = rows.get(SWEPT_MAX).map(|(key, _)| key.clone()).unwrap_or_default();

@@ -29,8 +29,10 @@ mod key_setup;
 mod keys;
 mod leadership;
 mod lifecycle;
+mod logins;
 mod material;
 mod members;
+mod membership;
 mod policies;
 mod release;
 mod replication;
@@ -247,9 +249,15 @@ impl Apply<'_> {
                 self.admit_node(order, &approvals, &cluster)
             }
             (Command::JoinNode { node }, Some(cluster)) => self.join_node(*node, &cluster),
+            (Command::RenameNode { node, name, expected }, Some(cluster)) => {
+                self.rename_node(node, name, expected, &cluster)
+            }
             (Command::MoveNodes { moves }, Some(cluster)) => self.move_nodes(&moves, &cluster),
             (Command::SetStandings { changes }, Some(cluster)) => {
                 self.set_standings(&changes, &cluster)
+            }
+            (Command::ApproveMembership { approval, expected }, Some(cluster)) => {
+                self.approve_membership(*approval, expected, &cluster)
             }
             (Command::RaiseVersion { to, expected }, Some(cluster)) => {
                 self.raise_version(to, expected, cluster)
@@ -279,6 +287,7 @@ impl Apply<'_> {
             (Command::Rotation(change), Some(cluster)) => self.rotation(*change, &cluster),
             (Command::Policy(change), Some(cluster)) => self.set_policy(*change, actor, &cluster),
             (Command::Credential(change), Some(cluster)) => self.credential(*change, &cluster),
+            (Command::Login(change), Some(cluster)) => self.login(*change, &cluster),
             (Command::AccessPoint(change), Some(cluster)) => self.access_point(*change, &cluster),
             (Command::Backup(change), Some(cluster)) => self.backup(*change, &cluster),
             (Command::LogShipped(report), Some(cluster)) => self.log_shipped(*report, &cluster),

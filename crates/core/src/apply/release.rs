@@ -5,6 +5,7 @@ use crate::audit::ScopeSettings;
 use crate::instance::{KeyCount, Release, Settings};
 use crate::key::KeyState;
 use crate::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
+use crate::login::LoginRole;
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
 use crate::secret::{DatabaseConnection, JournalEntry, Secret};
 use crate::state::Fault;
@@ -26,7 +27,12 @@ impl Apply<'_> {
         }
         let secrets = Secret::page(self.state, instance.id, "", None, STEP_KEYS)?;
         secrets.iter().try_for_each(|secret| self.delete_secret(secret))?;
-        if !secrets.is_empty() || self.drop_caller_policies(instance.id, STEP_KEYS)? {
+        let roles = LoginRole::page(&*self.state, instance.id, None, None, STEP_KEYS)?;
+        roles.iter().try_for_each(|role| self.delete_role(role))?;
+        if !secrets.is_empty()
+            || !roles.is_empty()
+            || self.drop_caller_policies(instance.id, STEP_KEYS)?
+        {
             instance.settings.release = Some(Release::Running(done));
             return Ok(());
         }

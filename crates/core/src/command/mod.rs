@@ -28,6 +28,7 @@ use crate::instance::InstanceChange;
 use crate::key::KeyEvent;
 use crate::leadership::Leadership;
 use crate::lifecycle::LifecycleChange;
+use crate::login::LoginChange;
 use crate::name::{CallerName, Description, ZoneName};
 use crate::network::NetworkEdit;
 use crate::policy::PolicyChange;
@@ -238,6 +239,9 @@ pub enum Command {
     /// A change to certificates, tokens or JWT issuers.
     #[n(26)]
     Credential(#[n(0)] Box<CredentialChange>),
+    /// A change to login roles, secret ids or short-lived tokens.
+    #[n(56)]
+    Login(#[n(0)] Box<LoginChange>),
     /// A change to access points, their policies, network rules or client keys.
     #[n(27)]
     AccessPoint(#[n(0)] Box<AccessPointChange>),
@@ -293,6 +297,29 @@ pub enum Command {
     /// A change to a database connection, or a step of a secret's rotation.
     #[n(49)]
     Rotation(#[n(0)] Box<RotationChange>),
+    /// Names a node. Another node that had the name loses it.
+    #[n(60)]
+    RenameNode {
+        /// The node.
+        #[n(0)]
+        node: NodeId,
+        /// The name.
+        #[n(1)]
+        name: crate::name::NodeName,
+        /// The revision of the names that the proposer saw; `None` before the first name.
+        #[n(2)]
+        expected: Option<Revision>,
+    },
+    /// Lets the leader change the Raft membership, and withdraws the previous approval.
+    #[n(55)]
+    ApproveMembership {
+        /// The leader and the new membership.
+        #[n(0)]
+        approval: Box<crate::membership::MembershipApproval>,
+        /// The revision that the proposer saw; `None` if there is no record yet.
+        #[n(1)]
+        expected: Option<Revision>,
+    },
 }
 
 impl Command {
@@ -318,6 +345,7 @@ impl Command {
             Self::SetStandings { changes } => {
                 changes.iter().map(|change| change.to.min_version()).fold(V::FIRST, V::max)
             }
+            Self::ApproveMembership { .. } => V::SIGNED_MEMBERSHIP,
             Self::ZoneDurable { .. } => V::ZONE_GUARANTEES,
             Self::SetReplicationMode { to, .. } => highest!(V::ZONE_GUARANTEES, to),
             Self::SetLeadership { .. } => V::LEADERSHIP,
@@ -336,11 +364,13 @@ impl Command {
             Self::Rotation(change) => change.min_version(),
             Self::Policy(change) => change.min_version(),
             Self::Credential(change) => change.min_version(),
+            Self::Login(_) => V::LOGINS,
             Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
             Self::MoveNodes { .. } => V::ADDRESSES,
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
             Self::SetRateLimits { .. } => V::SCALING,
+            Self::RenameNode { .. } => V::SIZES,
             Self::Ca(change) => change.edit.min_version(),
             Self::Root(change) => change.min_version(),
             Self::LogShipped(_) | Self::RestoreRecorded { .. } => V::CONTINUOUS_BACKUP,
@@ -390,9 +420,11 @@ impl Command {
                 let nodes: Vec<_> = moves.iter().map(|one| one.node.to_string()).collect();
                 ("change node addresses", Some(nodes.join(", ")))
             }
+            Self::ApproveMembership { .. } => ("approve a membership change", None),
             Self::RaiseVersion { to, .. } => ("raise the version", Some(to.0.to_string())),
             Self::SetTimingProfile { to, .. } => ("set the timing profile", Some(to.to_string())),
             Self::SetRateLimits { .. } => ("set the rate limits", None),
+            Self::RenameNode { node, .. } => ("rename a node", Some(node.to_string())),
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),
             Self::SetReplicationMode { to, .. } => ("set the mode", Some(to.to_string())),
             Self::SetLeadership { .. } => ("say where the lead belongs", None),
@@ -415,6 +447,7 @@ impl Command {
             Self::Rotation(change) => change.summary(),
             Self::Policy(change) => ("change a policy", Some(change.place.target.to_string())),
             Self::Credential(change) => change.summary(),
+            Self::Login(change) => change.summary(),
             Self::AccessPoint(change) => change.summary(),
         }
     }
@@ -441,6 +474,7 @@ from_change! {
     Credential(CredentialChange),
     External(ExternalChange),
     Hsm(HsmChange),
+    Login(LoginChange),
     Instance(InstanceChange),
     Lifecycle(LifecycleChange),
     LogShipped(LogReport),

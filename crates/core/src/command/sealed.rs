@@ -33,6 +33,7 @@ impl Command {
             Self::Audit(change) => of_audit(change),
             Self::External(change) => of_external(change),
             Self::Root(change) => of_root(change),
+            Self::Login(change) => change.sealed().into_iter().collect(),
             Self::AccessKey(change) => match &**change {
                 AccessKeyChange::Create(_, _, secret) => vec![secret],
                 AccessKeyChange::Revoke(_) => Vec::new(),
@@ -59,6 +60,7 @@ impl Command {
             | Self::AdmitNode { .. }
             | Self::JoinNode { .. }
             | Self::SetStandings { .. }
+            | Self::ApproveMembership { .. }
             | Self::RaiseVersion { .. }
             | Self::ZoneDurable { .. }
             | Self::SetReplicationMode { .. }
@@ -70,6 +72,7 @@ impl Command {
             | Self::AccessPoint(_)
             | Self::MoveNodes { .. }
             | Self::SetTimingProfile { .. }
+            | Self::RenameNode { .. }
             | Self::Binding(_)
             | Self::LogShipped(_)
             | Self::RestoreRecorded { .. }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
 use crate::name::IssuerName;
 use crate::pattern::Glob;
 use crate::record::Record;
-use crate::state::Table;
+use crate::record::stamp::Stamp;
+use crate::state::{Fault, Read, Table};
 
 /// All issuers. Row of the cluster table: `jwt-issuers`.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -22,6 +24,15 @@ pub struct JwtIssuers {
 impl JwtIssuers {
     /// Most issuers of a cluster.
     pub const MAX: usize = 32;
+
+    /// Returns when an issuer was last added, deleted or given other keys; 0 if that was before
+    /// cluster version 23.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn keys_changed_ms(state: &dyn Read, name: &IssuerName) -> Result<UnixMs, Fault> {
+        Ok(Stamp::JwtIssuer.get(state, name)?.unwrap_or(0))
+    }
 
     /// Returns the default instances that the rules give to callers.
     #[must_use]

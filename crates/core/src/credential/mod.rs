@@ -281,4 +281,22 @@ pub enum CredentialRefusal {
     #[error("certificate {0} is revoked; an admin can issue a new one")]
     #[n(3)]
     Revoked(#[n(0)] Serial),
+    /// No such login role.
+    #[error("login role {0} does not exist; see `twinkeep access login-role list`")]
+    #[n(4)]
+    NoLoginRole(#[n(0)] String),
+    /// No such secret id.
+    #[error("the role has no such secret id; see `twinkeep access secret-id list`")]
+    #[n(5)]
+    NoSecretId,
+    /// Another login role would take the same logins.
+    #[error("a login role with this name or role id already exists on the mount; choose another")]
+    #[n(6)]
+    LoginNameTaken,
+    /// The role has a record of this secret id.
+    #[error(
+        "the role already has this secret id, which may have expired; revoke it first, or choose another"
+    )]
+    #[n(7)]
+    SecretIdExists,
 }

@@ -18,7 +18,7 @@ pub(crate) enum Stamp {
     MinDecryption = 2,
     /// A JWT issuer was added, removed or given other keys.
     JwtIssuer = 3,
-    /// The record of a revoked AccessKey or client key was deleted.
+    /// The record of a revoked AccessKey, client key, login role or secret id was deleted.
     Revoked = 4,
     /// A transit key's minimum encryption version changed.
     MinEncryption = 5,

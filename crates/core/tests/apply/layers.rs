@@ -46,6 +46,7 @@ fn imports_point_to_lower_layers() {
         "leadership",
         "lifecycle",
         "list",
+        "login",
         "mount",
         "network",
         "policy",

@@ -288,6 +288,12 @@ impl Coded for Refusal {
             }
             Self::Policy(PolicyRefusal::Lockout) => R::LastAdmin,
             Self::Credential(CredentialRefusal::Revoked(_)) => R::CredentialRevoked,
+            Self::Credential(CredentialRefusal::NoLoginRole(_) | CredentialRefusal::NoSecretId) => {
+                R::NotFound
+            }
+            Self::Credential(
+                CredentialRefusal::LoginNameTaken | CredentialRefusal::SecretIdExists,
+            ) => R::AlreadyExists,
             Self::AccessPoint(refusal) => refusal.reason(),
             Self::Secret(refusal) => refusal.reason(),
             Self::Rotation(refusal) => refusal.reason(),
@@ -366,7 +372,7 @@ impl Coded for InstanceRefusal {
                 R::InstanceState
             }
             Self::Protected(_) => R::DeletionProtected,
-            Self::SameZone(_) | Self::HsmZones(..) => R::InvalidField,
+            Self::SameZone(_) | Self::HsmZones(..) | Self::HsmZone(_) => R::InvalidField,
             Self::AddressesLacking { .. } => R::AddressesExhausted,
             Self::BelowUsage { .. } => R::BelowUsage,
         }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, Rule};
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::login::JwtRole;
 use twinkeep_core::name::CallerName;
 
 use crate::error::Unauthenticated;
@@ -204,6 +205,20 @@ impl<'a> Unverified<'a> {
         ((claims["exp"].as_f64()? * 1000.0) as u64).checked_sub(1)
     }
 
+    /// Checks only the signature and `iss`.
+    pub(crate) fn signed_by<'i>(
+        &self,
+        issuer: &'i JwtIssuer,
+        keys: &KeySet,
+    ) -> Result<Signed<'i>, Unauthenticated> {
+        let claims = keys
+            .candidates(self)
+            .find_map(|key| self.algorithm.signed_claims(self.text, key))
+            .filter(|claims| claims["iss"] == *issuer.issuer)
+            .ok_or(UNTRUSTED)?;
+        Ok(Signed { issuer, claims })
+    }
+
     /// Checks the signature, then the claims.
     ///
     /// # Errors
@@ -214,11 +229,44 @@ impl<'a> Unverified<'a> {
         keys: &KeySet,
         now_ms: UnixMs,
     ) -> Result<Claims, Unauthenticated> {
-        let claims = keys
-            .candidates(self)
-            .find_map(|key| self.algorithm.signed_claims(self.text, key))
-            .filter(|claims| claims["iss"] == *issuer.issuer)
-            .ok_or(UNTRUSTED)?;
+        let signed = self.signed_by(issuer, keys)?;
+        let (claims, expires_ms) = (&signed.claims, signed.check(&issuer.audiences, now_ms)?);
+        let matches = |rule: &&Rule| {
+            rule.claims.iter().all(|(name, pattern)| {
+                texts(claim(claims, name)).any(|text| pattern.matches(&text))
+            })
+        };
+        let rule = issuer
+            .rules
+            .iter()
+            .find(matches)
+            .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
+        let caller = expand(&rule.caller, |name| name_part(claims, name)).ok_or(invalid(
+            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or has a character that is not allowed there, or the name is over 64 characters; an admin can use `{sub|sha256}` in the rule, or give this identity a fixed name with `twinkeep access put-jwt-issuer --rules-file`",
+        ))?;
+        Ok(Claims {
+            caller,
+            default_instance: rule.default_instance,
+            subject: signed.subject(),
+            expires_ms,
+        })
+    }
+}
+
+/// A token that an issuer has signed, and whose claims are still to be checked.
+pub(crate) struct Signed<'a> {
+    issuer: &'a JwtIssuer,
+    claims: Value,
+}
+
+impl Signed<'_> {
+    pub(crate) fn subject(&self) -> String {
+        self.claims["sub"].as_str().unwrap_or_default().chars().take(SUBJECT_CHARS_MAX).collect()
+    }
+
+    /// Checks the times and the audience, and returns the expiry.
+    fn check(&self, audiences: &[String], now_ms: UnixMs) -> Result<UnixMs, Unauthenticated> {
+        let claims = &self.claims;
         let time_ms = |name| {
             claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as u64)
         };
@@ -231,31 +279,24 @@ impl<'a> Unverified<'a> {
         if expires_ms <= now_ms || is_early("nbf") || is_early("iat") {
             return Err(Unauthenticated::TokenExpired);
         }
-        if !texts(claims.get("aud")).any(|audience| issuer.audiences.contains(&audience)) {
+        if !texts(claims.get("aud")).any(|audience| audiences.contains(&audience)) {
             return Err(invalid(
-                "the JWT's `aud` claim has none of the issuer's audiences; request a token for one of them",
+                "the JWT's `aud` claim has none of the issuer's audiences, or at a login the role's; request a token for one of them",
             ));
         }
-        let matches = |rule: &&Rule| {
-            rule.claims.iter().all(|(name, pattern)| {
-                texts(claim(&claims, name)).any(|text| pattern.matches(&text))
-            })
-        };
-        let rule = issuer
-            .rules
-            .iter()
-            .find(matches)
-            .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
-        let caller = expand(&rule.caller, |name| name_part(&claims, name)).ok_or(invalid(
-            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or has a character that is not allowed there, or the name is over 64 characters; an admin can use `{sub|sha256}` in the rule, or give this identity a fixed name with `twinkeep access put-jwt-issuer --rules-file`",
-        ))?;
-        let subject = claims["sub"].as_str().unwrap_or_default();
-        Ok(Claims {
-            caller,
-            default_instance: rule.default_instance,
-            subject: subject.chars().take(SUBJECT_CHARS_MAX).collect(),
-            expires_ms,
-        })
+        Ok(expires_ms)
+    }
+
+    pub(crate) fn check_role(&self, role: &JwtRole, now_ms: UnixMs) -> Result<(), Unauthenticated> {
+        self.check(
+            if role.audiences.is_empty() { &self.issuer.audiences } else { &role.audiences },
+            now_ms,
+        )?;
+        let is_bound = role.claims.iter().all(|(name, patterns)| {
+            texts(claim(&self.claims, name))
+                .any(|text| patterns.iter().any(|one| one.matches(&text)))
+        });
+        is_bound.then_some(()).ok_or(invalid("the JWT's claims do not match the login role; see `twinkeep access login-role describe`"))
     }
 }
 

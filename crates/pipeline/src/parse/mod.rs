@@ -6,6 +6,7 @@ pub mod checksum;
 pub mod database_credential;
 pub mod field;
 pub mod jwt;
+pub mod login_token;
 pub mod page_token;
 pub mod policy_document;
 pub mod policy_line;

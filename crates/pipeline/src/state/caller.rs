@@ -9,8 +9,10 @@ use foldhash::fast::FixedState;
 use twinkeep_core::access::{Permission, PermissionSet, Resource, Rights, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::policy::{CallerPolicy, Class, Decision, Effect, Matched, Request, Subject};
-use twinkeep_core::record::Binding;
+use twinkeep_core::policy::{
+    CallerPolicy, Class, Decision, Effect, Matched, Policy, Request, Subject,
+};
+use twinkeep_core::record::{Binding, Defaults, KeyRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
 
 /// A caller with its roles and policies.
@@ -90,6 +92,15 @@ fn with_patch(all: PermissionSet) -> PermissionSet {
     all.union(may_patch.into_iter().collect())
 }
 
+/// Returns the name under which limits count a caller's calls. Any instance's admin can give a login
+/// role any caller, so the tokens that are confined to an instance must not count as that caller.
+pub(crate) fn account(name: &CallerName, only: Option<InstanceId>) -> CallerName {
+    let Some(instance) = only else { return name.clone() };
+    format!("{instance}.{:x}", FixedState::default().hash_one(name.as_str()))
+        .parse()
+        .expect("it has at most 53 valid characters")
+}
+
 impl Caller {
     /// Derives a caller's rights from its binding.
     pub fn of(binding: Binding) -> Self {
@@ -118,11 +129,39 @@ impl Caller {
         }
     }
 
+    /// Returns the caller with only its access in one instance, and its cluster-wide Denies.
+    pub(super) fn confined(&self, instance: InstanceId, state: &dyn Read) -> Result<Self, Fault> {
+        let (whole, mut binding) = (&self.binding, Binding::empty(self.name.clone()));
+        for grant in &whole.grants {
+            let scope = match grant.scope {
+                Scope::Cluster => None,
+                Scope::Instance(id) => Some(id),
+                Scope::Key(id) => KeyRecord::load(state, &id)?.map(|key| key.instance),
+            };
+            binding.grants.extend((scope == Some(instance)).then_some(*grant));
+        }
+        let attached = &mut binding.attached;
+        for one in &whole.attached.policies {
+            let denies = || one.policy.statements().iter().filter(|one| one.effect == Effect::Deny);
+            if one.scope == instance {
+                attached.policies.push(one.clone());
+            } else if one.scope == InstanceId::CLUSTER && denies().next().is_some() {
+                attached.policies.push(CallerPolicy {
+                    policy: Policy::new(denies().cloned().collect()),
+                    ..one.clone()
+                });
+            }
+        }
+        attached.shared.extend(whole.attached.shared.get_key_value(&instance));
+        attached.defaults = Defaults { instances: vec![instance], pinned: true };
+        Ok(Self { share: FixedState::default().hash_one(instance), ..Self::of(binding) })
+    }
+
     /// Tells whether a role or policy may allow the action on some resource.
     pub fn holds(&self, permission: Permission) -> bool {
         self.rights.hold(permission)
             || self.by_policy.contains(permission)
-            || permission == Permission::GetCallerIdentity
+            || permission.is_universal()
     }
 
     /// Returns the statement that denies an action as a whole. Those on keys and secrets are
@@ -132,7 +171,9 @@ impl Caller {
         permission: Permission,
         source: Option<IpAddr>,
     ) -> Option<Matched<'_>> {
-        if permission.class().has_resource() || permission == Permission::GetCallerIdentity {
+        if permission.class().has_resource()
+            || matches!(permission, Permission::GetCallerIdentity | Permission::RevokeOwnToken)
+        {
             return None;
         }
         self.decide(&Request::new(permission, Subject::Cluster, source)).denied_by

@@ -17,7 +17,7 @@ use twinkeep_pki::text::plain;
 use crate::error::Unauthenticated;
 use crate::limits::RECORDS_CACHED_MAX;
 use crate::metrics::JWKS_FETCHES_TOTAL;
-use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, UNTRUSTED, Unverified};
+use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Signed, UNTRUSTED, Unverified};
 use crate::state::cache::Bounded;
 use crate::state::records::Records;
 
@@ -34,6 +34,9 @@ const REFRESH_WAIT: Duration = Duration::from_millis(500);
 /// Most calls that wait for key sets. They are not authenticated yet, and each holds a permit of
 /// the audit log.
 const WAITERS_MAX: usize = 256;
+const NO_KEYS: Unauthenticated = Unauthenticated::Unverifiable(
+    "this node cannot load the keys of the JWT's issuer; its log says why",
+);
 const FETCH: Limits = Limits { time: Duration::from_secs(3), response_bytes: KEY_SET_BYTES_MAX };
 
 /// A token whose issuer's signature was verified.
@@ -43,7 +46,8 @@ pub struct Verified {
     pub claims: Claims,
     /// The issuer whose key verified it.
     pub issuer: IssuerName,
-    revision: Revision,
+    /// The issuer's revision.
+    pub revision: Revision,
     checked_ms: UnixMs,
 }
 
@@ -134,9 +138,7 @@ impl Jwts {
             all.issuers.iter().filter(|(_, (issuer, _))| issuer.issuer == token.issuer())
         {
             let keys = self.keys(self.slot(name, *revision, all), name, issuer, token).await;
-            let keys = keys.ok_or(Unauthenticated::Unverifiable(
-                "this node cannot load the keys of the JWT's issuer; its log says why",
-            ));
+            let keys = keys.ok_or(NO_KEYS);
             let checked_ms = self.clock.unix_ms();
             match keys.and_then(|keys| token.verify(issuer, &keys, checked_ms)) {
                 Ok(claims) => {
@@ -155,6 +157,23 @@ impl Jwts {
             }
         }
         Err(refusal)
+    }
+
+    /// Verifies the signature of a login's token. The result is not cached: the issuer's rules may
+    /// refuse a token that a role accepts.
+    pub(crate) async fn verify_for<'a>(
+        &self,
+        token: &Unverified<'_>,
+        name: &IssuerName,
+        all: &'a JwtIssuers,
+    ) -> Result<Signed<'a>, Unauthenticated> {
+        let (issuer, revision) = all
+            .issuers
+            .get(name)
+            .filter(|(one, _)| one.issuer == token.issuer())
+            .ok_or(UNTRUSTED)?;
+        let keys = self.keys(self.slot(name, *revision, all), name, issuer, token).await;
+        token.signed_by(issuer, &*keys.ok_or(NO_KEYS)?)
     }
 
     /// Returns the issuer and claims of a token that may have expired, for an audit record. It

@@ -7,6 +7,7 @@ pub mod caller;
 pub(crate) mod client_key;
 pub mod jwts;
 pub(crate) mod keyed_locks;
+pub mod logins;
 pub(crate) mod old_callers;
 pub mod open_keys;
 pub mod orders;
@@ -37,6 +38,7 @@ pub struct Caches {
     pub open_keys: OpenKeys,
     pub(crate) orders: orders::Orders,
     pub(crate) jwts: jwts::Jwts,
+    pub(crate) logins: logins::Logins,
     /// The keys whose use is still to be reported.
     pub usage: UsedKeys,
     /// Recent uses of certificates from an old CA.
@@ -61,6 +63,7 @@ impl Caches {
             records: Records::new(ports, budget),
             open_keys: OpenKeys::new(ports, budget.open_keys),
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
+            logins: logins::Logins::new(Arc::clone(&ports.vault)),
             delivery: Arc::clone(&ports.delivery),
             retries: keyed_locks::KeyedLocks::default(),
             orders: orders::Orders::default(),

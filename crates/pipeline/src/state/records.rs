@@ -18,7 +18,7 @@ use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::access_point::{ClientKey, ClientKeyId, DeletedClientKeys};
 use twinkeep_core::ca::CaRecord;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
-use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
+use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionNumber, ValueId};
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::lifecycle::{AliasTargets, InstanceAlias};
 use twinkeep_core::name::{CallerName, InstanceName};
@@ -48,13 +48,14 @@ const CACHED_VALUE_BYTES_MAX: usize = 2048;
 /// Decoded records of the replicated state. An entry is valid until its record changes.
 pub struct Records {
     control: Arc<dyn ControlPlane>,
-    cluster_version: Cache<ClusterRecord, ClusterVersion>,
+    cluster_version: Cache<ClusterRecord, (ClusterVersion, Incarnation)>,
     rate_limits: Cache<RateLimitsRecord, RateLimits>,
     caller_cas: Cache<CaRecord, CallerCas>,
     keys: Cache<KeyRecord, KeyRecord>,
     versions: Cache<KeyVersionRecord, KeyVersionRecord>,
     instances: Cache<InstanceRecord, InstanceRecord>,
     callers: Cache<Binding, Caller>,
+    confined_callers: Bounded<(CallerName, InstanceId), Cached<Caller>>,
     aliases: Cache<AliasTargets, AliasTargets>,
     network: Cache<Network, Network>,
     access_keys: Cache<AccessKey, AccessKey>,
@@ -164,6 +165,7 @@ impl Records {
             ),
             instances: Bounded::new("instances", RECORDS_CACHED_MAX),
             callers: Bounded::new("callers", RECORDS_CACHED_MAX),
+            confined_callers: Bounded::new("confined_callers", RECORDS_CACHED_MAX),
             aliases: Bounded::with_budget(
                 "aliases",
                 budget.aliases,
@@ -198,9 +200,18 @@ impl Records {
 
     /// Returns the cluster version.
     pub fn cluster_version(&self) -> Result<ClusterVersion, Fault> {
-        let version =
-            self.fetch(&self.cluster_version, &(), |cluster: ClusterRecord| cluster.version)?;
-        Ok(version.map_or(ClusterVersion::FIRST, |version| *version))
+        Ok(self.version_and_incarnation()?.0)
+    }
+
+    pub(super) fn incarnation(&self) -> Result<Incarnation, Fault> {
+        Ok(self.version_and_incarnation()?.1)
+    }
+
+    fn version_and_incarnation(&self) -> Result<(ClusterVersion, Incarnation), Fault> {
+        let both = self.fetch(&self.cluster_version, &(), |cluster: ClusterRecord| {
+            (cluster.version, cluster.incarnation)
+        })?;
+        Ok(both.map_or((ClusterVersion::FIRST, Incarnation::FIRST), |both| *both))
     }
 
     /// Reads the cluster's record. It is not cached.
@@ -354,6 +365,25 @@ impl Records {
         };
         let caller = self.fetch_row(&self.callers, name, Tenant::of_caller, or_empty)?;
         Ok(caller.expect("every row gives a caller"))
+    }
+
+    /// As [`Self::caller`], with only its access in an instance if its token is confined to one.
+    pub fn caller_in(
+        &self,
+        name: &CallerName,
+        only: Option<InstanceId>,
+    ) -> Result<Cached<Caller>, Fault> {
+        let Some(instance) = only else { return self.caller(name) };
+        let id = (name.clone(), instance);
+        if let Some(kept) = self.confined_callers.get(&id).filter(|kept| self.is_current(kept)) {
+            return Ok(kept);
+        }
+        let whole = self.caller(name)?;
+        let value = whole.confined(instance, &*self.control.view())?;
+        let kept =
+            Cached { shared: Arc::new(Shared { value, noted_in: AtomicU32::new(0) }), ..whole };
+        self.confined_callers.insert(id, kept.clone(), Tenant::of(instance));
+        Ok(kept)
     }
 
     /// Returns the tenant whose share of the caches a caller's credentials take. If the store

@@ -7,11 +7,12 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers, Serial};
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, InstanceId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::state::Fault;
 
 use super::bearer::Presented;
+use super::holder::Holder;
 use super::message::AuditFields;
 use super::principal::{Peer, Principal};
 use crate::error::{CallError, Unauthenticated};
@@ -20,6 +21,7 @@ use crate::ports::Freshness;
 use crate::state::Caches;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::jwts::Verified;
+use crate::state::logins::ShortLived;
 use crate::state::records::{Cached, CallerCas, Records};
 
 const UNKNOWN_TOKEN: Unauthenticated =
@@ -43,6 +45,8 @@ pub enum Proof {
     Token(Cached<Credential>),
     /// A JWT, and the issuers that were trusted when it was verified.
     Jwt(Arc<Verified>, Cached<JwtIssuers>),
+    /// A token from a login, or a child token.
+    ShortLived(Arc<ShortLived>),
     /// A request signed with an AccessKey.
     AccessKey(AccessKeyId),
     /// A request signed with a client key.
@@ -108,6 +112,9 @@ impl Authenticated {
         }
         let result = match bearer.id {
             Some(id) => token(bearer, CredentialId::Token(id), &caches.records, now_ms),
+            None if bearer.is_short_lived() => {
+                super::login::short_lived(bearer, peer, caches, now_ms)
+            }
             None => jwt(bearer, caches, now_ms).await,
         };
         match result {
@@ -122,6 +129,16 @@ impl Authenticated {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the instance to which the credential is confined.
+    pub(super) fn instance(&self) -> Option<InstanceId> {
+        if let Proof::ShortLived(token) = &self.proof { token.claims.instance() } else { None }
+    }
+
+    /// Returns the name under which limits count the call.
+    pub(super) fn account(&self) -> &CallerName {
+        if let Proof::ShortLived(token) = &self.proof { &token.account } else { &self.name }
     }
 
     /// Tells whether the credential is still accepted, apart from its expiry.
@@ -139,6 +156,14 @@ impl Authenticated {
             Proof::Jwt(verified, seen) => {
                 records.is_current(seen)
                     || records.jwt_issuers()?.is_some_and(|now| verified.is_trusted_by(&now))
+            }
+            Proof::ShortLived(seen) => {
+                seen.is_current(records) || {
+                    let now = seen.current(records)?;
+                    let [before, after] =
+                        [seen, &now].map(|token| token.role.as_ref().map(|role| &role.token_cidrs));
+                    !now.is_revoked && before == after
+                }
             }
             Proof::AccessKey(id) => records.active_access_key(id)?.is_some(),
             Proof::ClientKey(seen) => {
@@ -171,6 +196,9 @@ impl Authenticated {
     pub(super) fn annotate(&self, fields: &mut AuditFields) {
         match &self.proof {
             Proof::Token(token) => fields.detail("token", token.id),
+            Proof::ShortLived(token) => {
+                Holder::of_short_lived(token, true).annotate(fields);
+            }
             Proof::ClientKey(key) => fields.detail("client-key", key.record.id),
             Proof::Jwt(verified, _) => {
                 fields.detail("jwt-issuer", &verified.issuer);

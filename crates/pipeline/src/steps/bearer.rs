@@ -23,13 +23,21 @@ pub struct Bearer(pub(super) Arc<Presented>);
 pub(super) struct Presented {
     pub(super) text: Zeroizing<String>,
     pub(super) sha256: [u8; 32],
-    /// `None` for a JWT.
+    /// `None` for a JWT or a short-lived token.
     pub(super) id: Option<TokenId>,
     /// The default instance of the JWT's rule, as of its last verification.
     pub(super) default_instance: Mutex<Option<InstanceId>>,
+    /// The instance to which a short-lived token is confined, once its MAC was verified.
+    pub(super) instance: OnceLock<Option<InstanceId>>,
     pub(super) connection: Option<ConnectInfo>,
     /// Set if a front end had it checked in advance, and then discarded the request.
     pub(super) refusal: OnceLock<Unauthenticated>,
+}
+
+impl Presented {
+    pub(super) fn is_short_lived(&self) -> bool {
+        self.text.starts_with(crate::parse::login_token::PREFIX)
+    }
 }
 
 impl Bearer {
@@ -55,6 +63,7 @@ impl Bearer {
             sha256: sha256(text),
             id,
             default_instance: Mutex::default(),
+            instance: OnceLock::new(),
             connection: connection.cloned(),
             refusal: OnceLock::new(),
         })))

@@ -221,17 +221,19 @@ impl AdmittedCall {
         })
     }
 
-    pub(super) fn request<'a>(&self, subject: Subject<'a>) -> Request<'a> {
-        Request::new(self.permission(), subject, self.audit_record.source())
+    pub(super) fn request<'a>(&'a self, subject: Subject<'a>) -> Request<'a> {
+        let vault = self.audit_record.peer.vault_request.as_deref();
+        Request { vault, ..Request::new(self.permission(), subject, self.audit_record.source()) }
     }
 
     pub(super) const fn authorized<R>(&self, resource: R) -> Authorized<'_, R> {
         Authorized { call: self, resource }
     }
 
-    /// Returns the instance whose name the caller connected to. The call reaches nothing else.
+    /// Returns the instance whose name the caller connected to, or to which its token is confined.
+    /// The call reaches nothing else.
     pub fn endpoint_instance(&self) -> Option<InstanceId> {
-        self.audit_record.peer.instance
+        self.audit_record.peer.instance.or(self.authenticated.instance())
     }
 
     /// Authorizes a resource of an instance, notes both in the audit record, and counts a control
@@ -251,7 +253,9 @@ impl AdmittedCall {
             resource if self.is_reached(resource) => {}
             // Only for the cluster: elsewhere, a distinct error would distinguish a missing key
             // from another tenant's.
-            Resource::Cluster => return Err(CallError::InstanceEndpoint),
+            Resource::Cluster if self.authenticated.instance().is_none() => {
+                return Err(CallError::InstanceEndpoint);
+            }
             _ => return Err(CallError::Denied(request.permission)),
         }
         let decision = self.caller.decide(request);
@@ -329,6 +333,21 @@ impl AdmittedCall {
         &self.caller.name
     }
 
+    /// Returns the name under which limits count the call.
+    pub fn account(&self) -> &CallerName {
+        self.authenticated.account()
+    }
+
+    /// Returns the caller with the access that its credential gives it.
+    pub fn access(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Tells whether the caller also has another permission on a subject.
+    pub fn has(&self, permission: Permission, subject: Subject<'_>) -> bool {
+        self.caller.decide(&Request { permission, ..self.request(subject) }).is_allowed()
+    }
+
     /// Returns the caller's roles and policies.
     pub fn binding(&self) -> &Binding {
         &self.caller.binding
@@ -391,7 +410,7 @@ impl AdmittedCall {
     pub async fn may_retry<'a>(&'a self, guard: &mut Option<KeyedGuard<'a, RetryQueue>>) -> bool {
         if guard.is_none() {
             let lock =
-                self.caches.retries.take((self.caller().clone(), self.operation.method.index));
+                self.caches.retries.take((self.account().clone(), self.operation.method.index));
             *guard = timeout_at(self.deadline.into(), lock).await.ok();
         }
         guard.is_some() && Instant::now() < self.deadline
@@ -444,7 +463,10 @@ impl AdmittedCall {
         if records.is_current(&self.caller) {
             return Ok(true);
         }
-        let (now, source) = (records.caller(&self.caller.name)?, self.audit_record.source());
+        let (now, source) = (
+            records.caller_in(&self.caller.name, self.authenticated.instance())?,
+            self.audit_record.source(),
+        );
         let retains = |used: &(Permission, Resource)| now.retains(&self.caller, *used, source);
         Ok(now.holds(self.operation.permission)
             && now.denying_statement(self.operation.permission, source).is_none()

@@ -18,6 +18,7 @@ use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;
 use crate::ports::{ControlPlane, Freshness, KeyCustody, Ports, Reached};
 use crate::steps::AdmittedCall;
+use crate::steps::bearer::sha256;
 use crate::steps::message::Tokened;
 
 /// How often a stale node checks whether it is still stale.
@@ -35,6 +36,8 @@ const INDEXED: &[Permission] = &[
     Permission::DeletePolicy,
     Permission::PutJwtIssuer,
     Permission::DeleteJwtIssuer,
+    Permission::PutLoginRole,
+    Permission::DeleteLoginRole,
     Permission::PutAccessPoint,
     Permission::DeleteAccessPoint,
     Permission::PutAccessPointPolicy,
@@ -159,6 +162,7 @@ impl Changes {
         // ends this epoch.
         let epoch = self.control.epoch()?;
         self.still_allowed(call).await?;
+        call.check_actor()?;
         let is_indexed = INDEXED.contains(&call.permission());
         // `apply` would repeat the earlier outcome too, but the record would claim a new change.
         if is_indexed && let Some(earlier) = Box::pin(self.earlier(call, token.as_ref())).await? {
@@ -252,7 +256,7 @@ impl Changes {
         if token.is_empty() {
             return Ok(None);
         }
-        self.bind_token(call, &token, &bare.encode_to_vec()).map(Some)
+        self.bind_token(call, &token, &zeroize::Zeroizing::new(bare.encode_to_vec())).map(Some)
     }
 
     fn bind_token(
@@ -266,6 +270,11 @@ impl Changes {
             number: token.len() as u64,
             range: "send 16 random bytes, or none",
         })?;
+        // A confined token must not find the outcomes of its caller's requests elsewhere.
+        let exact = call.authenticated.instance().map_or(exact, |only| {
+            let mixed = sha256([*only.as_bytes(), exact].as_flattened());
+            std::array::from_fn(|at| mixed[at])
+        });
         let digest: Digest = self.vault.request_digest(&*self.control.view(), request)?;
         // The same before and after `raise-version`, so that a retry finds its first attempt.
         let operation = call.permission().broader().unwrap_or(call.permission());

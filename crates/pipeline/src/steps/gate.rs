@@ -15,7 +15,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::name::CallerName;
 use twinkeep_proto::v1::method::Method;
-use twinkeep_proto::v1::{ErrorReason, ItemError};
+use twinkeep_proto::v1::{ErrorReason, ItemError, LoginRequest};
 
 use super::audit::PendingRecord;
 use super::authenticate::Authenticated;
@@ -108,7 +108,7 @@ impl Gate {
         &self,
         operation: &'static OperationSpec,
         handler: &H,
-        context: RequestContext,
+        mut context: RequestContext,
         message: O::Request,
     ) -> (RequestId, Result<O::Response, CallError>)
     where
@@ -116,10 +116,18 @@ impl Gate {
         H: Handle<O>,
     {
         let message = Wiped(message);
+        // A login's other credentials, such as an expired token, must not change its outcome.
+        if message.login().is_some() {
+            context.peer =
+                Arc::new(Peer { principal: Principal::Anonymous, ..Peer::clone(&context.peer) });
+        }
         let audit_record = self.new_audit_record(operation.method, operation.audit, context);
         audit_record.annotate(|fields| message.annotate(fields));
         let id = audit_record.request;
-        let result = match self.admit(operation, audit_record, message.min_state_index()).await {
+        let result = match self
+            .admit(operation, audit_record, message.min_state_index(), message.login())
+            .await
+        {
             Ok(call) => {
                 let result = self.run_handler::<O, H>(handler, &call, &message).await;
                 self.finish(&call, result).await
@@ -142,9 +150,9 @@ impl Gate {
         let peer = Arc::clone(&context.peer);
         let audit_record = self.new_audit_record(operation.method, operation.audit, context);
         let id = audit_record.request;
-        match self.admit(operation, audit_record, 0).await {
+        match self.admit(operation, audit_record, 0, None).await {
             Ok(call) => {
-                let permit = self.stream_permits.take(&call.caller.name);
+                let permit = self.stream_permits.take(call.account());
                 let error = permit.as_ref().err();
                 self.attribute(&call, error);
                 if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await
@@ -184,7 +192,7 @@ impl Gate {
         let (items, min_state_index) = O::items(batch);
         let min_state_index =
             items.iter().map(|item| item.min_state_index()).fold(min_state_index, u64::max);
-        let call = match self.admit(O::SPEC, audit_record, min_state_index).await {
+        let call = match self.admit(O::SPEC, audit_record, min_state_index, None).await {
             Ok(call) => call,
             Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
         };
@@ -255,7 +263,10 @@ impl Gate {
         let message = Wiped(message);
         let audit_record = self.new_audit_record(operation.method, operation.audit, context);
         audit_record.annotate(|fields| message.annotate(fields));
-        let call = match self.admit(operation, audit_record, message.min_state_index()).await {
+        let call = match self
+            .admit(operation, audit_record, message.min_state_index(), message.login())
+            .await
+        {
             Ok(call) => call,
             Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
         };
@@ -318,9 +329,11 @@ impl Gate {
         operation: &'static OperationSpec,
         audit_record: PendingRecord,
         min_state_index: u64,
+        login: Option<&LoginRequest>,
     ) -> Result<AdmittedCall, (PendingRecord, CallError)> {
         let deadline = audit_record.deadline;
-        let admitted = self.check_caller(operation, &audit_record, deadline, min_state_index).await;
+        let admitted =
+            self.check_caller(operation, &audit_record, deadline, min_state_index, login).await;
         let CheckedCaller { authenticated, caller, permit, state_index } = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
@@ -355,20 +368,30 @@ impl Gate {
         audit_record: &PendingRecord,
         deadline: Instant,
         min_state_index: u64,
+        login: Option<&LoginRequest>,
     ) -> Result<CheckedCaller, CallError> {
         audit_record.take_permit(&self.audit)?;
-        let authenticated =
-            Authenticated::of(&audit_record.peer, &self.caches, self.cluster, self.clock.unix_ms())
+        let authenticated = match login {
+            Some(login) => Box::pin(self.log_in(login, audit_record)).await,
+            None => {
+                Authenticated::of(
+                    &audit_record.peer,
+                    &self.caches,
+                    self.cluster,
+                    self.clock.unix_ms(),
+                )
                 .await
-                .inspect_err(|error| {
-                    if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
-                        audit_record.annotate(|fields| fields.detail("revoked-credential", id));
-                    }
-                })?;
+            }
+        };
+        let authenticated = authenticated.inspect_err(|error| {
+            if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
+                audit_record.annotate(|fields| fields.detail("revoked-credential", id));
+            }
+        })?;
         let name = &authenticated.name;
         audit_record.set_principal(audit_record.peer.principal(Some(name)));
         audit_record.annotate(|fields| authenticated.annotate(fields));
-        self.check_connection(&audit_record.peer, name)?;
+        self.check_connection(&audit_record.peer, &authenticated)?;
         if is_too_late(operation, audit_record.waited) {
             return Err(CallError::Overloaded);
         }
@@ -381,20 +404,27 @@ impl Gate {
         // Before the wait below, which any authenticated caller can reach.
         let is_counted =
             !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
-        let permit = is_counted.then(|| self.call_permits.take(name)).transpose()?;
+        let permit =
+            is_counted.then(|| self.call_permits.take(authenticated.account())).transpose()?;
         if min_state_index > self.control.applied_index() {
-            self.place_waiting(audit_record, name);
+            self.place_waiting(audit_record, &authenticated);
             let applied = self.control.wait_applied(min_state_index, deadline);
             audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
         }
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();
-        let caller = self.caches.records.caller(name)?;
+        let caller = self.caches.records.caller_in(name, authenticated.instance())?;
         // Before the permission, because a denied write costs a synced audit record.
-        count_for_caller(&self.caches, operation, &caller, &*self.clock)?;
+        count_for_caller(&self.caches, operation, &caller, authenticated.account(), &*self.clock)?;
         if !caller.holds(operation.permission) {
             return Err(CallError::Denied(operation.permission));
         }
+        if let Some(request) = &audit_record.peer.vault_request
+            && caller.binding.refuses_vault_request(operation.permission, request)
+        {
+            return Err(CallError::Denied(operation.permission));
+        }
+        authenticated.check_may_call(operation.permission)?;
         if let Some(statement) =
             caller.denying_statement(operation.permission, audit_record.source())
         {
@@ -411,11 +441,11 @@ impl Gate {
     }
 
     /// Admits only operators on a connection that is over the port's limit.
-    fn check_connection(&self, peer: &Peer, name: &CallerName) -> Result<(), CallError> {
+    fn check_connection(&self, peer: &Peer, sender: &Authenticated) -> Result<(), CallError> {
         let Some(slot) = peer.spare.as_ref().filter(|slot| !slot.try_promote()) else {
             return Ok(());
         };
-        let caller = self.caches.records.caller(name)?;
+        let caller = self.caches.records.caller_in(&sender.name, sender.instance())?;
         let has = |permission| caller.rights.allow(permission, Resource::Cluster);
         if !has(Permission::GetClusterStatus) && !has(Permission::Unseal) {
             return Err(CallError::ConnectionsFull);

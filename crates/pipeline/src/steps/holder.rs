@@ -7,6 +7,7 @@ use twinkeep_audit::Text;
 use twinkeep_audit::call::{self, PrincipalKind, Resource};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::credential::CredentialId;
+use twinkeep_core::login::Source;
 use twinkeep_core::name::{CallerName, IssuerName};
 
 use super::authenticate::stored_token;
@@ -15,6 +16,7 @@ use super::message::AuditFields;
 use super::{Gate, Peer, Principal};
 use crate::error::Unauthenticated;
 use crate::parse::jwt::Claims;
+use crate::state::logins::ShortLived;
 
 const REVOKED: &str = "revoked-credential";
 
@@ -35,17 +37,28 @@ pub(super) struct Holder {
     /// The resources that name the credential.
     pub(super) credential: Vec<Resource>,
     pub(super) evidence: Evidence,
-    /// The cluster stores and limits all other credentials, but an issuer can sign any number.
-    pub(super) is_jwt: bool,
+    /// The cluster stores and limits all credentials except JWTs and short-lived tokens.
+    pub(super) is_unlimited: bool,
 }
 
 impl Holder {
-    fn new(name: &CallerName, is_valid: bool) -> Self {
+    pub(super) fn new(name: &CallerName, is_valid: bool) -> Self {
         let evidence = if is_valid { Evidence::Valid } else { Evidence::Invalid };
-        Self { name: name.clone(), credential: Vec::new(), evidence, is_jwt: false }
+        Self { name: name.clone(), credential: Vec::new(), evidence, is_unlimited: false }
     }
 
-    fn with(mut self, kind: &'static str, id: impl Display) -> Self {
+    /// Names a short-lived token, and the role or credential behind it.
+    pub(super) fn of_short_lived(token: &ShortLived, is_valid: bool) -> Self {
+        let holder = Self { is_unlimited: true, ..Self::new(&token.claims.caller, is_valid) }
+            .with("token", token.id());
+        match &token.claims.source {
+            Source::Role { key, .. } => holder.with("login-role", key),
+            Source::Token { id, .. } => holder.with("parent-token", id),
+            Source::Jwt { issuer, .. } => holder.with("jwt-issuer", &issuer.0),
+        }
+    }
+
+    pub(super) fn with(mut self, kind: &'static str, id: impl Display) -> Self {
         let mut fields = AuditFields::default();
         fields.detail(kind, id);
         self.credential.append(&mut fields.resources);
@@ -73,9 +86,11 @@ impl Holder {
 
     /// Names the credential in a record that does not name it yet.
     pub(super) fn annotate(&self, fields: &mut AuditFields) {
-        let is_missing = |resource: &&Resource| !fields.resources.contains(resource);
-        let missing: Vec<_> = self.credential.iter().filter(is_missing).cloned().collect();
-        fields.resources.extend(missing);
+        for resource in &self.credential {
+            if !fields.resources.contains(resource) {
+                fields.resources.push(resource.clone());
+            }
+        }
     }
 }
 
@@ -97,6 +112,14 @@ impl Gate {
                 let is_valid = facts.valid_at(now_ms / 1000)
                     && records.caller_cas().ok()?.trusts(facts.generation);
                 Holder::new(&name, is_valid).revoked_if(*records.is_revoked(id).ok()?, id)
+            }
+            Principal::Bearer(bearer) if bearer.0.is_short_lived() => {
+                let token = super::login::find(&bearer.0, &self.caches).ok()??;
+                Holder::of_short_lived(
+                    &token,
+                    refusal.or(bearer.0.refusal.get()).is_none() && now_ms < token.expires_ms,
+                )
+                .revoked_if(token.is_revoked, token.id())
             }
             Principal::Bearer(bearer) => {
                 let Some(id) = bearer.0.id.map(CredentialId::Token) else {
@@ -121,7 +144,7 @@ impl Gate {
         let holder = |issuer: &IssuerName, claims: &Claims| {
             *bearer.default_instance.lock() = claims.default_instance;
             let is_valid = refusal.is_none() && now_ms < claims.expires_ms;
-            Holder { is_jwt: true, ..Holder::new(&claims.caller, is_valid) }
+            Holder { is_unlimited: true, ..Holder::new(&claims.caller, is_valid) }
                 .with("jwt-issuer", issuer)
                 .with("jwt-subject", &claims.subject)
         };

@@ -65,9 +65,10 @@ impl<'a> NameScope<'a> {
 
     /// Returns the instances that the connection reaches.
     fn of_endpoint(peer: &'a Peer) -> Self {
-        match peer.instance {
-            Some(_) => Self::Within(peer.instance.as_slice().into()),
-            None => Self::All,
+        match (peer.instance, peer.token_instance()) {
+            (Some(_), _) => Self::Within(peer.instance.as_slice().into()),
+            (None, Some(only)) => Self::Within(vec![only].into()),
+            (None, None) => Self::All,
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use twinkeep_audit::Text;
 use twinkeep_audit::call::{self, PrincipalKind};
 use twinkeep_core::access_key::AccessKeyId;
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, InstanceId};
 use twinkeep_core::name::CallerName;
 use twinkeep_pki::{ConnectInfo, Facts, Identity, SpareSlot};
 
@@ -71,9 +71,11 @@ pub struct Peer {
     /// Its credential.
     pub principal: Principal,
     /// The instance that the TLS handshake named (SNI).
-    pub instance: Option<twinkeep_core::id::InstanceId>,
+    pub instance: Option<InstanceId>,
     /// Set if the connection was opened over the port's limit.
     pub spare: Option<Arc<SpareSlot>>,
+    /// The request, if it was sent to the Vault API.
+    pub vault_request: Option<Arc<twinkeep_core::policy::VaultRequest>>,
 }
 
 impl From<&ConnectInfo> for Peer {
@@ -82,6 +84,7 @@ impl From<&ConnectInfo> for Peer {
             remote: Some(info.remote()),
             instance: info.instance(),
             spare: info.spare().cloned(),
+            vault_request: None,
             principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
         }
     }
@@ -103,6 +106,14 @@ impl Peer {
                 ..self
             },
             _ => self,
+        }
+    }
+
+    /// Returns the instance to which its token is confined. The token must have been checked.
+    pub fn token_instance(&self) -> Option<InstanceId> {
+        match &self.principal {
+            Principal::Bearer(bearer) => *bearer.0.instance.get()?,
+            _ => None,
         }
     }
 

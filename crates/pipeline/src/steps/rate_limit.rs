@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::CallerName;
 
 use super::AdmittedCall;
 use super::operation::{AuditClass, OperationSpec};
@@ -26,12 +27,15 @@ enum ControlCall {
 }
 
 impl ControlCall {
-    /// Returns `None` for the use of keys and secrets, for streams, and for calls that repair a
-    /// node.
+    /// Returns `None` for the use of keys and secrets, for logins and streams, and for calls that
+    /// repair a node.
     fn of(operation: &OperationSpec) -> Option<Self> {
         let permission = operation.permission;
         if permission.uses_key()
-            || matches!(permission, Permission::GenerateRandom | Permission::GetSecretValue)
+            || matches!(
+                permission,
+                Permission::GenerateRandom | Permission::GetSecretValue | Permission::Login
+            )
             || operation.method.server_streaming
         {
             return None;
@@ -49,6 +53,7 @@ pub(super) fn count_for_caller(
     caches: &Caches,
     operation: &OperationSpec,
     caller: &Caller,
+    account: &CallerName,
     clock: &dyn Clock,
 ) -> Result<(), CallError> {
     let Some(call) = ControlCall::of(operation) else { return Ok(()) };
@@ -63,7 +68,7 @@ pub(super) fn count_for_caller(
         ControlCall::Write => (&limiter.caller_writes, limits.caller_writes),
         ControlCall::Read => (&limiter.caller_reads, limits.caller_reads),
     };
-    buckets.take(&caller.name, per_s, clock.elapsed())
+    buckets.take(account, per_s, clock.elapsed())
 }
 
 impl AdmittedCall {

@@ -87,11 +87,14 @@ impl AdmittedCall {
             dependency.check(self, &self.caches.open_keys)?;
             self.caches.usage.note(&dependency.key);
         }
-        // No key grants a grace period for this secret. Random bytes are the exception: they reveal
-        // nothing.
+        // No key grants a grace period for this secret. Random bytes reveal nothing, and a short-lived
+        // token is checked whenever it is used.
         if dependencies.is_empty()
             && self.operation.method.returns_secret
-            && self.operation.permission != Permission::GenerateRandom
+            && !matches!(
+                self.operation.permission,
+                Permission::GenerateRandom | Permission::Login | Permission::CreateChildToken
+            )
         {
             if let Freshness::Stale { age } = self.records().control().freshness() {
                 return Err(CallError::StaleState { age });

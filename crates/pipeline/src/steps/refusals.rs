@@ -107,7 +107,7 @@ impl Window {
             (key.1, key.2) = (None, String::new());
         }
         if counts.len() >= COUNTS_MAX
-            && holder.is_some_and(|holder| holder.is_jwt)
+            && holder.is_some_and(|holder| holder.is_unlimited)
             && !counts.contains_key(&key)
         {
             (key.0, holder) = (Sender::default(), None);
@@ -206,12 +206,12 @@ mod tests {
     #[test]
     fn flood_of_jwts_is_bounded_and_hides_no_stored_credential() {
         let (refusals, instance) = (Refusals::default(), InstanceId::from_bytes([1; 16]));
-        let refuse = |name: &str, is_jwt| {
+        let refuse = |name: &str, is_unlimited| {
             let holder = Holder {
                 name: name.parse().unwrap(),
                 credential: Vec::new(),
                 evidence: Evidence::Invalid,
-                is_jwt,
+                is_unlimited,
             };
             let actor = Actor::cluster(RequestId::from_bytes([0; 16]));
             let mut records = vec![actor.record_at(0, instance, "Encrypt", "UNAUTHENTICATED")];

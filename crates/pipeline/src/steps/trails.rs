@@ -9,10 +9,10 @@ use std::borrow::Cow;
 use twinkeep_audit::call::Decision;
 use twinkeep_core::access::{Class, Permission, PermissionSet, Scope};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterVersion, InstanceRecord};
 
 use super::audit::PendingRecord;
+use super::authenticate::Authenticated;
 use super::holder::{Evidence, Holder};
 use super::message::AuditFields;
 use super::names::{annotate_refused, has_access_to, namespace_candidates};
@@ -74,7 +74,8 @@ impl Gate {
         named: Option<&str>,
     ) -> Option<Cached<InstanceRecord>> {
         let records = &self.caches.records;
-        let caller = records.caller(&self.holder(peer, None)?.name).ok()?;
+        let caller =
+            records.caller_in(&self.holder(peer, None)?.name, peer.token_instance()).ok()?;
         let id = match named.map(str::parse).transpose().ok()? {
             Some(InstanceRef::Id(id)) => id,
             Some(InstanceRef::Name(name)) => records.instance_named(&name).ok()??,
@@ -124,9 +125,9 @@ impl Gate {
 
     /// Chooses the trails for a call that is abandoned or shed while it waits for newer state. That
     /// wait tells the sender that its credential is valid.
-    pub(super) fn place_waiting(&self, record: &PendingRecord, name: &CallerName) {
+    pub(super) fn place_waiting(&self, record: &PendingRecord, sender: &Authenticated) {
         if self.audits_every_request()
-            && let Ok(caller) = self.caches.records.caller(name)
+            && let Ok(caller) = self.caches.records.caller_in(&sender.name, sender.instance())
         {
             let own = self.own_instances(&record.peer, &caller);
             record.set_waiting_trails(own.iter().copied().take(COPIES_MAX).collect());
@@ -154,7 +155,9 @@ impl Gate {
                 .inspect(|holder| record.describe_unauthenticated(holder)),
             _ => self.holder(&record.peer, None),
         };
-        let caller = holder.as_ref().and_then(|holder| records.caller(&holder.name).ok());
+        let caller = holder
+            .as_ref()
+            .and_then(|holder| records.caller_in(&holder.name, record.peer.token_instance()).ok());
         // An overloaded node resolves no names.
         let permission =
             Some(permission).filter(|_| !matches!(error, CallError::Overloaded | CallError::Busy));

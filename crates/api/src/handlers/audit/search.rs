@@ -127,7 +127,7 @@ impl HandleStream<op::SearchAudit> for AuditLog {
         request: &v1::SearchAuditRequest,
     ) -> Result<ResponseStream<op::SearchAudit>, CallError> {
         let filter = filter(call, request)?;
-        let permit = self.searches.take(call.caller())?;
+        let permit = self.searches.take(call.account())?;
         let log = Arc::clone(&self.ports.audit);
         // Calls that have returned may not be synced yet, and a search right after them must find
         // them.

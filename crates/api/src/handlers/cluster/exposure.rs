@@ -14,6 +14,7 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::key::KeyState;
+use twinkeep_core::login::LoginRole;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
 use twinkeep_core::root::{RootRotationRecord, RootState};
 use twinkeep_core::secret::Secret;
@@ -37,11 +38,12 @@ const CHUNK_ROWS: usize = 128;
 /// Reads a chunk of one kind of record. A row gives at most one entry, except the first source's.
 type Source = fn(&Scan<'_>) -> Result<Chunk, Fault>;
 
-const SOURCES: [Source; 10] = [
+const SOURCES: [Source; 11] = [
     jwt_issuers,
     credentials,
     access_keys,
     client_keys,
+    login_roles,
     instances,
     audit_buckets,
     snapshot_bucket,
@@ -50,7 +52,7 @@ const SOURCES: [Source; 10] = [
     cluster_access,
 ];
 /// How many of the first sources a recovery revokes. They are listed only for a planned one.
-const REVOKED_SOURCES: u8 = 4;
+const REVOKED_SOURCES: u8 = 5;
 
 impl Handle<op::ListExposure> for Cluster {
     async fn handle(
@@ -173,6 +175,10 @@ fn advice(kind: Kind) -> (&'static str, &'static str) {
             "The attacker could have created or copied the credential.",
             "Issue a new credential after the switch.",
         ),
+        Kind::LoginRole => (
+            "The attacker could have added or changed the role, or created a secret id.",
+            "Create the role and its secret ids again after the switch.",
+        ),
         Kind::JwtIssuer => (
             "The attacker could have added or changed the issuer.",
             "Add the issuer again after the switch.",
@@ -199,6 +205,12 @@ fn jwt_issuers(scan: &Scan<'_>) -> Result<Chunk, Fault> {
         .flat_map(|all| all.issuers)
         .map(|(name, (one, _))| entry(Kind::JwtIssuer, InstanceId::CLUSTER, name, one.issuer));
     Ok(Chunk { entries: entries.collect(), next: None })
+}
+
+fn login_roles(scan: &Scan<'_>) -> Result<Chunk, Fault> {
+    scan.rows(LoginRole::PREFIX, |LoginRole { key, settings, .. }| {
+        Ok(Some(entry(Kind::LoginRole, key.instance, &key, settings.caller)))
+    })
 }
 
 fn credentials(scan: &Scan<'_>) -> Result<Chunk, Fault> {

@@ -26,7 +26,7 @@ use crate::handlers::convert::durability;
 /// Most bytes of one issuer, so that all of them fit one response.
 const ISSUER_BYTES_MAX: usize = 96 << 10;
 
-fn text(field: &'static str, text: &str) -> Result<String, Invalid> {
+pub(in crate::handlers) fn text(field: &'static str, text: &str) -> Result<String, Invalid> {
     if (1..=512).contains(&text.len()) && !text.chars().any(char::is_control) {
         return Ok(text.to_owned());
     }
@@ -78,7 +78,11 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
         [("issuer.audiences", wire.audiences.len(), 16), ("issuer.rules", wire.rules.len(), 64)]
     {
         check(field, len, max, "give fewer")?;
-        if len == 0 {
+        // An issuer without rules serves only login roles.
+        if len == 0
+            && (field != "issuer.rules"
+                || call.records().cluster_version()? < ClusterVersion::LOGINS)
+        {
             return Err(Invalid::Missing { field, hint: "give at least one" }.into());
         }
     }

@@ -4,6 +4,7 @@ mod certificates;
 mod jwt_issuers;
 mod tokens;
 
+use twinkeep_core::access::{Grant, Permission, Scope};
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Network;
@@ -20,6 +21,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1::{self, CredentialType};
 
 pub(super) use self::certificates::record_issued;
+pub(super) use self::jwt_issuers::text as claim_text;
 use super::convert;
 use super::policies::shown_target;
 
@@ -146,6 +148,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             Proof::Certificate(serial, ..) => (CredentialType::Certificate, serial.to_string()),
             Proof::Token(token) => (CredentialType::Token, token.id.to_string()),
             Proof::Jwt(verified, _) => (CredentialType::Jwt, verified.issuer.to_string()),
+            Proof::ShortLived(token) => (CredentialType::ShortLivedToken, token.id().to_string()),
             Proof::AccessKey(id) => (CredentialType::AccessKey, id.to_string()),
             Proof::ClientKey(key) => (CredentialType::ClientKey, key.record.id.to_string()),
         };
@@ -154,9 +157,23 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             target: Target::Caller(binding.caller.clone(), attached.name.clone()),
         });
         let by_rule = call.rule_default();
+        let sealed = self.ports.cluster.status().sealed;
+        let unseals =
+            |grant: &Grant| grant.scope == Scope::Cluster && grant.role.permits(Permission::Unseal);
+        let seal = match sealed && binding.grants.iter().any(unseals) {
+            true => self.ports.cluster.seal_status(),
+            false => v1::SealStatus::default(),
+        };
         Ok(v1::GetCallerIdentityResponse {
+            sealed: Some(sealed),
+            shares_given: seal.shares_given,
+            shares_needed: seal.shares_needed,
             caller: call.caller().to_string(),
             credential_type: credential_type.into(),
+            login_token: match proof {
+                Proof::ShortLived(token) => Some(super::logins::shown_token(token)),
+                _ => None,
+            },
             credential_id,
             expires_unix_ms: expires_ms.unwrap_or(0),
             grants: binding.grants.iter().map(convert::grant).collect(),

@@ -66,6 +66,10 @@ impl RequestMessage for ErasedRequest {
         self.0.message().annotate(fields);
     }
 
+    fn login(&self) -> Option<&twinkeep_proto::v1::LoginRequest> {
+        self.0.message().login()
+    }
+
     fn wipe(&mut self) {
         self.0.message_mut().wipe();
     }

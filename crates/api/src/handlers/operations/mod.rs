@@ -30,6 +30,7 @@ use super::external::ExternalInstances;
 use super::hsm::Hardware;
 use super::instances::Instances;
 use super::keys::Keys;
+use super::logins::Logins;
 use super::network::Networks;
 use super::objects::EncryptionCounter;
 use super::policies::Policies;
@@ -56,6 +57,7 @@ pub struct Operations {
     connections: Connections,
     policies: Policies,
     credentials: Credentials,
+    logins: Logins,
 }
 
 /// The lookups that a front end needs to authenticate or route a request. They are not audited.
@@ -79,6 +81,7 @@ impl Operations {
             connections: Connections::new(crypto.clone(), &ports),
             policies: Policies::new(&ports),
             credentials: Credentials::new(&ports),
+            logins: Logins::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
             records_https: AtomicBool::new(false),
             access: Access::new(&ports),
@@ -278,6 +281,7 @@ twinkeep_proto::secret_service_rpcs!(route { SECRET to secrets: Secrets, start_e
 twinkeep_proto::database_service_rpcs!(route { DATABASE to connections: Connections, start_erased });
 twinkeep_proto::policy_service_rpcs!(route { POLICY to policies: Policies, start_erased });
 twinkeep_proto::credential_service_rpcs!(route { CREDENTIAL to credentials: Credentials, start_erased });
+twinkeep_proto::login_service_rpcs!(route { LOGIN to logins: Logins, start_erased });
 twinkeep_proto::access_point_service_rpcs!(route { ACCESS_POINT to access_points: AccessPoints, start_erased });
 
 const SERVICES: &[ServiceRpcs] = &[
@@ -295,5 +299,6 @@ const SERVICES: &[ServiceRpcs] = &[
     DATABASE,
     POLICY,
     CREDENTIAL,
+    LOGIN,
     ACCESS_POINT,
 ];

@@ -66,6 +66,11 @@ impl<'a> Branch<'a> {
         self.shared_ms == UnixMs::MAX
     }
 
+    /// Tells whether it once had a record of the point that was created at this time.
+    pub(super) const fn once_had(&self, created_ms: UnixMs) -> bool {
+        created_ms < self.shared_ms
+    }
+
     /// Tells whether it revoked a credential that the point has and that it lacks. Before cluster
     /// version 23 no row says so, and the only evidence is that it once had the credential.
     pub(super) fn has_revoked(
@@ -77,7 +82,7 @@ impl<'a> Branch<'a> {
         let lacks_stamps = point.min(self.cluster.version) < ClusterVersion::BACKUP_HISTORY;
         Ok(self.is_own
             || Stamp::Revoked.get(self.state, id)?.is_some()
-            || (lacks_stamps && created_ms < self.shared_ms))
+            || (lacks_stamps && self.once_had(created_ms)))
     }
 }
 

@@ -15,6 +15,7 @@ use crate::ca::CaRecord;
 use crate::credential::{Credential, JwtIssuer};
 use crate::instance::{Placement, Properties, Settings, Subnet};
 use crate::key::KeyState;
+use crate::login::{LoginRole, RoleSettings, SecretId};
 use crate::network::Network;
 use crate::rate_limit::RateLimitsRecord;
 use crate::record::lifecycle::{KeyRotation, Lifecycle};
@@ -80,6 +81,21 @@ compared! {
         id | created_by | created_ms: ignored,
     }
     JwtIssuer { issuer | audiences | keys | rules: access, ca_pem: access "CAs" }
+    LoginRole {
+        settings: nested,
+        id | is_default: other,
+        key | generation | longest_ttl_s: ignored,
+    }
+    RoleSettings {
+        caller | ttl_s | max_ttl_s | is_periodic | token_cidrs | allows_children: access,
+        method: access "accepted proofs",
+        policy_names | description: other,
+    }
+    SecretId {
+        cidrs: access,
+        description: other,
+        key | id | created_ms | expires_ms | uses_left | needed_ms: ignored,
+    }
     AccessPoint { policies: members, description: other }
     NamedPolicy {
         instance | permissions | resources: access,
@@ -117,6 +133,7 @@ compared! {
         mounts: mounted,
         protected: access "deletion protection",
         secret_defaults: other,
+        mount_descriptions: other,
     }
 
     KeyRecord {
@@ -169,7 +186,8 @@ compared! {
     DatabaseConnection { database: access, instance | name | revision | claims: ignored }
 }
 
-fn each<T: Compare>(found: &mut Found, _: &str, ours: &[T], theirs: &[T]) {
+fn each<T: Compare>(found: &mut Found, name: &str, ours: &[T], theirs: &[T]) {
+    other(found, name, &ours.len(), &theirs.len());
     ours.iter().zip(theirs).for_each(|(ours, theirs)| ours.compare(theirs, found));
 }
 

@@ -18,6 +18,7 @@ use crate::ca::CaRecord;
 use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
 use crate::id::hex_into;
 use crate::key::KeyState::Destroyed;
+use crate::login::{LoginRole, SecretId};
 use crate::name::IssuerName;
 use crate::network::Network;
 use crate::rate_limit::RateLimitsRecord;
@@ -101,6 +102,12 @@ impl Review<'_> {
         self.named("access point", all_definitions::<AccessPoint>)?;
         self.named("access point policy", all_definitions::<NamedPolicy>)?;
         self.named("network rule", all_definitions::<NetworkRule>)?;
+        self.records(LoginRole::PREFIX, role_item)?;
+        for change in self.changes::<SecretId>(SecretId::PREFIX)? {
+            if change.record().is_valid(crate::clock::now_ms(self.branch.state)?) {
+                self.list(&secret_id_item(change.record()), &change, "");
+            }
+        }
         self.named("JWT issuer", issuers)
     }
 
@@ -283,6 +290,14 @@ pub(super) fn credential_item(
         format!("{detail}{}", caller.unwrap_or_default()),
         branch,
     )
+}
+
+pub(super) fn role_item(role: &LoginRole) -> Item {
+    Item::new("login role", &role.key).within(role.key.instance)
+}
+
+pub(super) fn secret_id_item(SecretId { key: (role, accessor), .. }: &SecretId) -> Item {
+    Item::new("secret id", &format!("{accessor} of {role}")).within(role.instance)
 }
 
 pub(super) fn issuers(state: &dyn Read) -> Result<BTreeMap<IssuerName, JwtIssuer>, Fault> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::branch::{Branch, Setting};
 use super::diff::Change::{Added, Changed, Removed};
 use super::diff::changes;
-use super::review::{LOST, credential_item, issuers};
+use super::review::{LOST, credential_item, issuers, role_item, secret_id_item};
 use super::{CarriedOver, Effect, Item};
 use crate::access_key::AccessKey;
 use crate::access_point::ClientKey;
@@ -13,6 +13,7 @@ use crate::apply::{Apply, next_revision};
 use crate::ca::{self, CaSet};
 use crate::clock::UnixMs;
 use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
+use crate::login::{LoginRole, SecretId};
 use crate::name::CallerName;
 use crate::record::stamp::Stamp;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, Pages, Record};
@@ -54,6 +55,7 @@ pub(super) fn apply_again(
         chains.push(revoker.credentials(branch)?);
         revoker.access_keys(branch)?;
         revoker.client_keys(branch)?;
+        revoker.logins(branch)?;
     }
     // Only now, because one incarnation can have revoked a certificate that is valid in another.
     for branch in branches {
@@ -223,6 +225,46 @@ impl Revoker<'_, '_> {
                 let detail = format!("removed (access point {})", key.access_point);
                 let item = Item::new("client key", &key.id).with(Effect::Access, detail, branch);
                 self.note_revocation(item, Some(&key.access_point))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the login roles and secret ids that a branch deleted, and counts its uses of others.
+    fn logins(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
+        for change in changes::<LoginRole>(self.point(), branch.state, LoginRole::PREFIX)? {
+            if let Removed(role) | Changed(role, _) = change
+                && Stamp::Revoked.get(branch.state, &role.id)?.is_some()
+            {
+                self.apply.delete_role(&role)?;
+                self.note_revocation(
+                    role_item(&role).with(Effect::Access, "removed", branch),
+                    Some(&role.settings.caller),
+                )?;
+            }
+        }
+        for change in changes::<SecretId>(self.point(), branch.state, SecretId::PREFIX)? {
+            let (secret, theirs) = match change {
+                Added(_) => continue,
+                Removed(old) => (old, None),
+                Changed(old, new) => (old, Some(new)),
+            };
+            match theirs.filter(|theirs| theirs.id == secret.id) {
+                Some(SecretId { uses_left: Some(left), .. }) if Some(left) < secret.uses_left => {
+                    self.apply.set_uses_left(&secret, left)?
+                }
+                // One that was used up and then removed has no stamp.
+                None if secret.uses_left.is_some() && branch.once_had(secret.created_ms)
+                    || Stamp::Revoked.get(branch.state, &secret.id)?.is_some() =>
+                {
+                    self.apply.revoke_secret_id(&secret)?;
+                    self.carried.applied.push(secret_id_item(&secret).with(
+                        Effect::Access,
+                        "revoked",
+                        branch,
+                    ));
+                }
+                _ => {}
             }
         }
         Ok(())

@@ -5,6 +5,7 @@ mod access_points;
 mod control;
 mod crypto;
 mod details;
+mod logins;
 mod rotation;
 mod secrets;
 
@@ -41,6 +42,11 @@ pub trait RequestMessage: Send + Sync + 'static {
 
     /// Wipes secrets that must not stay in memory after the call.
     fn wipe(&mut self) {}
+
+    /// Returns the request if it is a login, which carries its own credential.
+    fn login(&self) -> Option<&twinkeep_proto::v1::LoginRequest> {
+        None
+    }
 }
 
 /// A request of a change that can carry an idempotency token.

@@ -1,0 +1,239 @@
+//! Issues, renews and revokes short-lived tokens.
+
+use std::time::Duration;
+
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{CredentialChange, CredentialId};
+use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::login::{Claims, Link, LoginChange, SecretId, Source, TTL_S_MAX, Via};
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_pipeline::change::Effect;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::state::logins::ShortLived;
+use twinkeep_pipeline::{AdmittedCall, Handle, INVALID_SECRET_ID, Proof, operation as op};
+use twinkeep_proto::v1;
+
+use super::{Logins, shown_name, strings};
+use crate::handlers::convert::durability;
+use crate::handlers::material::random_id;
+
+/// How long a renewal waits for a leader before it returns the current expiry.
+const RENEWAL_WAIT: Duration = Duration::from_secs(3);
+
+fn first_ttl_s(claims: &Claims) -> u32 {
+    u32::try_from(claims.own.expires_ms.saturating_sub(claims.issued_ms) / 1000)
+        .unwrap_or(TTL_S_MAX)
+}
+
+fn after(at_ms: UnixMs, seconds: u32) -> UnixMs {
+    at_ms + u64::from(seconds) * 1000
+}
+
+fn wrong_credential(problem: &str) -> CallError {
+    Invalid::Text { field: "authorization", problem: problem.to_owned() }.into()
+}
+
+pub(in crate::handlers) fn shown(token: &ShortLived) -> v1::LoginToken {
+    let (claims, role) = (&token.claims, token.role.as_ref());
+    let is_child = claims.role().is_none() || !claims.parents.is_empty();
+    v1::LoginToken {
+        id: token.id().to_string(),
+        caller: claims.caller.to_string(),
+        role: claims.role().map(shown_name),
+        issued_unix_ms: claims.issued_ms,
+        expires_unix_ms: token.expires_ms,
+        max_expires_unix_ms: claims.max_ms.unwrap_or(0),
+        ttl_s: first_ttl_s(claims),
+        periodic: !is_child && role.is_some_and(|role| role.is_periodic),
+        is_child,
+        policy_names: role.map(|role| role.policy_names.clone()).unwrap_or_default(),
+        cidrs: role.map(|role| strings(&role.token_cidrs)).unwrap_or_default(),
+    }
+}
+
+impl Handle<op::Login> for Logins {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        _: &v1::LoginRequest,
+    ) -> Result<v1::LoginResponse, CallError> {
+        // The gate has checked the proof.
+        let (Proof::ShortLived(token), _) = call.credential() else {
+            return Err(INVALID_SECRET_ID.into());
+        };
+        let text = self.key(call)?.issue(&token.claims);
+        if let Source::Role { key, via: Via::Secret(accessor, id), .. } = &token.claims.source {
+            let key = (key.clone(), *accessor);
+            let uses_left = || -> Result<_, CallError> {
+                let secret = SecretId::load(&*self.ports.control.view(), &key)?;
+                Ok(secret.filter(|secret| secret.id == *id).ok_or(INVALID_SECRET_ID)?.uses_left)
+            };
+            if uses_left()?.is_some() {
+                let command = || {
+                    let left = uses_left()?.filter(|left| *left > 0).ok_or(INVALID_SECRET_ID)?;
+                    Ok(LoginChange::UseSecret(key.clone(), *id, left).into())
+                };
+                Box::pin(self.changes.propose_with_retries(call, None, &command)).await?;
+            }
+        }
+        // A node without a leader must be able to serve the client's next call.
+        call.observe(1);
+        Ok(v1::LoginResponse { token: text, details: Some(shown(token)), state_index: 0 })
+    }
+}
+
+/// Returns the source, the parents and the latest expiry of a child of the call's credential.
+fn ancestry(call: &AdmittedCall) -> Result<(Source, Vec<Link>, Option<UnixMs>), CallError> {
+    let (proof, expires_ms) = call.credential();
+    let tenant =
+        call.records().instances_of(call.access())?.first().copied().unwrap_or(InstanceId::CLUSTER);
+    let source = match proof {
+        Proof::ShortLived(parent)
+            if parent.role.as_ref().is_some_and(|role| !role.allows_children) =>
+        {
+            return Err(CallError::NeedsMoreAccess(
+                "this token's login role does not allow child tokens",
+            ));
+        }
+        Proof::ShortLived(parent) => {
+            let Claims { own, source, max_ms, mut parents, .. } = parent.claims.clone();
+            parents.push(own);
+            check(
+                "levels of child tokens",
+                parents.len(),
+                Claims::PARENTS_MAX,
+                "call with an earlier token",
+            )?;
+            return Ok((source, parents, max_ms));
+        }
+        Proof::Token(stored) => match stored.id {
+            CredentialId::Token(id) => Some(Source::Token { id, tenant }),
+            CredentialId::Certificate(_) => None,
+        },
+        Proof::Jwt(jwt, _) => Some(Source::Jwt {
+            issuer: (jwt.issuer.clone(), jwt.revision),
+            tenant,
+            default_instance: jwt.claims.default_instance,
+        }),
+        Proof::Certificate(..) | Proof::AccessKey(_) | Proof::ClientKey(_) => None,
+    };
+    let source =
+        source.ok_or_else(|| wrong_credential("only a token or a JWT can have a child token"))?;
+    Ok((source, Vec::new(), expires_ms))
+}
+
+impl Handle<op::CreateChildToken> for Logins {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::CreateChildTokenRequest,
+    ) -> Result<v1::CreateChildTokenResponse, CallError> {
+        let (source, parents, parent_max_ms) = ancestry(call)?;
+        self.ensure_key(call).await?;
+        let issued_ms = self.ports.clock.unix_ms();
+        let wanted = |seconds| (seconds != 0).then(|| after(issued_ms, seconds));
+        let max_ms = parent_max_ms.into_iter().chain(wanted(request.max_ttl_s)).min();
+        let limits = [wanted(request.ttl_s), max_ms, call.credential().1];
+        let expires_ms = limits.into_iter().flatten().fold(after(issued_ms, TTL_S_MAX), u64::min);
+        let own = Link { id: TokenId::from_bytes(random_id()?), expires_ms };
+        let claims =
+            Claims { own, caller: call.caller().clone(), source, issued_ms, max_ms, parents };
+        let token = self.key(call)?.issue(&claims);
+        call.observe(1);
+        Ok(v1::CreateChildTokenResponse {
+            token,
+            details: Some(shown(&ShortLived::of(claims, call.records())?)),
+            state_index: 0,
+        })
+    }
+}
+
+/// Returns the expiry that a renewal gives a token, if that is worth a write.
+fn extension(token: &ShortLived, wanted_s: u32, now_ms: UnixMs) -> Option<UnixMs> {
+    let role = token.role.as_ref().filter(|_| token.claims.parents.is_empty());
+    let ttl_s = match role {
+        Some(role) if role.is_periodic || wanted_s == 0 => role.ttl_s,
+        None if wanted_s == 0 => first_ttl_s(&token.claims),
+        _ => wanted_s.min(TTL_S_MAX),
+    };
+    // The role's limit may have been lowered since the login.
+    let by_role = role
+        .filter(|role| role.max_ttl_s != 0)
+        .map(|role| after(token.claims.issued_ms, role.max_ttl_s));
+    let limit_ms = token.limit_ms.min(by_role.unwrap_or(UnixMs::MAX));
+    let until_ms = after(now_ms, ttl_s).min(limit_ms);
+    // Many clients renew as soon as they have signed in.
+    let gain_min_ms = if until_ms == limit_ms { 0 } else { u64::from(ttl_s) * 1000 / 20 };
+    (until_ms > token.expires_ms + gain_min_ms).then_some(until_ms)
+}
+
+impl Handle<op::RenewOwnToken> for Logins {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::RenewOwnTokenRequest,
+    ) -> Result<v1::RenewOwnTokenResponse, CallError> {
+        let (Proof::ShortLived(token), _) = call.credential() else {
+            return Err(wrong_credential(
+                "only a token from a login, or a child token, can be renewed",
+            ));
+        };
+        if let Some(until_ms) = extension(token, request.ttl_s, self.ports.clock.unix_ms()) {
+            let extend = async {
+                let command = LoginChange::Extend(token.claims.clone(), until_ms).into();
+                let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
+                self.changes.visible(call, reached).await
+            };
+            match tokio::time::timeout(RENEWAL_WAIT, extend).await {
+                Ok(
+                    Ok(_)
+                    | Err(CallError::Control(_) | CallError::Refused(Refusal::LimitReached { .. })),
+                )
+                | Err(_) => {}
+                Ok(Err(error)) => return Err(error),
+            }
+        }
+        call.observe(1);
+        Ok(v1::RenewOwnTokenResponse {
+            details: Some(shown(&*token.current(call.records())?)),
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::RevokeOwnToken> for Logins {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        _: &v1::RevokeOwnTokenRequest,
+    ) -> Result<v1::RevokeOwnTokenResponse, CallError> {
+        self.changes.cluster_from(ClusterVersion::LOGINS)?;
+        let command = match call.credential().0 {
+            Proof::ShortLived(token) => LoginChange::Revoke(token.claims.clone()).into(),
+            Proof::Token(_) if call.binding().is_cluster_admin() => {
+                return Err(CallError::OwnLockout(
+                    "it revokes a cluster admin's token; run `twinkeep access revoke-token` with another credential",
+                ));
+            }
+            Proof::Token(token) => {
+                CredentialChange::Revoke { id: token.id, details: None, whole_chain: false }.into()
+            }
+            _ => {
+                return Err(wrong_credential(
+                    "only a token can revoke itself; a JWT stays valid until it expires, so sign in with it and use the token",
+                ));
+            }
+        };
+        let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::RevokeOwnTokenResponse {
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

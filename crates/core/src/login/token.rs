@@ -1,0 +1,158 @@
+//! The contents of a short-lived token, and the record of one that was extended or revoked.
+
+use super::RoleKey;
+use crate::clock::UnixMs;
+use crate::id::{Accessor, InstanceId, Revision, TokenId};
+use crate::name::{CallerName, IssuerName};
+use crate::record::Record;
+use crate::state::Table;
+
+/// What a token says. None of it is secret.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Claims {
+    /// Its id and first expiry.
+    #[n(0)]
+    pub own: Link,
+    /// Its caller.
+    #[n(1)]
+    pub caller: CallerName,
+    /// The credential behind it.
+    #[n(2)]
+    pub source: Source,
+    /// When it was issued.
+    #[n(3)]
+    pub issued_ms: UnixMs,
+    /// The time that no renewal passes.
+    #[n(4)]
+    pub max_ms: Option<UnixMs>,
+    /// The short-lived tokens that it descends from, oldest first.
+    #[n(5)]
+    pub parents: Vec<Link>,
+}
+
+/// One token in a chain of parents and children.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Link {
+    /// Its id.
+    #[n(0)]
+    pub id: TokenId,
+    /// When it expires unless it is extended.
+    #[n(1)]
+    pub expires_ms: UnixMs,
+}
+
+/// The credential behind a token.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Source {
+    /// A login.
+    #[n(1)]
+    Role {
+        /// The role's name.
+        #[n(0)]
+        key: RoleKey,
+        /// The role's id and generation.
+        #[n(1)]
+        version: (TokenId, Revision),
+        /// The proof.
+        #[n(2)]
+        via: Via,
+    },
+    /// A stored token.
+    #[n(2)]
+    Token {
+        /// Its id.
+        #[n(0)]
+        id: TokenId,
+        /// See [`Claims::tenant`].
+        #[n(1)]
+        tenant: InstanceId,
+    },
+    /// A JWT that an issuer's rule accepted.
+    #[n(3)]
+    Jwt {
+        /// The issuer and its revision.
+        #[n(0)]
+        issuer: (IssuerName, Revision),
+        /// See [`Claims::tenant`].
+        #[n(1)]
+        tenant: InstanceId,
+        /// The rule's default instance.
+        #[n(2)]
+        default_instance: Option<InstanceId>,
+    },
+}
+
+/// The proof of a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Via {
+    /// A secret id's accessor and id.
+    #[n(1)]
+    Secret(#[n(0)] Accessor, #[n(1)] TokenId),
+    /// A JWT, whose issuer last got other keys at this time.
+    #[n(2)]
+    Jwt(#[n(0)] UnixMs),
+}
+
+impl Claims {
+    /// Most short-lived tokens that one can descend from.
+    pub const PARENTS_MAX: usize = 4;
+
+    /// Returns its role.
+    #[must_use]
+    pub const fn role(&self) -> Option<&RoleKey> {
+        if let Source::Role { key, .. } = &self.source { Some(key) } else { None }
+    }
+
+    /// Returns the only instance in which it works.
+    #[must_use]
+    pub fn instance(&self) -> Option<InstanceId> {
+        self.role().map(|key| key.instance).filter(|id| *id != InstanceId::CLUSTER)
+    }
+
+    /// Returns the instance against whose limits its record counts.
+    #[must_use]
+    pub const fn tenant(&self) -> InstanceId {
+        match &self.source {
+            Source::Role { key, .. } => key.instance,
+            Source::Token { tenant, .. } | Source::Jwt { tenant, .. } => *tenant,
+        }
+    }
+}
+
+/// A token that was extended or revoked. Row of the cluster table: `login-token/`, id.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct TokenState {
+    /// Its id.
+    #[n(0)]
+    pub id: TokenId,
+    /// The instance and caller against whose limits it counts.
+    #[n(1)]
+    pub owner: (InstanceId, CallerName),
+    /// When it expires.
+    #[n(2)]
+    pub expires_ms: UnixMs,
+    /// Whether it is revoked.
+    #[n(3)]
+    pub is_revoked: bool,
+}
+
+impl TokenState {
+    /// Most records of a caller in an instance. Extensions stop at half of this and of
+    /// [`Self::MAX`], so that they leave room for revocations.
+    pub const PER_CALLER_MAX: u64 = 131_072;
+    /// Most records of an instance.
+    pub const MAX: u64 = 524_288;
+}
+
+impl Record for TokenState {
+    const TABLE: Table = Table::Cluster;
+    type Id = TokenId;
+
+    fn row(id: &TokenId) -> Vec<u8> {
+        [b"login-token/".as_slice(), id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.id)
+    }
+}

@@ -1,0 +1,168 @@
+//! Checks short-lived tokens against the replicated state, and caches the results.
+
+use std::sync::Arc;
+
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
+use twinkeep_core::id::TokenId;
+use twinkeep_core::login::{
+    Claims, LoginRole, Method, RoleSettings, SecretId, Source, TokenState, Via, mac_key_id,
+};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{Record, RestoreRecord};
+use twinkeep_core::state::{Fault, RowMark};
+
+use crate::error::CallError;
+use crate::parse::login_token::MacKey;
+use crate::ports::{ControlPlane, KeyCustody};
+use crate::state::cache::Bounded;
+use crate::state::caller::account;
+use crate::state::records::{Records, Stamped};
+use crate::state::tenant::Tenant;
+
+/// Room for about 20,000 tokens.
+const CACHE_BYTES: usize = 32 << 20;
+
+/// An authentic short-lived token, and what the state says about it.
+#[derive(Debug)]
+pub struct ShortLived {
+    /// What it says.
+    pub claims: Claims,
+    /// When it expires, with its extensions.
+    pub expires_ms: UnixMs,
+    /// The time that no renewal can pass now.
+    pub limit_ms: UnixMs,
+    /// Whether it, a parent or the credential behind it is revoked.
+    pub is_revoked: bool,
+    /// Its role, unless that is revoked.
+    pub role: Option<RoleSettings>,
+    /// The name under which limits count its calls.
+    pub(crate) account: CallerName,
+    /// The rows that the other fields depend on.
+    rows: Vec<Stamped>,
+}
+
+impl ShortLived {
+    /// Looks up the state of authentic claims.
+    pub fn of(claims: Claims, records: &Records) -> Result<Self, Fault> {
+        let mut reader = Reader { control: &**records.control(), rows: Vec::new() };
+        let (is_valid, role) = reader.source(&claims.source)?;
+        let (mut is_revoked, mut limit_ms) = (!is_valid, 0);
+        let mut expires_ms = claims.max_ms.unwrap_or(UnixMs::MAX);
+        for link in claims.parents.iter().chain([&claims.own]) {
+            let state = reader.load::<TokenState>(&link.id)?;
+            is_revoked |= state.as_ref().is_some_and(|state| state.is_revoked);
+            limit_ms = expires_ms;
+            expires_ms = limit_ms.min(state.map_or(link.expires_ms, |state| state.expires_ms));
+        }
+        let account = account(&claims.caller, claims.instance());
+        Ok(Self { claims, expires_ms, limit_ms, is_revoked, role, account, rows: reader.rows })
+    }
+
+    /// Returns its id.
+    pub const fn id(&self) -> TokenId {
+        self.claims.own.id
+    }
+
+    /// Returns it as the state is now.
+    pub fn current(self: &Arc<Self>, records: &Records) -> Result<Arc<Self>, Fault> {
+        match self.is_current(records) {
+            true => Ok(Arc::clone(self)),
+            false => Self::of(self.claims.clone(), records).map(Arc::new),
+        }
+    }
+
+    pub(crate) fn is_current(&self, records: &Records) -> bool {
+        self.rows.iter().all(|row| row.holds(&**records.control()))
+    }
+
+    fn heap_bytes(&self) -> usize {
+        let role = self.role.as_ref().and_then(|role| minicbor::to_vec(role).ok());
+        1024 + role.map_or(0, |bytes| 2 * bytes.len())
+    }
+}
+
+/// Reads records, and notes their rows.
+struct Reader<'a> {
+    control: &'a dyn ControlPlane,
+    rows: Vec<Stamped>,
+}
+
+impl Reader<'_> {
+    fn load<R: Record>(&mut self, id: &R::Id) -> Result<Option<R>, Fault> {
+        self.rows.push(Stamped::now(self.control, RowMark::of(R::TABLE, &R::row(id))));
+        R::load(&*self.control.view(), id)
+    }
+
+    /// Returns whether the credential behind a token is valid, and its role.
+    fn source(&mut self, source: &Source) -> Result<(bool, Option<RoleSettings>), Fault> {
+        let (key, version, via) = match source {
+            Source::Role { key, version, via } => (key, version, via),
+            Source::Token { id, .. } => {
+                let token = self.load::<Credential>(&CredentialId::Token(*id))?;
+                return Ok((token.is_some_and(|token| token.revoked_ms.is_none()), None));
+            }
+            Source::Jwt { issuer: (name, revision), .. } => {
+                let now =
+                    self.load::<JwtIssuers>(&())?.and_then(|all| Some(all.issuers.get(name)?.1));
+                return Ok((now == Some(*revision), None));
+            }
+        };
+        let role =
+            self.load::<LoginRole>(key)?.filter(|role| (role.id, role.generation) == *version);
+        let is_valid = match (via, role.as_ref().map(|role| &role.settings.method)) {
+            (Via::Secret(accessor, id), Some(Method::AppRole(_))) => self
+                .load::<SecretId>(&(key.clone(), *accessor))?
+                .is_some_and(|secret| secret.id == *id),
+            (Via::Jwt(keys_ms), Some(Method::Jwt(jwt))) => {
+                // That time changes only together with this row, also when the issuer is deleted.
+                self.rows.push(Stamped::now(
+                    self.control,
+                    RowMark::of(JwtIssuers::TABLE, &JwtIssuers::row(&())),
+                ));
+                JwtIssuers::keys_changed_ms(&*self.control.view(), &jwt.issuer)? == *keys_ms
+            }
+            _ => false,
+        };
+        Ok((is_valid, role.map(|role| role.settings)))
+    }
+}
+
+/// Opens the MAC key; `None` if there is none yet. It is never cached, so a seal leaves no copy.
+pub fn mac_key(vault: &dyn KeyCustody, records: &Records) -> Result<Option<MacKey>, CallError> {
+    let secret = vault.open_access_key(&*records.control().view(), &mac_key_id())?;
+    let Some(secret) = secret else { return Ok(None) };
+    let restore = RestoreRecord::load(&*records.control().view(), &())?.map(|restore| restore.id);
+    Ok(Some(MacKey::new(secret.danger_expose(), records.incarnation()?, restore)))
+}
+
+/// The tokens that were used lately.
+pub(crate) struct Logins {
+    pub(crate) vault: Arc<dyn KeyCustody>,
+    /// By the token's SHA-256.
+    known: Bounded<[u8; 32], Arc<ShortLived>>,
+}
+
+impl Logins {
+    pub(crate) fn new(vault: Arc<dyn KeyCustody>) -> Self {
+        let bytes = |token: &Arc<ShortLived>| token.heap_bytes();
+        Self { vault, known: Bounded::with_budget("short_lived_tokens", CACHE_BYTES, bytes) }
+    }
+
+    /// Returns an authentic token, even if it is revoked or has expired.
+    pub(crate) fn find(
+        &self,
+        text: &str,
+        sha256: &[u8; 32],
+        records: &Records,
+    ) -> Result<Option<Arc<ShortLived>>, CallError> {
+        let claims = match self.known.get(sha256) {
+            Some(known) if known.is_current(records) => return Ok(Some(known)),
+            _ => mac_key(&*self.vault, records)?.and_then(|key| key.verify(text)),
+        };
+        let Some(claims) = claims else { return Ok(None) };
+        let token = Arc::new(ShortLived::of(claims, records)?);
+        self.known.insert(*sha256, Arc::clone(&token), Tenant::of(token.claims.tenant()));
+        Ok(Some(token))
+    }
+}

@@ -1,0 +1,301 @@
+//! Authenticates logins and short-lived tokens, and limits what those can do (ADR 96).
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use twinkeep_core::access::{Class, Permission, Role, Scope};
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{CredentialId, JwtIssuers};
+use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::login::{
+    AuthMount, Claims, JwtRole, Link, LoginRole, Method, SecretId, Selector, Source, Via, admits,
+};
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_proto::v1;
+
+use super::audit::PendingRecord;
+use super::authenticate::{Authenticated, Proof};
+use super::bearer::Presented;
+use super::holder::{Evidence, Holder};
+use super::trails::Attribution;
+use super::{AdmittedCall, Gate, Peer};
+use crate::error::{CallError, Invalid, Unauthenticated};
+use crate::parse::field;
+use crate::parse::jwt::{UNTRUSTED, Unverified};
+use crate::parse::reference::InstanceRef;
+use crate::ports::Freshness;
+use crate::state::Caches;
+use crate::state::logins::{ShortLived, mac_key};
+use crate::state::records::Records;
+
+/// One error for every cause, so that a stranger learns nothing about roles.
+pub const INVALID_SECRET_ID: Unauthenticated = Unauthenticated::Signature(
+    "invalid role or secret ID: one is unknown on this mount, or the secret id has expired or is used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
+);
+const INVALID_JWT: Unauthenticated = Unauthenticated::Signature(
+    "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and name the instance (VAULT_NAMESPACE or --instance)",
+);
+const UNKNOWN: Unauthenticated = Unauthenticated::Signature(
+    "the token is damaged, belongs to another cluster, or predates a restore or recovery; sign in again",
+);
+const OTHER_ADDRESS: Unauthenticated = Unauthenticated::Signature(
+    "the source address is outside the CIDRs of the login role or secret id",
+);
+const OTHER_ENDPOINT: Unauthenticated =
+    Unauthenticated::Signature("the token belongs to another instance than this endpoint");
+
+/// Returns a refusal, unless the credential may be newer than this node's state.
+fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallError {
+    match records.control().freshness() {
+        Freshness::Fresh => refusal.into(),
+        Freshness::Stale { .. } => Unauthenticated::Unverifiable(
+            "this node does not accept the credential and has not heard from a leader; call another node",
+        )
+        .into(),
+    }
+}
+
+fn source(peer: &Peer) -> Option<IpAddr> {
+    peer.remote.map(|remote| remote.ip().to_canonical())
+}
+
+/// Finds an authentic token, and confines its peer to the token's instance.
+pub(super) fn find(
+    bearer: &Presented,
+    caches: &Caches,
+) -> Result<Option<Arc<ShortLived>>, CallError> {
+    let token = caches.logins.find(&bearer.text, &bearer.sha256, &caches.records)?;
+    if let Some(ShortLived { claims, .. }) = token.as_deref() {
+        bearer.instance.get_or_init(|| claims.instance());
+        if let Source::Jwt { default_instance, .. } = claims.source {
+            *bearer.default_instance.lock() = default_instance;
+        }
+    }
+    Ok(token)
+}
+
+/// Authenticates a call with a short-lived token.
+pub(super) fn short_lived(
+    bearer: &Presented,
+    peer: &Peer,
+    caches: &Caches,
+    now_ms: UnixMs,
+) -> Result<Authenticated, CallError> {
+    let token = find(bearer, caches)?.ok_or_else(|| unless_stale(UNKNOWN, &caches.records))?;
+    if token.expires_ms <= now_ms {
+        return Err(Unauthenticated::TokenExpired.into());
+    }
+    accept(token, peer, &caches.records)
+}
+
+fn accept(
+    token: Arc<ShortLived>,
+    peer: &Peer,
+    records: &Records,
+) -> Result<Authenticated, CallError> {
+    if token.is_revoked {
+        return Err(unless_stale(
+            Unauthenticated::Revoked(CredentialId::Token(token.id())),
+            records,
+        ));
+    }
+    if token.role.as_ref().is_some_and(|role| !admits(&role.token_cidrs, source(peer))) {
+        return Err(OTHER_ADDRESS.into());
+    }
+    if token.claims.instance().zip(peer.instance).is_some_and(|(own, endpoint)| own != endpoint) {
+        return Err(OTHER_ENDPOINT.into());
+    }
+    Ok(Authenticated {
+        name: token.claims.caller.clone(),
+        expires_ms: Some(token.expires_ms),
+        proof: Proof::ShortLived(token),
+    })
+}
+
+impl Gate {
+    /// Returns the role that a login selects, without checking its proof.
+    pub fn login_role(&self, request: &v1::LoginRequest, peer: &Peer) -> Option<LoginRole> {
+        role_of(request, peer, &self.caches.records).ok()?
+    }
+
+    /// Tells whether a login would write, because its secret id has a use count.
+    pub fn is_counted_login(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {
+        let records = &self.caches.records;
+        let secret = self.login_role(request, peer).and_then(|role| {
+            let key = mac_key(&*self.caches.logins.vault, records).ok()??;
+            let id = (role.key, key.accessor(role.id, &request.secret_id));
+            SecretId::load(&*records.control().view(), &id).ok()?
+        });
+        secret.is_some_and(|secret| secret.uses_left.is_some())
+    }
+
+    /// Checks the proof in a login. The call then runs with the token that it will return.
+    pub(super) async fn log_in(
+        &self,
+        request: &v1::LoginRequest,
+        record: &PendingRecord,
+    ) -> Result<Authenticated, CallError> {
+        let (records, peer) = (&self.caches.records, &*record.peer);
+        let (present, needed) = (records.cluster_version()?, ClusterVersion::LOGINS);
+        if present < needed {
+            return Err(Refusal::VersionTooLow { present, needed }.into());
+        }
+        let key = mac_key(&*self.caches.logins.vault, records)?;
+        let jwt = Some(request.jwt.trim())
+            .filter(|jwt| !jwt.is_empty())
+            .map(Unverified::parse)
+            .transpose()?;
+        let unknown =
+            || unless_stale(if jwt.is_some() { INVALID_JWT } else { INVALID_SECRET_ID }, records);
+        let (role, key) = role_of(request, peer, records)?.zip(key).ok_or_else(unknown)?;
+        note_role(record, &role);
+        let via = match (&role.settings.method, &jwt) {
+            (Method::AppRole(app), None) => {
+                let accessor = key.accessor(role.id, &request.secret_id);
+                let secret =
+                    SecretId::load(&*records.control().view(), &(role.key.clone(), accessor))?;
+                record.annotate(|fields| fields.detail("secret-id", accessor));
+                let secret = secret
+                    .filter(|secret| secret.is_valid(self.clock.unix_ms()))
+                    .ok_or_else(unknown)?;
+                if !admits(&app.secret_cidrs, source(peer)) || !admits(&secret.cidrs, source(peer))
+                {
+                    return Err(OTHER_ADDRESS.into());
+                }
+                Via::Secret(accessor, secret.id)
+            }
+            (Method::Jwt(wanted), Some(jwt)) => {
+                drop(key);
+                self.check_jwt(wanted, jwt, record).await?.ok_or_else(unknown)?
+            }
+            _ => return Err(unknown()),
+        };
+        let (LoginRole { key, id, generation, settings, .. }, issued_ms) =
+            (role, self.clock.unix_ms());
+        let after = |seconds| issued_ms + u64::from(seconds) * 1000;
+        let mut random = [0; 16];
+        twinkeep_crypto::random::fill(&mut random)?;
+        let claims = Claims {
+            own: Link { id: TokenId::from_bytes(random), expires_ms: after(settings.ttl_s) },
+            caller: settings.caller,
+            source: Source::Role { key, version: (id, generation), via },
+            issued_ms,
+            max_ms: (settings.max_ttl_s != 0).then(|| after(settings.max_ttl_s)),
+            parents: Vec::new(),
+        };
+        accept(Arc::new(ShortLived::of(claims, records)?), peer, records)
+    }
+
+    /// Returns `None` unless the role's issuer has signed the JWT.
+    async fn check_jwt(
+        &self,
+        role: &JwtRole,
+        jwt: &Unverified<'_>,
+        record: &PendingRecord,
+    ) -> Result<Option<Via>, CallError> {
+        let records = &self.caches.records;
+        // First, so that keys that are replaced meanwhile give a token that is already revoked.
+        let keys_ms = JwtIssuers::keys_changed_ms(&*records.control().view(), &role.issuer)?;
+        let Some(all) = records.jwt_issuers()? else { return Ok(None) };
+        let signed = match self.caches.jwts.verify_for(jwt, &role.issuer, &all).await {
+            Err(refusal) if refusal == UNTRUSTED => return Ok(None),
+            result => result?,
+        };
+        record.annotate(|fields| {
+            fields.detail("jwt-issuer", &role.issuer);
+            fields.detail("jwt-subject", signed.subject());
+        });
+        signed.check_role(role, self.clock.unix_ms())?;
+        Ok(Some(Via::Jwt(keys_ms)))
+    }
+}
+
+fn role_of(
+    request: &v1::LoginRequest,
+    peer: &Peer,
+    records: &Records,
+) -> Result<Option<LoginRole>, CallError> {
+    let given = [&request.role_id, &request.secret_id, &request.role, &request.jwt];
+    let (selector, default) = match given.map(|text| !text.trim().is_empty()) {
+        [true, true, false, false] => {
+            (Selector::Id(field::parse("role_id", &request.role_id)?), "approle")
+        }
+        [false, false, true, true] => (Selector::Name(field::parse("role", &request.role)?), "jwt"),
+        _ => {
+            return Err(Invalid::Missing {
+                field: "the proof",
+                hint: "give role_id and secret_id, or role and jwt",
+            }
+            .into());
+        }
+    };
+    let mount: AuthMount =
+        field::parse("mount", if request.mount.is_empty() { default } else { &request.mount })?;
+    let scope = match field::optional("instance_id", &request.instance_id)? {
+        None => peer.instance.or(Some(InstanceId::CLUSTER)),
+        Some(InstanceRef::Id(id)) => Some(id),
+        Some(InstanceRef::Name(name)) => records.instance_named(&name)?,
+    };
+    let Some(scope) = scope else { return Ok(None) };
+    Ok(LoginRole::find(&*records.control().view(), scope, &mount, &selector)?)
+}
+
+/// Puts a login in its role's trail. If it is refused, it has the role's own budget of records.
+fn note_role(record: &PendingRecord, role: &LoginRole) {
+    let holder = Holder::new(&role.settings.caller, false).with("login-role", &role.key);
+    record.annotate(|fields| {
+        fields.instance = Some(role.key.instance);
+        holder.annotate(fields);
+    });
+    let holder = Holder { evidence: Evidence::Unverified, ..holder };
+    record.set_attribution(Attribution { holder, foreign: Vec::new() });
+}
+
+impl Authenticated {
+    /// Keeps a role's token from obtaining a credential that would outlive it.
+    pub(super) fn check_may_call(&self, permission: Permission) -> Result<(), CallError> {
+        use Permission as P;
+        let creates_credential = matches!(
+            permission,
+            P::IssueCallerCertificate
+                | P::CreateToken
+                | P::CreateAccessKey
+                | P::CreateClientKey
+                | P::PutJwtIssuer
+                | P::PutLoginRole
+                | P::CreateSecretId
+        );
+        match &self.proof {
+            Proof::ShortLived(token) if creates_credential && token.role.is_some() => {
+                Err(CallError::NeedsMoreAccess(
+                    "a token from a login cannot create credentials, login roles or issuers; call with a certificate or a stored token",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl AdmittedCall {
+    /// Refuses a confined token's write if `apply` would credit its caller with roles from outside
+    /// the instance.
+    pub(super) fn check_actor(&self) -> Result<(), CallError> {
+        let class = self.operation.permission.class();
+        if self.authenticated.instance().is_none() || class == Class::Basic {
+            return Ok(());
+        }
+        let whole = self.records().caller(self.caller())?;
+        let mut outside =
+            whole.binding.grants.iter().filter(|grant| !self.binding().grants.contains(grant));
+        if outside.any(|grant| {
+            grant.scope == Scope::Cluster
+                || grant.role == Role::Admin && class == Class::Administrative
+        }) {
+            return Err(CallError::NeedsMoreAccess(
+                "this login role's caller has roles outside the instance, so its tokens cannot make this change; give the role a caller of its own",
+            ));
+        }
+        Ok(())
+    }
+}
