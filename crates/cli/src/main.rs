@@ -90,6 +90,10 @@ enum Command {
     Status,
     /// Show your caller name, roles and policies. The same as `access whoami`.
     Whoami,
+    /// Sign in with an AppRole or a JWT, and store the token in the context.
+    Login(access::login::Login),
+    /// Revoke the token that you call with, and its child tokens.
+    Logout,
     /// Create and manage keys.
     #[command(subcommand)]
     Key(key::Key),
@@ -202,6 +206,8 @@ async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
     let command = Box::pin(invocation.resolve()).await?;
     match command {
         Command::Status => return cluster::Cluster::STATUS.run(context).await,
+        Command::Login(login) => login.run(context).await?,
+        Command::Logout => access::login::logout(context).await?,
         Command::Whoami => access::Access::WHOAMI.run(context).await?,
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,

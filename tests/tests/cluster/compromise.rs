@@ -278,9 +278,13 @@ async fn start() -> anyhow::Result<Cluster> {
         "printf old | twinkeep secret create db
          echo kept | twinkeep crypto encrypt --key $KEY -o ciphertext
          twinkeep --as admin access create-token admin -o admin.token
+         twinkeep --as admin access login-role put approle/old --role-id old --caller admin --cluster-wide
+         twinkeep --as admin access secret-id create approle/old --cluster-wide -o old.secret-id
          twinkeep --as admin access create-access-key app --secret-file old.secret --output json >old.json",
     )?;
     cluster.until_caught_up().await?;
+    cluster
+        .succeeds("twinkeep login --role-id old --secret-id-file old.secret-id -o login.token")?;
     Ok(cluster)
 }
 
@@ -290,8 +294,9 @@ fn recover(cluster: &Cluster, nodes: &[&Node], stolen: &Stolen) -> anyhow::Resul
     let ceremony = Ceremony::rotate_root(cluster, "recovery")
         .with("--compromised --admin alice --passphrase-file new-passphrase");
     ceremony.prepare()?;
-    cluster
-        .succeeds("grep ^token recovery/will-stop.txt; grep ^access-key recovery/will-stop.txt")?;
+    cluster.succeeds(
+        "for kind in token access-key login-role; do grep ^$kind recovery/will-stop.txt; done",
+    )?;
 
     let witness = cluster.node("w")?;
     until_applied(nodes)?;
@@ -325,6 +330,12 @@ fn check_credentials(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<()> {
         eventually(|| cluster.succeeds(&format!("{ALICE} {at}")))?;
         let twinkeep = "twinkeep --root recovery/endpoint-root.pem";
         cluster.fails(&format!("{twinkeep} --token-file admin.token {at}"), 3, "revoked")?;
+        cluster.fails(&format!("{twinkeep} --token-file login.token {at}"), 3, "sign in again")?;
+        cluster.fails(
+            &format!("{twinkeep} login --role-id old --secret-id-file old.secret-id -o -"),
+            3,
+            "invalid role",
+        )?;
         for name in ["admin", "app", "forged"] {
             let files =
                 format!("--certificate callers/{name}.pem --private-key callers/{name}.key");

@@ -29,6 +29,7 @@ mod json_api;
 mod kubernetes;
 mod leadership;
 mod lifecycle;
+mod logins;
 mod membership;
 mod minio;
 mod observability;

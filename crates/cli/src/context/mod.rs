@@ -186,7 +186,20 @@ impl Context {
         &self,
         node_keys: Option<Vec<[u8; 32]>>,
     ) -> anyhow::Result<(Client, Vec<String>)> {
+        self.build(self.overlaid(self.load(self.context.as_deref())?.1), node_keys)
+    }
+
+    /// Creates a client without the configured credential, which may be missing or have expired.
+    pub(crate) fn anonymous_client(&self) -> anyhow::Result<Client> {
         let config = self.overlaid(self.load(self.context.as_deref())?.1);
+        Ok(self.build(Config { certificate: None, token_file: None, ..config }, None)?.0)
+    }
+
+    fn build(
+        &self,
+        config: Config,
+        node_keys: Option<Vec<[u8; 32]>>,
+    ) -> anyhow::Result<(Client, Vec<String>)> {
         if config.endpoints.is_empty() {
             bail!(
                 "no cluster is configured: start one with `twinkeep dev up`, add one with \

@@ -5,7 +5,7 @@ use clap::Command;
 /// A parent command, the subject of a heading, and the commands under that heading. Commands that
 /// are not listed appear under "Other commands".
 const GROUPS: &[(&str, &str, &str)] = &[
-    ("twinkeep", "Basic", "setup login status whoami context console"),
+    ("twinkeep", "Basic", "setup login logout status whoami context console"),
     ("twinkeep", "Key and secret", "key alias encrypt decrypt rewrap crypto secret database"),
     ("twinkeep", "Team and application", "instance access access-point network agent migrate"),
     ("twinkeep", "Operations", "doctor backup audit cluster zone operator init"),
@@ -19,8 +19,16 @@ const GROUPS: &[(&str, &str, &str)] = &[
         "Certificate",
         "issue-certificate renew-certificate list-certificates revoke-certificate",
     ),
-    ("twinkeep access", "Token", "create-token list-tokens revoke-token"),
-    ("twinkeep access", "Login", "login-role put-jwt-issuer list-jwt-issuers delete-jwt-issuer"),
+    (
+        "twinkeep access",
+        "Token",
+        "create-token list-tokens revoke-token renew-token create-child-token",
+    ),
+    (
+        "twinkeep access",
+        "Login",
+        "login-role secret-id put-jwt-issuer list-jwt-issuers delete-jwt-issuer",
+    ),
     ("twinkeep access", "AccessKey", "create-access-key list-access-keys revoke-access-key"),
     ("twinkeep instance", "Basic", "create list describe rename tag untag upgrade renew"),
     ("twinkeep instance", "Network", "enable associate-vpc dissociate-vpc"),

@@ -51,9 +51,12 @@ impl Invocation {
         let has_flag = self.arguments.iter().any(|(one, _)| one.get_long() == Some("instance"));
         has_flag
             && match self.group() {
-                "secret" | "database" => true,
+                "secret" | "database" | "login" => true,
                 "key" | "alias" => self.values("KEY").next().is_none(),
-                "access" => self.has("secret_name"),
+                "access" => {
+                    self.has("secret_name")
+                        || matches!(self.path[1].as_str(), "login-role" | "secret-id")
+                }
                 _ => false,
             }
     }

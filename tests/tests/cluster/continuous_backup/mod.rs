@@ -7,6 +7,7 @@ mod completeness;
 mod damage;
 mod history;
 mod incident;
+mod logins;
 mod partial_history;
 mod point;
 mod region_loss;

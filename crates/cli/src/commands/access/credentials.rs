@@ -12,6 +12,7 @@ use twinkeep_core::credential::Serial;
 use twinkeep_pki::{PrivateKey, input, pem};
 
 use super::Grant;
+use super::credential_file::{check_writable, write_secret};
 use super::defaults::Defaults;
 use super::outcome::outcome;
 use super::policies::Holder;
@@ -22,7 +23,7 @@ use crate::ui::duration;
 use crate::ui::effect::PendingNodes;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
-use crate::ui::output::{Show, columns, is_stream, named_file, replace, show, shown, time};
+use crate::ui::output::{Show, columns, named_file, replace, show, shown, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -141,15 +142,7 @@ impl Command {
             }
             Self::CreateToken { caller, ttl, description, out } => {
                 let out = named_file(out.as_deref());
-                if let Some(path) = out.filter(|path| !is_stream(path)) {
-                    // The token cannot be fetched again, so the directory is tested first.
-                    tempfile::tempfile_in(
-                        path.parent()
-                            .filter(|folder| *folder != Path::new(""))
-                            .unwrap_or(Path::new(".")),
-                    )
-                    .with_context(|| format!("cannot write {}", shown(path)))?;
-                }
+                out.map(check_writable).transpose()?;
                 let response = client
                     .create_token(v1::CreateTokenRequest {
                         caller,
@@ -160,7 +153,7 @@ impl Command {
                     .await?;
                 let credential = View::of(response.credential.unwrap_or_default());
                 if let Some(path) = out {
-                    replace(path, format!("{}\n", response.token).as_bytes(), 0o600)
+                    write_secret(path, &response.token)
                         .with_context(|| format!("token {} is lost; revoke it", credential.id))?;
                 }
                 show(

@@ -54,6 +54,9 @@ pub(crate) struct Put {
     /// Map each service account to the caller NAME.NAMESPACE.ACCOUNT.
     #[arg(long, group = "mapping")]
     kubernetes: bool,
+    /// Accept its JWTs only at logins, as login roles say.
+    #[arg(long, group = "mapping", conflicts_with_all = ["claims", "default_instance"])]
+    logins_only: bool,
     /// Map tokens to this caller. {CLAIM} is replaced by a claim's value, as in `oidc.{sub}`. `{sub|sha256}` gives a valid name for any subject.
     #[arg(long, group = "mapping", value_name = "TEMPLATE")]
     caller: Option<String>,
@@ -68,7 +71,7 @@ pub(crate) struct Put {
     default_instance: Option<String>,
 }
 
-fn claim(text: &str) -> Result<v1::JwtClaim, &'static str> {
+pub(super) fn claim(text: &str) -> Result<v1::JwtClaim, &'static str> {
     let (name, pattern) =
         text.split_once('=').ok_or("write CLAIM=PATTERN, as in repository_id=456789")?;
     Ok(v1::JwtClaim { name: name.to_owned(), pattern: pattern.to_owned() })
@@ -94,6 +97,7 @@ impl Put {
             );
         }
         let rules = match (self.rules_file, self.caller) {
+            _ if self.logins_only => Vec::new(),
             (Some(path), _) => parse_rules(&text(&path)?)
                 .map_err(|problem| Usage(format!("--rules-file: {problem}")))?,
             (None, caller) => {

@@ -2,11 +2,15 @@
 
 mod access_keys;
 mod access_points;
+mod credential_file;
 mod credentials;
 mod defaults;
 mod jwt_issuers;
+pub(crate) mod login;
+mod login_roles;
 mod outcome;
 mod policies;
+mod secret_ids;
 pub(crate) mod vault_file;
 pub(crate) mod vault_policy;
 mod who_can;
@@ -51,6 +55,14 @@ pub(crate) enum Access {
     Credentials(credentials::Command),
     #[command(flatten)]
     JwtIssuers(jwt_issuers::Command),
+    /// Manage the roles with which applications sign in for short-lived tokens.
+    #[command(subcommand)]
+    LoginRole(login_roles::Command),
+    /// Manage the secret ids of AppRoles.
+    #[command(subcommand)]
+    SecretId(secret_ids::Command),
+    #[command(flatten)]
+    OwnToken(login::Command),
     #[command(flatten)]
     Keys(access_keys::Command),
 }
@@ -146,6 +158,9 @@ impl Access {
             Self::WhoCan(command) => return command.run(&client, context.format()).await,
             Self::Credentials(command) => return command.run(&client, context).await,
             Self::JwtIssuers(command) => return command.run(&client, context.format()).await,
+            Self::LoginRole(command) => return command.run(&client, context.format()).await,
+            Self::SecretId(command) => return command.run(&client, context.format()).await,
+            Self::OwnToken(command) => return command.run(&client, context.format()).await,
             Self::Revoke(revoke) => return revoke.run(context, &client).await,
             Self::SetDefaultInstances(set) => return set.run(&client, context.format()).await,
             Self::List => all(&client).await?,

@@ -10,8 +10,14 @@ use twinkeep_client::{Client, Error, v1};
 use crate::ui::output::{Show, columns, plain, time};
 
 /// The kinds that a recovery revokes.
-const REVOKED: [Kind; 5] =
-    [Kind::Certificate, Kind::Token, Kind::AccessKey, Kind::ClientKey, Kind::JwtIssuer];
+const REVOKED: [Kind; 6] = [
+    Kind::Certificate,
+    Kind::Token,
+    Kind::AccessKey,
+    Kind::ClientKey,
+    Kind::JwtIssuer,
+    Kind::LoginRole,
+];
 
 #[derive(Serialize)]
 pub(super) struct Exposure {
