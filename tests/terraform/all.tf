@@ -180,6 +180,16 @@ resource "twinkeep_default_instances" "reports" {
   instance_ids = var.changed ? [twinkeep_instance.software.id, twinkeep_instance.external.id] : [twinkeep_instance.external.id]
 }
 
+resource "twinkeep_login_role" "reports" {
+  instance_id     = twinkeep_instance.software.id
+  mount           = "apps/approle"
+  name            = "reports"
+  caller          = "reports"
+  periodic        = var.changed
+  secret_id_uses  = var.changed ? null : 5
+  secret_id_cidrs = ["10.0.0.0/8"]
+}
+
 resource "twinkeep_policy" "caller" {
   for_each    = { cluster = null, instance = twinkeep_instance.software.id }
   caller      = "billing"

@@ -8,6 +8,7 @@ mod default_instances;
 mod fields;
 pub(crate) mod instance;
 pub(crate) mod key;
+mod login_role;
 pub(crate) mod network;
 mod policy;
 mod role_binding;
@@ -37,6 +38,7 @@ pub(crate) const ALL: &[(&str, &dyn Resource)] = &[
     ("twinkeep_secret_rotation", &secret_rotation::SecretRotation),
     ("twinkeep_role_binding", &role_binding::RoleBinding),
     ("twinkeep_policy", &policy::Policy),
+    ("twinkeep_login_role", &login_role::LoginRole),
     ("twinkeep_default_instances", &default_instances::DefaultInstances),
 ];
 
