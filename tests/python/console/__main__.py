@@ -9,6 +9,7 @@ import guards
 import health
 import instances
 import languages
+import logins
 import lists
 import overview
 import resources
@@ -30,6 +31,7 @@ STEPS = [
     resources.access_is_granted_checked_and_revoked,
     resources.actions_are_audited_and_exported,
     resources.access_point_gets_a_client_key,
+    logins.application_signs_in_with_a_new_role,
     lists.keys_are_sorted_counted_and_paged_both_ways,
     application.application_gets_only_the_chosen_access,
     guards.foreign_requests_change_nothing,

@@ -179,6 +179,7 @@ access-role-revoked-partly = `{ $caller }` does not have this role now, but stil
 CREDENTIAL_TYPE_CERTIFICATE = Certificate
 CREDENTIAL_TYPE_TOKEN = Token
 CREDENTIAL_TYPE_JWT = JWT
+CREDENTIAL_TYPE_SHORT_LIVED_TOKEN = Short-lived token
 CREDENTIAL_TYPE_ACCESS_KEY = AccessKey
 CREDENTIAL_TYPE_CLIENT_KEY = Client key
 

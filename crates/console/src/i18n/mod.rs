@@ -43,6 +43,7 @@ const CATALOGS: [&str; 2] = catalogs!(
     "connect",
     "instances",
     "keys",
+    "logins",
     "networks",
     "operations",
     "overview",

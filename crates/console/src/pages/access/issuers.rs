@@ -101,7 +101,7 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
                 "operations-rules-hint",
                 example = r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}", "default_instance": "main"}]"#
             ))
-            .values((!old.rules.is_empty()).then(|| rules_json(old)))
+            .values((!old.name.is_empty()).then(|| rules_json(old)))
             .required(),
     ]
 }

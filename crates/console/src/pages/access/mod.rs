@@ -8,6 +8,7 @@ pub(super) mod editor;
 mod effect;
 pub(super) mod get;
 pub(super) mod issuers;
+pub(super) mod logins;
 pub(super) mod policies;
 pub(super) mod roles;
 pub(super) mod who_can;
@@ -28,6 +29,7 @@ fn page(r: &Request<'_>, path: &str, action: Option<Action>, cards: Vec<Card>) -
         (t!("access-callers"), "access"),
         (t!("access-policies"), "access/policies"),
         (t!("access-credentials"), "access/credentials"),
+        (t!("logins"), "access/logins"),
         (t!("access-jwt-issuers"), "access/issuers"),
         (t!("access-points"), "access/points"),
         (t!("access-your-access"), "access/me"),
