@@ -70,6 +70,7 @@ cells! {
     "openapi" "Encrypt over Alibaba's OpenAPI, beside unary gRPC" alibaba_openapi::run;
     "compat-aws" "Encrypt over the AWS KMS API, beside unary gRPC" aws::run;
     "compat-vault" "transit encrypt and KV read over the Vault API, beside Vault with file audit" vault::same_api;
+    "logins" "AppRole logins beside Vault with file audit, and calls with short-lived and stored tokens" vault::logins;
     "stream" "one bidirectional stream" stream::run;
     "batch" "batches of 100 × 32 B beside the bare envelope" batch::run;
     "sign" "signatures and data keys, beside the bare library" sign::run;

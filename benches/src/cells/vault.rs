@@ -73,3 +73,48 @@ pub(super) async fn same_api(bench: &mut Bench) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+/// Compares AppRole logins with Vault's, and calls with their token with those with a stored token.
+pub(super) async fn logins(bench: &mut Bench) -> anyhow::Result<()> {
+    let Some(program) = program()? else { return Ok(()) };
+    let vault = Vault::start(&program, bench.folder.path(), true).await?;
+    vault.add_app_role().await?;
+    let (stored, load, cluster) = (node(bench).await?, Load::Unary(64), bench.nodes.cluster());
+    cluster.succeeds(&format!(
+        "echo {} >secret-id; admin='twinkeep --as admin access'
+        $admin login-role put approle/load --role-id load --caller load --instance main
+        $admin secret-id create approle/load --instance main --from-file secret-id",
+        vault::SECRET_ID
+    ))?;
+    cluster.until_caught_up().await?;
+    let token = cluster.succeeds("twinkeep login --role-id load --secret-id-file secret-id -o load.token >&2; cat load.token")?;
+    let short_lived = Server {
+        authorization: Some(format!("Bearer {}", token.trim()).parse()?),
+        ..stored.clone()
+    };
+
+    let [ours, theirs] = [&stored, &vault.server].map(|server| {
+        Subject::alone(Server { authorization: None, ..server.clone() }, vault::login(), load)
+    });
+    let [ours, theirs] = bench.compare("AppRole login", Effort::Gate, [&ours, &theirs]).await?;
+    bench.report.add(
+        "AppRole logins, to Vault with file audit",
+        ours.rate / theirs.rate,
+        "×",
+        Target::AtLeast(10.0),
+    );
+    drop(vault);
+
+    let [stored, short_lived] =
+        [stored, short_lived].map(|node| Subject::alone(node, vault::encrypt(1024), load));
+    let [stored, short_lived] = bench
+        .compare("transit encrypt 1 KiB by token", Effort::Gate, [&stored, &short_lived])
+        .await?;
+    bench.report.add(
+        "cost of a call with a short-lived token, to a stored one",
+        stored.rate / short_lived.rate,
+        "×",
+        Target::AtMost(1.05),
+    );
+    Ok(())
+}

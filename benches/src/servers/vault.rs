@@ -21,6 +21,7 @@ use crate::system::cores;
 
 const TOKEN: &str = "bench";
 const SECRET: &str = "/v1/secret/data/load";
+pub(crate) const SECRET_ID: &str = "benchmark-secret-id";
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// A running Vault, which is killed when this is dropped.
@@ -82,6 +83,15 @@ impl Vault {
         }
         Ok(vault)
     }
+
+    /// Creates the role of [`login`], with Vault's default token type.
+    pub(crate) async fn add_app_role(&self) -> anyhow::Result<()> {
+        let role = "/v1/auth/approle/role/load";
+        post(&self.server, "/v1/sys/auth/approle", json!({"type": "approle"})).await?;
+        post(&self.server, role, json!({"role_id": "load", "token_ttl": "1h"})).await?;
+        post(&self.server, &format!("{role}/custom-secret-id"), json!({"secret_id": SECRET_ID}))
+            .await
+    }
 }
 
 impl Drop for Vault {
@@ -110,6 +120,14 @@ async fn while_starting(
 pub(crate) fn encrypt(bytes: usize) -> Call {
     let body = json!({"plaintext": STANDARD.encode(vec![0x5a; bytes])});
     Call::same("/v1/transit/encrypt/load", body.to_string().into())
+}
+
+/// Signs in with an AppRole.
+pub(crate) fn login() -> Call {
+    Call::same(
+        "/v1/auth/approle/login",
+        json!({"role_id": "load", "secret_id": SECRET_ID}).to_string().into(),
+    )
 }
 
 /// Reads the secret that [`seed`] stores.
