@@ -22,7 +22,7 @@ resource "twinkeep_instance" "values" {
 resource "twinkeep_instance" "one_zone" {
   name      = "two"
   vpc       = "vpc-dev"
-  vswitches = ["vsw-a"] # error: one in each data zone
+  vswitches = ["vsw-a", "vsw-b", "vsw-c"] # error: at most two
 }
 
 resource "twinkeep_key" "rsa" {

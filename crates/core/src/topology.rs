@@ -9,9 +9,35 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
-use crate::name::{VpcName, VswitchName, ZoneName};
-use crate::record::NodeRecord;
+use crate::id::{Incarnation, NodeId, Revision};
+use crate::name::{NodeName, VpcName, VswitchName, ZoneName};
 pub use crate::record::placement::{NodeRole, Placement, Standing};
+use crate::record::{NodeRecord, Record};
+use crate::state::Table;
+
+/// The names of nodes. No two nodes have the same name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct NodeNames {
+    /// The names. Those of removed nodes are dropped with the next change.
+    #[n(0)]
+    pub names: BTreeMap<NodeId, NodeName>,
+    /// Counts changes of this record.
+    #[n(1)]
+    pub revision: Revision,
+}
+
+impl Record for NodeNames {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"node-names".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
 
 /// Why a node's placement is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
@@ -107,7 +133,7 @@ pub enum Misplaced {
         address: SocketAddr,
         /// The node that has it.
         #[n(1)]
-        node: crate::id::NodeId,
+        node: NodeId,
     },
     /// Losing one zone would lose the majority.
     #[error(
@@ -222,9 +248,20 @@ pub fn check_voters<'a>(
     voters: impl IntoIterator<Item = &'a NodeRecord>,
     preferred: Option<&ZoneName>,
 ) -> Result<(), Misplaced> {
+    check_voter_zones(voters.into_iter().map(|voter| &voter.placement.zone), preferred)
+}
+
+/// As [`check_voters`], given the zone of each voter.
+///
+/// # Errors
+/// [`Misplaced::MajorityInZone`].
+pub fn check_voter_zones<'a>(
+    voters: impl IntoIterator<Item = &'a ZoneName>,
+    preferred: Option<&ZoneName>,
+) -> Result<(), Misplaced> {
     let mut zones: BTreeMap<&ZoneName, u32> = BTreeMap::new();
-    for voter in voters {
-        *zones.entry(&voter.placement.zone).or_default() += 1;
+    for zone in voters {
+        *zones.entry(zone).or_default() += 1;
     }
     let all = zones.values().sum::<u32>();
     let majority = zones.into_iter().find(|(_, count)| *count * 2 > all);
@@ -234,4 +271,29 @@ pub fn check_voters<'a>(
         }
         _ => Ok(()),
     }
+}
+
+/// Tells whether the cluster is in one zone by design, given the records of all nodes.
+///
+/// A cluster that had several zones before a recovery or a restore is not: it has yet to be rebuilt.
+#[must_use]
+pub fn is_single_zone(recorded: &[NodeRecord], current: Incarnation) -> bool {
+    let mut zones = BTreeMap::new();
+    recorded
+        .iter()
+        .filter(|node| node.standing != Standing::Removed || node.incarnation != current)
+        .all(|node| {
+            let zone = &node.placement.zone;
+            *zones.entry(node.incarnation).or_insert(zone) == zone
+        })
+}
+
+/// Tells whether exactly one zone has data nodes.
+#[must_use]
+pub fn has_one_data_zone(recorded: &[NodeRecord]) -> bool {
+    let mut zones = recorded
+        .iter()
+        .filter(|node| node.role == NodeRole::Data && node.standing != Standing::Removed)
+        .map(|node| &node.placement.zone);
+    zones.next().is_some_and(|first| zones.all(|zone| zone == first))
 }

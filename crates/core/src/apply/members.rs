@@ -1,6 +1,6 @@
 //! Admits nodes, records them when they join, and promotes or removes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
 use crate::address::{Addresses, Move};
@@ -8,12 +8,13 @@ use crate::admission::{AdmissionOrder, Approval};
 use crate::clock::UnixMs;
 use crate::command::StandingChange;
 use crate::id::{NodeId, Revision};
+use crate::name::NodeName;
 use crate::network::{Network, members};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, RecoveryRecord};
 use crate::rules::{blocking_instances, moved, reserved};
 use crate::state::{Fault, Read};
-use crate::topology::{NodeRole, Standing, check_join, check_voters};
+use crate::topology::{NodeNames, NodeRole, Standing, check_join, check_voters};
 
 impl Apply<'_> {
     pub(super) fn admit_node(
@@ -104,6 +105,32 @@ impl Apply<'_> {
         Ok(Applied::Nodes(vec![node]))
     }
 
+    pub(super) fn rename_node(
+        &mut self,
+        node: NodeId,
+        name: NodeName,
+        expected: Option<Revision>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::SIZES)?;
+        let stored = NodeNames::load(self.state, &())?;
+        let found = stored.as_ref().map(|stored| stored.revision);
+        if found != expected {
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
+        }
+        let members = members(self.state)?;
+        let is_member = |id: NodeId| members.iter().any(|member| member.id == id);
+        if !is_member(node) {
+            return Err(Refusal::NoNode(node).into());
+        }
+        let mut names = stored.map(|stored| stored.names).unwrap_or_default();
+        names.retain(|id, other| is_member(*id) && *other != name);
+        names.insert(node, name);
+        let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
+        NodeNames { names, revision }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
     pub(super) fn move_nodes(
         &mut self,
         moves: &[Move],
@@ -128,6 +155,13 @@ impl Apply<'_> {
         let mut nodes: BTreeMap<NodeId, NodeRecord> =
             NodeRecord::all(self.state)?.into_iter().map(|node| (node.id, node)).collect();
         let removed_ms = self.removal_time(cluster)?;
+        // Voters that are all in one zone, before and after, lose no tolerance by the change.
+        let is_promoted =
+            |id| changes.iter().any(|one| one.node == id && one.to == Standing::Voter);
+        let voting =
+            nodes.values().filter(|node| node.standing == Standing::Voter || is_promoted(node.id));
+        let stays_in_one_zone = cluster.version >= ClusterVersion::SIZES
+            && voting.map(|node| &node.placement.zone).collect::<BTreeSet<_>>().len() == 1;
         for change in changes {
             let node = nodes.get_mut(&change.node);
             let Some(node) = node.filter(|node| node.standing != Standing::Removed) else {
@@ -153,7 +187,9 @@ impl Apply<'_> {
             && check_voters(voters.clone(), permanent.as_ref()).is_ok()
         {
             self.take_back_majority(cluster)?;
-        } else if let Err(misplaced) = check_voters(voters, cluster.preferred_zone.as_ref()) {
+        } else if !stays_in_one_zone
+            && let Err(misplaced) = check_voters(voters, cluster.preferred_zone.as_ref())
+        {
             return Err(Refusal::Misplaced(misplaced).into());
         }
         let changed: Vec<_> =

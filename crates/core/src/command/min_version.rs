@@ -22,7 +22,7 @@ use crate::hsm::{HsmChange, HsmCluster, Offer};
 use crate::instance::{InstanceChange, InstanceEdit};
 use crate::key::{Algorithm, KeyEvent, KeySpec, KeyUsage};
 use crate::lifecycle::{LifecycleChange, LifecycleEdit, OpenImport};
-use crate::mount::Mounts;
+use crate::mount::{MountEngine, Mounts};
 use crate::network::{NetworkEdit, ServiceEdit};
 use crate::policy::{
     Condition, Effect, Policy, PolicyChange, ResourceKind, ResourcePattern, Statement, Target,
@@ -106,6 +106,10 @@ by_variant! {
         Software => FIRST,
         Hardware => HARDWARE,
         External => EXTERNAL,
+    }
+    MountEngine {
+        Transit | Kv => VAULT_API,
+        Kv1 => VAULT_MIGRATION,
     }
     InstanceEvent { Connect | Succeed | Fail | Disconnect => HARDWARE, }
     Connectivity { Public | Service => EXTERNAL, }
@@ -209,7 +213,8 @@ impl MinVersion for CreateKey {
 impl MinVersion for KeySetup {
     fn min_version(&self) -> V {
         let Self { alias: _, protected: _, rotation_days: _, transit, history: _ } = self;
-        highest!(V::VAULT_API, transit.map(|transit| transit.cipher))
+        let sized = transit.and_then(|transit| transit.hmac_key_bytes).map(|_| V::VAULT_MIGRATION);
+        highest!(V::VAULT_API, transit.map(|transit| transit.cipher), sized)
     }
 }
 
@@ -249,7 +254,7 @@ impl MinVersion for BindingEdit {
 
 impl MinVersion for HsmCluster {
     fn min_version(&self) -> V {
-        self.findings.offers.min_version()
+        highest!(self.findings.offers, (self.access.sites.len() == 1).then_some(V::SIZES))
     }
 }
 
@@ -337,8 +342,13 @@ impl MinVersion for InstanceChange {
 impl MinVersion for InstanceEdit {
     fn min_version(&self) -> V {
         match self {
-            Self::Enable { hsm, .. } => highest!(V::INSTANCES, hsm),
-            Self::SetProperties(_, new) if new.mounts != Mounts::default() => V::VAULT_API,
+            Self::Enable { wanted, hsm } => {
+                highest!(V::INSTANCES, hsm, (wanted.vswitches.len() != 2).then_some(V::SIZES))
+            }
+            Self::SetProperties(_, new) if !new.mount_descriptions.is_empty() => V::VAULT_MIGRATION,
+            Self::SetProperties(_, new) if new.mounts != Mounts::default() => {
+                new.mounts.iter().map(|(_, engine)| engine.min_version()).fold(V::FIRST, V::max)
+            }
             Self::SetProperties(_, new) if !new.secret_defaults.is_empty() => V::VAULT_API,
             Self::SetTerms(_)
             | Self::SetProperties(..)
@@ -412,7 +422,13 @@ impl MinVersion for AccessKeyChange {
 impl MinVersion for SecretChange {
     fn min_version(&self) -> V {
         match self {
+            Self::Create(new) if new.name.is_extended() => V::VAULT_MIGRATION,
             Self::Create(_) => V::SECRETS,
+            Self::CreateWith(new, _) | Self::CreateRotating(new, ..)
+                if new.created_ms.is_some() || new.name.is_extended() =>
+            {
+                V::VAULT_MIGRATION
+            }
             Self::CreateRotating(..) => V::SECRET_ROTATION,
             Self::Edit { edit: SecretEdit::Rotation(edit), .. } => edit.min_version(),
             Self::CreateWith(..)
@@ -470,6 +486,7 @@ impl MinVersion for Condition {
             Test::Tag(_, values) | Test::Context(_, values) => highest!(V::SECRETS, values),
             Test::Source(_) => V::SECRETS,
             Test::Destination(_) => V::ACCESS_RULES,
+            Test::Vault(_) => V::VAULT_MIGRATION,
         }
     }
 }

@@ -176,7 +176,9 @@ pub enum HsmRefusal {
         status: InstanceStatus,
     },
     /// One zone's loss would be the instance's.
-    #[error("zones: a hardware instance needs two different zones; specify HSM endpoints for each")]
+    #[error(
+        "zones: a hardware instance needs two different zones, unless the cluster has only one; specify HSM endpoints for each"
+    )]
     #[n(3)]
     NotTwoZones,
     /// The cluster does not know the place.

@@ -1,4 +1,4 @@
-//! The placement of a hardware instance: two zones, and reserved addresses in one vSwitch of each.
+//! The placement of a hardware instance: its zones, and reserved addresses in one vSwitch of each.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::HsmRefusal;
 use crate::record::NodeRecord;
 use crate::record::hsm::Site;
-use crate::topology::{NodeRole, Standing};
+use crate::topology::{NodeRole, Standing, has_one_data_zone};
 
 /// Addresses that a hardware instance holds in each of its vSwitches while it is connected.
 pub const ADDRESSES_PER_VSWITCH: usize = 4;
@@ -21,7 +21,8 @@ pub fn reserve_addresses(
     nodes: &[NodeRecord],
     held: &[IpAddr],
 ) -> Result<(), HsmRefusal> {
-    if !matches!(sites, [one, other] if one.zone != other.zone) {
+    let is_only_zone = sites.len() == 1 && has_one_data_zone(nodes);
+    if !is_only_zone && !matches!(sites, [one, other] if one.zone != other.zone) {
         return Err(HsmRefusal::NotTwoZones);
     }
     let serves =

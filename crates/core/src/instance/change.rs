@@ -165,4 +165,10 @@ pub enum InstanceRefusal {
     )]
     #[n(11)]
     NoEndDate,
+    /// The HSM's zones are not the instance's only zone.
+    #[error(
+        "the HSM endpoints must be given for the instance's only zone, {0}; add a zone with `twinkeep instance enable`"
+    )]
+    #[n(20)]
+    HsmZone(#[n(0)] ZoneName),
 }

@@ -15,7 +15,7 @@ pub struct PlacementRequest {
     pub vpc: VpcName,
     /// One vSwitch in each zone.
     #[n(1)]
-    pub vswitches: [VswitchName; 2],
+    pub vswitches: Vec<VswitchName>,
     /// Whether it may leave another placement.
     #[n(2)]
     pub may_move: bool,
@@ -32,6 +32,13 @@ impl Placement {
         self.subnets.iter().find(|subnet| subnet.zone == *zone)
     }
 
+    /// Tells whether the nodes of a zone serve the instance. An instance that was enabled while the
+    /// cluster had one zone is also served by the zone that is added later.
+    #[must_use]
+    pub fn is_served_in(&self, zone: &ZoneName) -> bool {
+        self.subnets.len() == 1 || self.subnet(zone).is_some()
+    }
+
     /// Tells whether neither zone has data nodes, as after a restore elsewhere. All nodes serve the
     /// instance then.
     #[must_use]
@@ -42,12 +49,16 @@ impl Placement {
     /// Gives an HSM's sites the instance's vSwitches and addresses.
     ///
     /// # Errors
-    /// [`InstanceRefusal::HsmZones`] unless there is one site for each zone.
+    /// An [`InstanceRefusal`] that names the zones, unless there is one site for each zone.
     pub fn place_sites(&self, sites: &mut [Site]) -> Result<(), InstanceRefusal> {
-        let wrong = || {
-            InstanceRefusal::HsmZones(self.subnets[0].zone.clone(), self.subnets[1].zone.clone())
+        let wrong = || match &self.subnets[..] {
+            [one, other] => InstanceRefusal::HsmZones(one.zone.clone(), other.zone.clone()),
+            // A stored placement is never empty.
+            only => InstanceRefusal::HsmZone(only[0].zone.clone()),
         };
-        if !matches!(sites, [one, other] if one.zone != other.zone) {
+        if sites.len() != self.subnets.len()
+            || matches!(sites, [one, other] if one.zone == other.zone)
+        {
             return Err(wrong());
         }
         for site in sites {

@@ -113,6 +113,10 @@ name! {
     ZoneName, 32, "a zone's name"
 }
 name! {
+    /// Names a node, as in the cluster file.
+    NodeName, 32, "a node's name"
+}
+name! {
     /// Names the cluster's region.
     RegionName, 64, "a region's name"
 }

@@ -7,7 +7,7 @@ use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::name::{VpcName, VswitchName, ZoneName};
 use crate::record::hsm::Assignment;
-use crate::record::mount::{MountPath, Mounts};
+use crate::record::mount::{MountDescription, MountPath, Mounts};
 use crate::record::proxy::Proxy;
 use crate::record::secret_settings::SecretSettings;
 use crate::tag::Tags;
@@ -63,7 +63,7 @@ impl Settings {
     }
 }
 
-/// One VPC and two zones.
+/// One VPC, and one or two zones.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Placement {
     /// The instance's own VPC.
@@ -71,7 +71,7 @@ pub struct Placement {
     pub vpc: VpcName,
     /// One for each zone, ordered by zone.
     #[n(1)]
-    pub subnets: [Subnet; 2],
+    pub subnets: Vec<Subnet>,
 }
 
 /// An instance in one zone.
@@ -138,6 +138,9 @@ pub struct Properties {
     /// The default settings of the secrets of each KV mount. Like those secrets, they outlive it.
     #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
     pub secret_defaults: BTreeMap<MountPath, SecretSettings>,
+    /// The descriptions of its mounts. Needs cluster version 24.
+    #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
+    pub mount_descriptions: BTreeMap<MountPath, MountDescription>,
 }
 
 /// The stages of a release.

@@ -41,13 +41,20 @@ impl Placement {
         pod_ranges: &[VswitchName],
     ) -> Result<Self, Refusal> {
         let PlacementRequest { vpc, vswitches, may_move } = wanted;
+        if !(1..=2).contains(&vswitches.len()) {
+            return Err(Refusal::Malformed);
+        }
+        // An instance that gains a zone keeps its addresses in the first.
+        let mut kept: &[Subnet] = &[];
         if let Some(present) = &instance.settings.placement {
             if present.vpc == *vpc
                 && present.subnets.iter().all(|subnet| vswitches.contains(&subnet.vswitch))
             {
-                return Ok(present.clone());
-            }
-            if !may_move {
+                if present.subnets.len() == vswitches.len() {
+                    return Ok(present.clone());
+                }
+                kept = &present.subnets;
+            } else if !may_move {
                 return Err(InstanceRefusal::EnabledElsewhere(instance.id).into());
             }
         }
@@ -60,6 +67,9 @@ impl Placement {
             InstanceKind::Hardware => ADDRESSES_PER_VSWITCH,
         };
         let subnet = |name: &VswitchName| -> Result<Subnet, Refusal> {
+            if let Some(subnet) = kept.iter().find(|subnet| subnet.vswitch == *name) {
+                return Ok(subnet.clone());
+            }
             let (owner, found) =
                 network.vswitch(name).ok_or_else(|| NetworkRefusal::no_vswitch(name))?;
             if owner != vpc {
@@ -80,9 +90,11 @@ impl Placement {
                 .into()),
             }
         };
-        let mut subnets = [subnet(&vswitches[0])?, subnet(&vswitches[1])?];
-        if subnets[0].zone == subnets[1].zone {
-            return Err(InstanceRefusal::SameZone(subnets[0].zone.clone()).into());
+        let mut subnets = vswitches.iter().map(subnet).collect::<Result<Vec<_>, _>>()?;
+        if let [one, other] = &subnets[..]
+            && one.zone == other.zone
+        {
+            return Err(InstanceRefusal::SameZone(one.zone.clone()).into());
         }
         subnets.sort_by(|one, other| one.zone.cmp(&other.zone));
         Ok(Self { vpc: vpc.clone(), subnets })

@@ -139,7 +139,7 @@ pub(super) fn rename(name: &str) -> InstanceEdit {
 }
 
 pub(super) fn enable() -> InstanceEdit {
-    let vswitches = ["vsw-a".parse().unwrap(), "vsw-b".parse().unwrap()];
+    let vswitches = vec!["vsw-a".parse().unwrap(), "vsw-b".parse().unwrap()];
     let wanted = PlacementRequest { vpc: "vpc-1".parse().unwrap(), vswitches, may_move: false };
     InstanceEdit::Enable { wanted, hsm: None }
 }

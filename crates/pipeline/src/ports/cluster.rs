@@ -371,6 +371,10 @@ pub struct Diagnosis {
     pub settings: Vec<(&'static str, Vec<String>)>,
     /// Its background jobs that have panicked or are stalled.
     pub job_problems: Vec<twinkeep_proto::v1::JobProblem>,
+    /// The operator key files that may still be on its host.
+    pub operator_key_files: Vec<String>,
+    /// Its mount points, each with whether a backup there would be only on this host.
+    pub mounts: Vec<(std::path::PathBuf, bool)>,
 }
 
 /// A node's latest information about a peer.

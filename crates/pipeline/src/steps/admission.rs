@@ -68,7 +68,7 @@ impl AdmittedCall {
             .caches
             .peers
             .zone(|| control.view())?
-            .is_some_and(|zone| placement.subnet(zone).is_some());
+            .is_some_and(|zone| placement.is_served_in(zone));
         if is_inside || placement.is_abandoned(&members(&*control.view())?) {
             Ok(())
         } else {

@@ -37,6 +37,7 @@ pub(super) fn example_values() -> Config {
         certificates: CertificatesConfig::default(),
         audit: AuditConfig::default(),
         outbound: Default::default(),
+        doctor: Default::default(),
         path: None,
         snapshot: SnapshotConfig::default(),
         leadership: LeadershipConfig::default(),

@@ -6,6 +6,7 @@
 
 mod address;
 mod dns;
+mod doctor;
 mod example;
 mod https;
 mod outbound;
@@ -29,6 +30,7 @@ use twinkeep_pki::text::from_toml;
 
 use address::Address;
 pub(crate) use address::listen_error;
+pub(crate) use doctor::DoctorConfig;
 pub(crate) use example::example;
 pub(crate) use https::HttpsConfig;
 pub(crate) use unseal::UnsealConfig;
@@ -84,6 +86,9 @@ pub(crate) struct Config {
     /// Request tracing, exported to an OpenTelemetry collector.
     #[serde(default)]
     pub(crate) tracing: TracingConfig,
+    /// What `twinkeep doctor` checks on this host.
+    #[serde(default)]
+    pub(crate) doctor: DoctorConfig,
     /// The file that this was read from.
     #[serde(skip)]
     pub(crate) path: Option<PathBuf>,

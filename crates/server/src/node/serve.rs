@@ -404,6 +404,7 @@ impl DataNode<'_> {
                 https: certificates.supplied.clone(),
                 jobs: assembly.jobs.clone(),
                 settings: comparable_settings(config),
+                doctor: config.doctor.clone(),
                 clock: Arc::clone(&assembly.clock),
             },
         }

@@ -1,6 +1,6 @@
 //! Diagnostics of the node's machine and of its peers, for `twinkeep doctor`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use tokio::time::sleep;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
+use twinkeep_core::record::ClusterRecord;
 use twinkeep_pipeline::ports::{Certificate, Diagnosis, PeerDiagnosis};
 use twinkeep_pki::Credential;
 use twinkeep_raft::Node;
 use twinkeep_raft::timing::HEARTBEAT;
 use twinkeep_storage::LogDb;
 
-use crate::config::Config;
+use crate::config::{Config, DoctorConfig};
 use crate::telemetry::Disk;
 
 /// How often a witness samples its machine.
@@ -33,6 +34,7 @@ pub(crate) struct Diagnostics {
     pub(crate) https: Option<Arc<twinkeep_pki::supplied::SuppliedCertificate>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) jobs: twinkeep_jobs::Supervisor,
+    pub(crate) doctor: DoctorConfig,
     /// The result of [`comparable_settings`].
     pub(crate) settings: Vec<(&'static str, Vec<String>)>,
 }
@@ -72,8 +74,34 @@ impl Diagnostics {
             public_key: self.node.public_key().map(|key| key.spki()).unwrap_or_default(),
             settings: self.settings.clone(),
             job_problems: self.jobs.problems(),
+            operator_key_files: remaining(&self.doctor.operator_key_files),
+            mounts: match self.doctor.backup_copied_off_host {
+                true => Vec::new(),
+                // Unlike `statfs`, this does not block on an unreachable file server.
+                false => mounts(&String::from_utf8_lossy(
+                    &std::fs::read("/proc/self/mounts").unwrap_or_default(),
+                )),
+            },
         }
     }
+}
+
+/// Returns the files that are not known to be gone.
+fn remaining(files: &[PathBuf]) -> Vec<String> {
+    let files = files.iter().take(ClusterRecord::OPERATORS_MAX);
+    let found = files.filter(|file| file.try_exists().unwrap_or(true));
+    found.map(|file| file.display().to_string()).collect()
+}
+
+/// Returns each mount point of the kernel's table, and whether its file system is a local one.
+fn mounts(table: &str) -> Vec<(PathBuf, bool)> {
+    const LOCAL: [&str; 10] =
+        ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "overlay", "tmpfs"];
+    let mount = |line: &str| {
+        let mut fields = line.split(' ').skip(1);
+        Some((PathBuf::from(fields.next()?.replace(r"\040", " ")), LOCAL.contains(&fields.next()?)))
+    };
+    table.lines().filter_map(mount).collect()
 }
 
 /// Returns the settings that usually agree on all data nodes, without the parts that are specific to this node.
@@ -156,6 +184,12 @@ fn has_hypervisor_flag(cpuinfo: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn network_file_systems_are_not_local() {
+        let table = "/dev/sda1 / ext4 rw 0 0\nnas:/kms /mnt/my\\040nas nfs4 rw 0 0\n";
+        assert_eq!(mounts(table), [("/".into(), true), ("/mnt/my nas".into(), false)]);
+    }
 
     #[test]
     fn virtual_machine_is_detected_only_by_the_cpu_flag() {

@@ -8,6 +8,7 @@ use twinkeep_core::machine::Machine;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::tenancy::callers_without_defaults;
+use twinkeep_delivery::BucketUrl;
 use twinkeep_outbound::AllowList;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::{Certificate, Diagnosis, Freshness, PeerDiagnosis};
@@ -51,6 +52,10 @@ impl Handle<op::Diagnose> for Cluster {
         Ok(v1::DiagnoseResponse {
             rotation_problems,
             job_problems: machine.job_problems,
+            operator_key_files: machine.operator_key_files,
+            backup_on_host: self
+                .snapshot_schedule()?
+                .is_some_and(|schedule| is_on_host(&schedule.bucket, &machine.mounts)),
             callers_without_default_instance,
             node_id: node.node.get(),
             software_version: node.software_version.to_owned(),
@@ -114,6 +119,13 @@ impl Handle<op::Diagnose> for Cluster {
             state_index: 0,
         })
     }
+}
+
+/// Tells whether a bucket is a directory whose innermost mount is local.
+fn is_on_host(bucket: &str, mounts: &[(PathBuf, bool)]) -> bool {
+    let Ok(BucketUrl::Directory(path)) = bucket.parse() else { return false };
+    let above = mounts.iter().filter(|(point, _)| path.starts_with(point));
+    above.max_by_key(|(point, _)| point.as_os_str().len()).is_some_and(|(_, is_local)| *is_local)
 }
 
 /// Adds the allow-list, which SIGHUP may have reloaded, to the settings that the node started with.

@@ -1,13 +1,16 @@
-//! ListMembers, AdmitNode, PromoteNodes, RemoveNode.
+//! ListMembers, AdmitNode, PromoteNodes, RemoveNode, RenameNode.
 
 use std::collections::BTreeMap;
 
 use twinkeep_audit::call::Resource;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
+use twinkeep_core::command::Command;
 use twinkeep_core::id::NodeId;
+use twinkeep_core::name::NodeName;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{NodeRecord, Record as _};
-use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::state::{Fault, Read};
+use twinkeep_core::topology::{NodeNames, NodeRole, Standing};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CSR_BYTES_MAX, PROMOTE_NODES_MAX, check};
 use twinkeep_pipeline::parse::field;
@@ -104,13 +107,45 @@ impl Handle<op::RemoveNode> for Cluster {
     }
 }
 
+impl Handle<op::RenameNode> for Cluster {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::RenameNodeRequest,
+    ) -> Result<v1::RenameNodeResponse, CallError> {
+        call.on_cluster()?;
+        let node = node("node_id", request.node_id)?;
+        let name: NodeName = field::parse("name", &request.name)?;
+        if request.name.parse::<u64>().is_ok() {
+            let problem = "a number would be read as a node id; add a letter".to_owned();
+            return Err(Invalid::Text { field: "name", problem }.into());
+        }
+        let token = self.changes.token(call, request)?;
+        let command = || -> Result<Command, CallError> {
+            self.changes.cluster_from(ClusterVersion::SIZES)?;
+            let stored = NodeNames::load(&*self.changes.control().view(), &())?;
+            let expected = stored.map(|stored| stored.revision);
+            Ok(Command::RenameNode { node, name: name.clone(), expected })
+        };
+        let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
+        let (members, durability) = (self.members()?, convert::durability(reached));
+        Ok(v1::RenameNodeResponse { members, durability, state_index: reached.index })
+    }
+}
+
+/// Returns the names of the nodes that have one.
+pub(super) fn names(state: &(impl Read + ?Sized)) -> Result<BTreeMap<NodeId, NodeName>, Fault> {
+    Ok(NodeNames::load(state, &())?.map(|stored| stored.names).unwrap_or_default())
+}
+
 impl Cluster {
     /// Returns the members that are not removed, in the order of their ids.
     pub(super) fn members(&self) -> Result<Vec<v1::Member>, CallError> {
         let (own, peers) = (self.cluster.status().node, self.cluster.peers());
         let nodes = NodeRecord::all(&*self.changes.control().view())?;
         let living = nodes.iter().filter(|node| node.standing != Standing::Removed);
-        Ok(living.map(|node| member(node, own, &peers)).collect())
+        let names = names(&*self.changes.control().view())?;
+        Ok(living.map(|node| member(node, names.get(&node.id), own, &peers)).collect())
     }
 
     /// Waits until this node shows a change of the membership too.
@@ -129,11 +164,17 @@ impl Cluster {
     }
 }
 
-fn member(node: &NodeRecord, own: NodeId, peers: &BTreeMap<NodeId, PeerHealth>) -> v1::Member {
+fn member(
+    node: &NodeRecord,
+    name: Option<&NodeName>,
+    own: NodeId,
+    peers: &BTreeMap<NodeId, PeerHealth>,
+) -> v1::Member {
     let health = peers.get(&node.id);
     let location = &node.placement;
     v1::Member {
         node_id: node.id.get(),
+        name: name.map(ToString::to_string).unwrap_or_default(),
         role: node.role.to_wire(),
         standing: node.standing.to_wire(),
         placement: Some(v1::Placement {

@@ -1,7 +1,8 @@
 //! GetStatus.
 
 use twinkeep_core::apply::now_ms;
-use twinkeep_core::record::{ClusterRecord, Record as _, RecoveryRecord};
+use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _, RecoveryRecord};
+use twinkeep_core::topology::is_single_zone;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
@@ -46,6 +47,7 @@ impl Handle<op::GetStatus> for Cluster {
             software_version: node.software_version.to_owned(),
             members: self.members()?,
             snapshot_schedule: self.snapshot_schedule()?,
+            single_zone: is_single_zone(&NodeRecord::all(&*view)?, record.incarnation),
             state_index: 0,
             approvals_min: record.approvals_min.into(),
             replication: control

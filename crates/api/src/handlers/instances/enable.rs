@@ -4,9 +4,11 @@
 use twinkeep_core::hsm::{HsmCluster, HsmRefusal};
 use twinkeep_core::instance::{InstanceEdit, Placement, PlacementRequest};
 use twinkeep_core::name::{VpcName, VswitchName};
+use twinkeep_core::network::members;
 use twinkeep_core::record::{
     ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, SealedRecord,
 };
+use twinkeep_core::topology::has_one_data_zone;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
@@ -24,21 +26,28 @@ impl Handle<op::EnableInstance> for Instances {
     ) -> Result<v1::EnableInstanceResponse, CallError> {
         let id = as_cluster_admin(call, &request.instance_id)?;
         let vpc: VpcName = field::parse("vpc", &request.vpc)?;
-        let vswitches: [VswitchName; 2] = match &request.vswitches[..] {
-            [one, other] => [field::parse("vswitches", one)?, field::parse("vswitches", other)?],
-            _ => {
-                return Err(Invalid::Text {
-                    field: "vswitches",
-                    problem: "give two, one in each zone".to_owned(),
-                }
-                .into());
-            }
+        let one_per_zone = || Invalid::Text {
+            field: "vswitches",
+            problem: "give one in each zone that has data nodes".to_owned(),
         };
+        if !(1..=2).contains(&request.vswitches.len()) {
+            return Err(one_per_zone().into());
+        }
+        let vswitches = request.vswitches.iter().map(|name| field::parse("vswitches", name));
+        let vswitches: Vec<VswitchName> = vswitches.collect::<Result<_, _>>()?;
         let wanted = PlacementRequest { vpc, vswitches, may_move: request.allow_move };
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.cluster_from(ClusterVersion::INSTANCES)?;
         let before = self.latest(id)?;
         before.check_not_released()?;
+        // A request that enabled the instance stays valid after the cluster has grown.
+        let zones_before = before.settings.placement.as_ref().map(|placed| placed.subnets.len());
+        if wanted.vswitches.len() == 1 && zones_before != Some(1) {
+            if !has_one_data_zone(&members(&*self.changes.control().view())?) {
+                return Err(one_per_zone().into());
+            }
+            self.changes.cluster_from(ClusterVersion::SIZES)?;
+        }
         let tested = self.test_hsm(call, &before, &wanted, request).await?;
         let edit = |latest: &InstanceRecord| match &tested {
             // Another call has disconnected the instance or changed its password meanwhile.

@@ -100,7 +100,7 @@ impl Instances {
                 .settings
                 .placement
                 .as_ref()
-                .is_none_or(|placement| placement.subnet(&node.zone).is_some())
+                .is_none_or(|placement| placement.is_served_in(&node.zone))
         });
         nodes
     }

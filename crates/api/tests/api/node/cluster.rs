@@ -170,6 +170,8 @@ impl ClusterControl for FakeCluster {
         let ms = Duration::from_millis;
         Diagnosis {
             job_problems: Vec::new(),
+            operator_key_files: Vec::new(),
+            mounts: Vec::new(),
             unix_ms: START_MS,
             virtual_machine: true,
             timing_profile: TimingProfile::Default,

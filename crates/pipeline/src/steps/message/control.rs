@@ -219,6 +219,13 @@ request!(PromoteNodesRequest, |m, a| m
 response!(PromoteNodesResponse);
 request!(RemoveNodeRequest, |m, a| a.node(m.node_id));
 response!(RemoveNodeResponse);
+request!(RenameNodeRequest, |m, a| {
+    a.node(m.node_id);
+    if let Ok(name) = twinkeep_core::name::NodeName::parse(&m.name) {
+        a.detail("name", name);
+    }
+});
+response!(RenameNodeResponse);
 request!(UnsealRequest, |m, a| match (m.forget_shares, m.share.is_empty()) {
     (true, _) => a.detail("action", "forget-shares"),
     (false, false) => a.detail("action", "share"),

@@ -32,7 +32,7 @@ impl Resource for Instance {
                 .forces_replacement(),
             optional("vpc", Text, "The VPC to enable it in. Without one, it serves every network.")
                 .check(checks::name),
-            optional("vswitches", Set, "Two vSwitches of `vpc`, one in each data zone.")
+            optional("vswitches", Set, "One vSwitch of `vpc` in each data zone.")
                 .check(checks::name),
             optional("associated_vpcs", Set, "Other VPCs that may use its keys.")
                 .check(checks::name),
@@ -80,8 +80,8 @@ impl Resource for Instance {
         needs(config, "auto_renew_months", "expires_at")?;
         let (vpc, vswitches) = (&config["vpc"], &config["vswitches"]);
         ensure!(
-            vswitches.is_empty() || vswitches.has_unknown() || vswitches.children().count() == 2,
-            "vswitches needs two names, one in each data zone"
+            vswitches.is_empty() || vswitches.has_unknown() || vswitches.children().count() <= 2,
+            "vswitches needs one name for each data zone, so at most two"
         );
         ensure!(
             !vpc.is_set() || config["associated_vpcs"].children().all(|other| other != vpc),
