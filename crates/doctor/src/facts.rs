@@ -12,6 +12,8 @@ pub struct Facts {
     pub leader: Option<u64>,
     /// All members.
     pub nodes: Vec<Node>,
+    /// Whether all members are in one zone by design.
+    pub is_single_zone: bool,
     /// The replication mode.
     pub mode: Mode,
     /// When the mode began; empty before the first change.
@@ -78,6 +80,8 @@ impl Mode {
 pub struct Node {
     /// The node id.
     pub id: u64,
+    /// The node's name; empty if it has none.
+    pub name: String,
     /// The zone that the node is located in.
     pub zone: String,
     /// Whether the node is a witness.
@@ -149,6 +153,10 @@ pub struct NodeReport {
     pub hsms: Vec<Hsm>,
     /// Empty from a node before release 0.3.0.
     pub settings: Vec<twinkeep_client::v1::NodeSetting>,
+    /// The operator key files that may still be on its host.
+    pub operator_key_files: Vec<String>,
+    /// Whether scheduled snapshots go to one of its own disks.
+    pub backup_on_host: bool,
 }
 
 /// How a node reaches the HSM of a hardware instance.
@@ -158,6 +166,8 @@ pub struct Hsm {
     pub instance: String,
     /// Why the instance is not connected, if it is not.
     pub disconnected: Option<String>,
+    /// Whether the instance has endpoints for the node's zone.
+    pub has_endpoints: bool,
     /// Whether any endpoint serves.
     pub serves: bool,
     /// Each endpoint that does not, with the reason.
@@ -251,6 +261,14 @@ impl Facts {
 }
 
 impl Node {
+    /// Returns `4 (b2)`, or `4` for a node without a name.
+    pub(super) fn label(&self) -> String {
+        match self.name.as_str() {
+            "" => self.id.to_string(),
+            name => format!("{} ({name})", self.id),
+        }
+    }
+
     /// Whether it counts as there: a witness that nobody was asked about does.
     pub(super) fn counts(&self) -> bool {
         self.is_up.unwrap_or(self.is_witness)

@@ -22,6 +22,9 @@ pub struct Finding {
     /// The affected instances, by id. Findings about expiry and quotas have the name instead.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<String>,
+    /// The code of the finding that explains this one. Only programs are shown such a consequence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<&'static str>,
     /// The parts of `text` and `hint`.
     #[serde(skip)]
     pub parts: Parts,
@@ -79,7 +82,7 @@ impl Finding {
     pub(crate) fn new(level: Level, code: &'static str, text: String, remedy: Remedy) -> Self {
         let hint = remedy.to_string();
         let parts = Parts { subject: None, statement: text.clone(), detail: String::new(), remedy };
-        Self { level, code, text, hint, node: None, instances: Vec::new(), parts }
+        Self { level, code, text, hint, node: None, instances: Vec::new(), caused_by: None, parts }
     }
 
     /// Sets the affected node, and starts the text with `node ID`.

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_cli_base::ui::output::{Show, columns, plain};
 
+use crate::checks::causes::group_by_cause;
 use crate::checks::findings;
 use crate::facts::Facts;
 use crate::finding::{Finding, Level};
@@ -24,7 +25,17 @@ pub struct Report {
 impl Report {
     /// Runs every check.
     pub fn of(facts: &Facts) -> Self {
-        let findings = findings(facts);
+        let mut findings = findings(facts);
+        group_by_cause(facts, &mut findings);
+        for finding in &mut findings {
+            if let Some(node) = facts.nodes.iter().find(|node| finding.node == Some(node.id)) {
+                let (bare, named) = (format!("node {}", node.id), format!("node {}", node.label()));
+                finding.text = finding.text.replacen(&bare, &named, 1);
+                if finding.parts.subject.is_none() {
+                    finding.parts.statement = finding.parts.statement.replacen(&bare, &named, 1);
+                }
+            }
+        }
         let healthy = findings.iter().all(|finding| finding.level != Level::Warning);
         Self { healthy, survives: tolerances(facts), findings }
     }
@@ -32,7 +43,11 @@ impl Report {
 
 impl Show for Report {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let of = |level| self.findings.iter().filter(move |finding| finding.level == level);
+        let of = |level| {
+            self.findings
+                .iter()
+                .filter(move |finding| finding.level == level && finding.caused_by.is_none())
+        };
         match of(Level::Warning).count() {
             0 if of(Level::Note).next().is_some() => {
                 writeln!(out, "healthy: no action needed; see the notes below\n")?;
@@ -92,8 +107,42 @@ mod tests {
         let facts = facts(nodes);
         assert!(!Report::of(&facts).healthy);
         let text = printed(&facts);
-        assert!(text.contains("warnings\n\n! node 4 is unreachable"), "{text}");
+        assert!(text.contains("1 warning\n\n! node 4 is unreachable"), "{text}");
         assert!(text.contains("twinkeep cluster remove 4 --yes"), "{text}");
+    }
+
+    #[test]
+    fn lost_zone_is_one_warning_and_programs_still_get_its_consequences() {
+        let mut facts = facts(two_two_one());
+        facts.mode = crate::facts::Mode::Degraded("b".to_owned());
+        facts.nodes[2].name = "b1".to_owned();
+        for node in &mut facts.nodes[2..4] {
+            (node.is_up, node.own) = (Some(false), None);
+        }
+        let text = printed(&facts);
+        assert!(
+            text.starts_with("1 warning\n\n! zone b is unreachable: nodes 3 (b1), 4"),
+            "{text}"
+        );
+        assert!(text.contains("stored in only one zone") && text.contains("3 of 5"), "{text}");
+        let all = Report::of(&facts).findings;
+        let caused = all.iter().filter(|one| one.caused_by == Some("zone-down"));
+        let codes: Vec<_> = caused.map(|one| one.code).collect();
+        assert_eq!(codes, ["dead-voter", "dead-voter", "no-slack", "degraded"]);
+    }
+
+    #[test]
+    fn small_size_is_one_note_and_two_voters_are_a_warning() {
+        for (count, code, healthy) in
+            [(1, "one-node", true), (2, "no-slack", false), (3, "one-zone", true)]
+        {
+            let mut facts = Facts { is_single_zone: true, ..facts(two_two_one()) };
+            facts.nodes.truncate(count);
+            facts.nodes.iter_mut().for_each(|node| node.zone = "a".to_owned());
+            let report = Report::of(&facts);
+            let codes: Vec<_> = report.findings.iter().map(|one| one.code).collect();
+            assert_eq!((codes, report.healthy), (vec![code], healthy));
+        }
     }
 
     #[test]

@@ -60,6 +60,10 @@ impl fmt::Display for Lost {
 /// Judges each loss: any node, each zone with data, the witness, each zone together with the witness.
 pub(super) fn tolerances(facts: &Facts) -> Vec<Tolerance> {
     let mut all = vec![any_node(facts)];
+    if facts.is_single_zone {
+        // The note about the size says this once.
+        return all;
+    }
     let zones = facts.data_zones();
     let witness = facts.witness();
     for zone in &zones {

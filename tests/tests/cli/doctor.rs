@@ -79,15 +79,13 @@ async fn doctor_finds_each_fault_and_nothing_else() -> anyhow::Result<()> {
     // A zone is dead.
     cluster.twinkeep(&["dev", "kill-zone", "b"])?;
     let text =
-        until_warned(&cluster, &["dead-voter", "dead-voter", "no-slack", "degraded"]).await?;
+        until_warned(&cluster, &["zone-down", "dead-voter", "dead-voter", "no-slack", "degraded"])
+            .await?;
     let rest = survives(&text, "zone a and the witness");
     ensure!(rest["durable"] == false, "{rest}");
     let people = cluster.try_twinkeep(&["--as", "admin", "doctor"])?;
     let people = String::from_utf8_lossy(&people.stdout).into_owned();
-    ensure!(
-        people.contains("warnings\n") && people.contains("! node 3 is unreachable"),
-        "{people}"
-    );
+    ensure!(people.contains("! zone b is unreachable") && !people.contains("! node 3"), "{people}");
     println!("{people}");
     Ok(())
 }

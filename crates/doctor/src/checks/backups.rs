@@ -12,8 +12,10 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let Some(schedule) = &facts.snapshot_schedule else {
         let remedy =
             "unless you save them yourself, run `twinkeep backup schedule set --bucket URL`";
+        // Without a backup, a single node's disk is the only copy of every key.
+        let level = if facts.is_single_zone && facts.nodes.len() == 1 { warning } else { note };
         return (!facts.dev && facts.cluster_version >= ClusterVersion::BACKUPS.0)
-            .then(|| note("backup-unscheduled", "no snapshots are scheduled", remedy));
+            .then(|| level("backup-unscheduled", "no snapshots are scheduled", remedy));
     };
     let text = format!("scheduled snapshots to {} are {}", schedule.bucket, schedule.summary());
     let runbook = Remedy::page("runbook.md", "backup-overdue");

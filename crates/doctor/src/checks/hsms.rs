@@ -25,7 +25,15 @@ fn disconnected(instance: &String, why: &str) -> Finding {
         .with_instances([instance])
 }
 
-fn down(node: u64, Hsm { instance, down, .. }: &Hsm) -> Option<Finding> {
+fn down(node: u64, hsm: &Hsm) -> Option<Finding> {
+    let Hsm { instance, down, .. } = hsm;
+    if !hsm.has_endpoints && hsm.disconnected.is_none() {
+        let text = format!("cannot use {instance}, which has no HSM endpoint for the node's zone");
+        let remedy = Remedy::from("connect the HSM in both zones").see("grow.md", "instances");
+        return Some(
+            warning("hsm-down", text, remedy).with_subject(node).with_instances([instance]),
+        );
+    }
     (!down.is_empty()).then(|| {
         let text = format!("cannot reach the HSM of {instance}");
         warning("hsm-down", text, Remedy::page("runbook.md", "hsm-down"))

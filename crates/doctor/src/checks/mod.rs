@@ -4,6 +4,7 @@ pub(crate) mod access_changes;
 mod audit;
 mod backups;
 mod callers;
+pub(crate) mod causes;
 mod external;
 mod hsms;
 mod jobs;
@@ -12,6 +13,7 @@ mod root_age;
 mod root_ceremony;
 mod rotation;
 mod settings;
+mod size;
 mod timing;
 
 use twinkeep_cli_base::ui::output::{plain, time};
@@ -50,6 +52,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(audit::findings(facts));
     all.extend(backups::finding(facts));
     all.extend(backups::log_findings(facts));
+    all.extend(size::on_host(facts));
     all.extend(slack(facts));
     all.extend(replication(facts));
     all.extend(leadership(facts));
@@ -300,6 +303,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
              {majority} are needed"
         );
         let hint = match voters_up == all {
+            true if facts.is_single_zone => "add a third node",
             true => "admit more nodes: first a data node in another zone, then a witness",
             false => "restore the missing voters first",
         };
@@ -393,6 +397,9 @@ fn leadership(facts: &Facts) -> Vec<Finding> {
 }
 
 fn topology(facts: &Facts) -> Vec<Finding> {
+    if facts.is_single_zone {
+        return size::limit(facts).into_iter().collect();
+    }
     let mut found = Vec::new();
     let zones = facts.data_zones();
     if facts.voters().filter(|node| !node.is_witness).count() == 1 {
@@ -628,7 +635,7 @@ fn bundle(facts: &Facts) -> Option<Finding> {
          admit a node: one lost key makes these impossible"
     );
     let hint = "keep a backup of each operator's key in a separate location, and test the backups with \
-         `twinkeep recovery verify`; `twinkeep operator change` adds operators";
+         `twinkeep recover verify-bundle`; `twinkeep operator change` adds operators";
     Some(note("bundle-no-slack", text, hint))
 }
 

@@ -59,6 +59,8 @@ fn own() -> NodeReport {
         peers: (1..=5).map(|id| peer(id, "0.1.0")).collect(),
         hsms: Vec::new(),
         settings: Vec::new(),
+        operator_key_files: Vec::new(),
+        backup_on_host: false,
     }
 }
 
@@ -78,7 +80,16 @@ fn data(id: u64, zone: &str) -> Node {
     own.peers.retain(|peer| peer.node != id);
     let zone = zone.to_owned();
     let (is_up, behind) = (Some(true), Some(0));
-    Node { id, zone, is_witness: false, is_voter: true, is_up, behind, own: Some(own) }
+    Node {
+        id,
+        name: String::new(),
+        zone,
+        is_witness: false,
+        is_voter: true,
+        is_up,
+        behind,
+        own: Some(own),
+    }
 }
 
 fn witness(id: u64) -> Node {
@@ -93,6 +104,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     Facts {
         access_changes: Ok(Vec::new()),
         leader: Some(1),
+        is_single_zone: false,
         nodes,
         mode: Mode::Sync,
         mode_since: String::new(),
