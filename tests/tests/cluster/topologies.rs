@@ -115,6 +115,17 @@ async fn slow_three_in_each_zone_survive_any_zone_and_any_three_nodes() -> anyho
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_in_one_zone_survive_the_loss_of_the_first() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "3"]).await?;
+    create_everywhere(&cluster, Durability::SingleZone).await?;
+    ensure!(survives(&cluster, "any one node")?["changes"] == true);
+    cluster.kill([cluster.node("a1")?])?;
+    let client = cluster.client("app")?.with_deadline(WAIT_MAX);
+    client.create_key(cluster.new_key()?).await?;
+    encrypt(&client, &cluster).await
+}
+
 /// Without a third site one zone has the majority, which is reported at initialization.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_sites_survive_the_loss_of_the_non_preferred_zone() -> anyhow::Result<()> {

@@ -54,7 +54,7 @@ pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<
     };
     let request = v1::ConnectHsmRequest {
         instance_id: instance_id.clone(),
-        zones: ZONES.map(zone).to_vec(),
+        zones: ZONES.into_iter().filter(|name| layout.zone(name).is_ok()).map(zone).collect(),
         password: fs::read_to_string(folder.join("password"))?,
         security_domain_pem: fs::read_to_string(folder.join("security-domain.pem"))?,
         ..Default::default()

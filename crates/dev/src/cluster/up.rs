@@ -36,6 +36,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
         layout.check_topology(&settings)?;
         let adds_external = backend == Backend::External && !layout.has_external();
         if adds_external {
+            layout.zone("b").context("--backend external needs two zones")?;
             layout.add_backend(backend);
         }
         let nodes = layout.nodes().to_vec();
@@ -69,8 +70,10 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
         progress(&format!("joining node {}", node.name));
         node_ids.push(join(&layout, &admin, node).await?);
     }
-    progress("promoting the members to voters");
-    promote(&admin, node_ids).await?;
+    if !node_ids.is_empty() {
+        progress("promoting the members to voters");
+        promote(&admin, node_ids).await?;
+    }
     progress("creating the first instance, caller and key");
     let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
     new_caller(&layout, &admin, CALLER, roles.map(grant).to_vec()).await?;

@@ -97,13 +97,15 @@ impl Show for Ready {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { home, first_key, hardware_instance, external_key, seconds, processes } = self;
         let has_witness = processes.nodes.iter().any(|node| node.client_address.is_none());
-        let third = if has_witness { "and a witness" } else { "without a third site" };
+        let size = match &processes.nodes[..] {
+            [_] => "one node",
+            all if all.iter().all(|node| node.zone == all[0].zone) => "one zone",
+            _ if has_witness => "two zones and a witness",
+            _ => "two zones without a third site",
+        };
         let own = env::current_exe().unwrap_or_else(|_| PathBuf::from("twinkeep"));
         let own = own.display();
-        writeln!(
-            out,
-            "A cluster of two zones {third} is running, with a first key, after {seconds:.2} s:\n"
-        )?;
+        writeln!(out, "A cluster of {size} is running, with a first key, after {seconds:.2} s:\n")?;
         processes.table(out)?;
         writeln!(
             out,
@@ -135,10 +137,13 @@ impl Show for Ready {
         )?;
         writeln!(out, "  {own} decrypt message.enc")?;
         writeln!(out, "  {own} key create --spec EC_P256 --usage SIGN_VERIFY{within}")?;
-        writeln!(
-            out,
-            "  {own} dev kill-zone a && {own} decrypt message.enc && {own} dev start-zone a"
-        )?;
+        let has_two_zones = processes.nodes.iter().any(|node| node.zone == "b");
+        if has_two_zones {
+            writeln!(
+                out,
+                "  {own} dev kill-zone a && {own} decrypt message.enc && {own} dev start-zone a"
+            )?;
+        }
         let sdk_env = home.join(super::alibaba::ENV_FILE);
         if sdk_env.exists() {
             writeln!(out, "\nCredentials for the programs in examples/: {}", sdk_env.display())?;
@@ -152,9 +157,7 @@ impl Show for Ready {
                 writeln!(out, "Credentials for {clients}: {}", path.display())?;
             }
         }
-        writeln!(
-            out,
-            "\n`make demo` measures the loss of a zone; `{own} dev down` stops the cluster."
-        )
+        let demo = if has_two_zones { "`make demo` measures the loss of a zone; " } else { "" };
+        writeln!(out, "\n{demo}`{own} dev down` stops the cluster.")
     }
 }

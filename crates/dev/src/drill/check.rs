@@ -9,7 +9,7 @@ use crate::layout::{DevNode, Layout};
 
 /// Checks that every process runs and that the cluster is healthy; returns the leader.
 pub(super) async fn check_ready(layout: &Layout, problem: HealthCheck) -> anyhow::Result<&DevNode> {
-    if let Some(zone) = layout.preferred_zone() {
+    if let Some(zone) = layout.preferred_zone().or(layout.zone("b").is_err().then_some("a")) {
         bail!(
             "this cluster has no third site, so writes stop without zone {zone} and a drill has \
              nothing to measure; create another cluster with `twinkeep dev up --topology 2+2+1` \

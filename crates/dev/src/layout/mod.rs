@@ -14,6 +14,7 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use twinkeep_cli_base::system::backup::keep_copy;
+use twinkeep_cli_base::ui::duration;
 use twinkeep_cli_base::ui::output::replace;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::text::from_toml;
@@ -50,7 +51,7 @@ pub(crate) struct Settings {
     /// Topology of a new cluster: voters in zone a, voters in zone b, and 1 for a witness at a
     /// third site, such as 2+2+1, 1+1+1 or 3+3+1. Two unequal numbers, such as 2+1, create a
     /// two-site cluster: losing the zone with more voters then stops writes until an operator
-    /// recovers the cluster. Default: 2+2+1.
+    /// recovers the cluster. 1 and 3 create a cluster in one zone. Default: 2+2+1.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Topology>,
@@ -68,8 +69,9 @@ pub(crate) struct Settings {
     /// Trace collector, as in `tracing.otlp-endpoint`; every call is traced. New clusters only.
     #[arg(long)]
     otlp_endpoint: Option<String>,
-    /// Freshness lease in milliseconds, as in `init`. New clusters only.
-    #[arg(long, default_value_t = Settings::default().freshness_lease_ms)]
+    /// Freshness lease, as in `init`. New clusters only.
+    #[arg(long = "freshness-lease", visible_alias = "freshness-lease-ms", value_name = "DURATION")]
+    #[arg(default_value = "5s", value_parser = duration::millis(0..=u32::MAX))]
     #[serde(default)]
     freshness_lease_ms: u32,
     /// Timing profile, as in `init`. New clusters only.
@@ -77,16 +79,18 @@ pub(crate) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timing_profile: Option<String>,
     /// Lifetime of the CAs, as in `init`. New clusters only.
-    #[arg(long, value_name = "DAYS", value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
+    #[arg(long = "ca-ttl", visible_alias = "ca-lifetime-days", value_name = "DURATION")]
+    #[arg(value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_lifetime_days: Option<u32>,
     /// Cluster version, as in `init`. New clusters only.
     #[arg(long, hide = true, default_value_t = 0)]
     #[serde(default)]
     cluster_version: u32,
-    /// Milliseconds that a preferred zone must be stable before leadership moves back, as in
+    /// How long a preferred zone must be stable before leadership moves back, as in
     /// `leadership.fail-back-after`. New clusters only.
-    #[arg(long, default_value_t = Settings::default().fail_back_after_ms)]
+    #[arg(long = "fail-back-after", visible_alias = "fail-back-after-ms", value_name = "DURATION")]
+    #[arg(default_value = "30s", value_parser = duration::millis(0..=u32::MAX))]
     #[serde(default = "fail_back_after_ms")]
     fail_back_after_ms: u32,
     /// Name prefix of the nodes' network namespaces: `n` for `n-a`, `n-b` and `n-w`, with the
@@ -227,6 +231,10 @@ impl Layout {
         home: &Path,
         mut settings: Settings,
     ) -> anyhow::Result<(Self, ReservedPorts)> {
+        anyhow::ensure!(
+            settings.backend != Backend::External || !settings.topology().is_single_zone(),
+            "--backend external uses an endpoint service, which needs two zones; use --topology 1+1+1"
+        );
         // Save the topology explicitly, because a later version may have another default.
         settings.topology = Some(settings.topology());
         let (ports, held) = settings.ports()?;
@@ -337,7 +345,11 @@ impl Layout {
     pub(crate) fn zone(&self, zone: &str) -> anyhow::Result<Vec<&DevNode>> {
         let nodes: Vec<_> = self.nodes.iter().filter(|node| node.zone == zone).collect();
         if nodes.is_empty() {
-            bail!("there is no zone `{zone}`; the zones are a, b and w");
+            let zones = match self.settings.topology().is_single_zone() {
+                true => "the only zone is a",
+                false => "the zones are a, b and w",
+            };
+            bail!("there is no zone `{zone}`; {zones}");
         }
         Ok(nodes)
     }

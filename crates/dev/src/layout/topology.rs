@@ -1,4 +1,4 @@
-//! The number of voters in each zone: `2+2+1`, `3+3+1`, `2+1`.
+//! The number of voters in each zone: `1`, `3`, `2+2+1`, `3+3+1`, `2+1`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,9 +33,17 @@ impl Topology {
         zone("a", 1, self.a).chain(zone("b", 2, self.b)).chain(witness).collect()
     }
 
+    pub(super) fn is_single_zone(self) -> bool {
+        self.b == 0
+    }
+
     /// Returns the zone that holds a majority of the voters, which has to be said: without a third place one has to.
     pub(crate) fn preferred_zone(self) -> Option<&'static str> {
-        (!self.has_witness).then_some(if self.a > self.b { "a" } else { "b" })
+        (!self.has_witness && !self.is_single_zone()).then_some(if self.a > self.b {
+            "a"
+        } else {
+            "b"
+        })
     }
 }
 
@@ -44,10 +52,11 @@ impl FromStr for Topology {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let counts: Result<Vec<u8>, _> = text.split('+').map(str::parse).collect();
-        let counts = counts.map_err(|_| {
-            format!("`{text}` is not a valid topology; examples: 2+2+1, 3+3+1, 2+1")
-        })?;
+        let counts = counts
+            .map_err(|_| format!("`{text}` is not a valid topology; examples: 1, 3, 2+2+1, 2+1"))?;
         let (a, b, has_witness) = match counts[..] {
+            [a @ (1 | 3)] => return Ok(Self { a, b: 0, has_witness: false }),
+            [_] => return Err("a single zone has 1 or 3 nodes".to_owned()),
             [a, b] => (a, b, false),
             [a, b, 1] => (a, b, true),
             [_, _, 0] => {
@@ -87,6 +96,9 @@ impl FromStr for Topology {
 
 impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_single_zone() {
+            return write!(f, "{}", self.a);
+        }
         write!(f, "{}+{}", self.a, self.b)?;
         if self.has_witness { f.write_str("+1") } else { Ok(()) }
     }
@@ -123,7 +135,8 @@ mod tests {
         assert_eq!(names("1+1+1"), "a1 b1 w");
         assert_eq!(names("3+3+1"), "a1 a2 a3 b1 b2 b3 w");
         assert_eq!(names("2+1"), "a1 a2 b1");
-        for text in ["2+2+1", "1+1+1", "3+3+1", "2+1", "1+2"] {
+        assert_eq!(names("3"), "a1 a2 a3");
+        for text in ["1", "3", "2+2+1", "1+1+1", "3+3+1", "2+1", "1+2"] {
             assert_eq!(parsed(text).to_string(), text);
         }
     }
