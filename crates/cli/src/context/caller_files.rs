@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use toml_edit::{DocumentMut, Item, Table};
+
 use super::Context;
 use super::file::{Config, Endpoint};
 use crate::ui::output::replace;
@@ -36,6 +38,38 @@ impl CallerFiles<'_> {
         );
         replace(&path, text.as_bytes(), 0o600)?;
         Ok(Some(path))
+    }
+
+    /// Adds the `current` endpoints to `NAME.toml`, and drops the `removed` addresses. A file that was
+    /// moved away, or edited to list none of these nodes, is left alone.
+    pub(crate) fn update_endpoints(
+        &self,
+        current: &[Endpoint],
+        removed: &[String],
+    ) -> anyhow::Result<()> {
+        let path = self.path("toml");
+        let text = twinkeep_pki::input::text(&path).unwrap_or_default();
+        let Ok(mut file) = text.parse::<DocumentMut>() else { return Ok(()) };
+        let Some(listed) = file.get_mut("endpoints").and_then(Item::as_array_of_tables_mut) else {
+            return Ok(());
+        };
+        let is_at = |table: &Table, address: &str| {
+            table.get("address").and_then(Item::as_str) == Some(address)
+        };
+        let missing: Vec<_> = current
+            .iter()
+            .filter(|one| !listed.iter().any(|table| is_at(table, &one.address)))
+            .collect();
+        if missing.len() == current.len() || (missing.is_empty() && removed.is_empty()) {
+            return Ok(());
+        }
+        listed.retain(|table| !removed.iter().any(|address| is_at(table, address)));
+        for Endpoint { zone, address } in missing {
+            let zone = zone.as_deref().map(|zone| ("zone", zone));
+            listed.push(zone.into_iter().chain([("address", address.as_str())]).collect());
+        }
+        replace(&path, file.to_string().as_bytes(), 0o600)?;
+        Ok(())
     }
 
     pub(crate) fn client(

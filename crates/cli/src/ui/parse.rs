@@ -30,7 +30,7 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Reads a duration such as `90d`.
 pub(crate) fn duration_ms(text: &str) -> Option<u64> {
-    humantime::parse_duration(text.trim()).ok()?.as_millis().try_into().ok()
+    super::duration::parse(text).ok()?.as_millis().try_into().ok()
 }
 
 /// Reads a time, a date, a duration from now, or `never` as 0.
@@ -48,11 +48,6 @@ pub(crate) fn expiry_ms(text: &str) -> Result<u64, &'static str> {
 /// Reads a node id. People often give the node's name from the cluster file instead.
 pub(crate) fn node_id(text: &str) -> Result<u64, &'static str> {
     text.trim().parse().map_err(|_| NODE_ID_FORM)
-}
-
-/// As [`node_id`], and refuses 0.
-pub(crate) fn nonzero_node_id(text: &str) -> Result<u64, &'static str> {
-    node_id(text).ok().filter(|id| *id != 0).ok_or(NODE_ID_FORM)
 }
 
 /// Reads `KEY=VALUE` or `KEY`.

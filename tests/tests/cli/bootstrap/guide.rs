@@ -1,4 +1,4 @@
-//! Runs docs/operations/install.md against five containers. They have neither sshd nor systemd, so scripts replace `ssh` and `systemctl`.
+//! Runs docs/operations/install-cluster.md against five containers. They have neither sshd nor systemd, so scripts replace `ssh` and `systemctl`.
 //!
 //! A block marked `by=operator` is run for each operator, `by=operators` once, and `exit=N` must end with that code.
 
@@ -9,7 +9,7 @@ use twinkeep_tests::eventually;
 
 use super::Workstation;
 
-const GUIDE: &str = include_str!("../../../../docs/operations/install.md");
+const GUIDE: &str = include_str!("../../../../docs/operations/install-cluster.md");
 const IMAGE: &str = "twinkeep-base:$(. /etc/os-release && echo $VERSION_CODENAME)";
 const HOSTS: &str = "10.66.1.11 10.66.1.12 10.66.2.11 10.66.2.12 10.66.3.11";
 

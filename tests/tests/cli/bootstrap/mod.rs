@@ -1,8 +1,10 @@
 //! `twinkeep cluster bootstrap`: the install guide on containers, and failures with local processes.
 
 mod configure;
+mod grow;
 mod guide;
 mod resume;
+mod setup;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

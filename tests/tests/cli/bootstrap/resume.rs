@@ -8,8 +8,8 @@ use twinkeep_tests::{eventually, in_private_network};
 
 use super::Workstation;
 
-const BOOTSTRAP: &str = "exec twinkeep cluster bootstrap prod.toml";
-const OPS: &str = "twinkeep --config prod/ops/ops.toml";
+pub(super) const BOOTSTRAP: &str = "exec twinkeep cluster bootstrap prod.toml";
+pub(super) const OPS: &str = "twinkeep --config prod/ops/ops.toml";
 
 /// While the directory `interrupt` exists, kills bootstrap once before and once after each step that changes a host.
 const HOST_SHELL: &str = r#"
@@ -31,6 +31,8 @@ exec 9>running
 case $1 in
 start) if flock -n 9; then setsid twinkeepd run --config twinkeepd.toml </dev/null >>log 2>&1 & echo $! >pid; fi ;;
 stop) flock -n 9 || { kill -KILL "$(cat pid)"; flock 9; } ;;
+term) flock -n 9 || { kill -TERM "$(cat pid)"; flock 9; } ;;
+reload) kill -HUP "$(cat pid)" ;;
 log) cat log ;;
 esac"#;
 
@@ -61,10 +63,10 @@ b1 = { zone = "b", address = "b1.test", listen = "0.0.0.0", client-port = 7200, 
 w = { zone = "w", address = "127.0.3.11", role = "witness" }
 END"#;
 
-struct Hosts(Workstation);
+pub(super) struct Hosts(pub(super) Workstation);
 
 impl Hosts {
-    fn new() -> anyhow::Result<Self> {
+    pub(super) fn new() -> anyhow::Result<Self> {
         let shell = Workstation::new()?;
         shell.script("bin/host-shell", HOST_SHELL)?;
         shell.script("bin/node-service", NODE)?;
@@ -95,7 +97,8 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        let _ = self.0.run("for node in a1 a2 b1 w; do node-service stop $node || true; done");
+        let _ =
+            self.0.run("for node in a1 a2 a3 b1 b2 w; do node-service stop $node || true; done");
     }
 }
 
@@ -117,7 +120,7 @@ fn slow_bootstrap_continues_after_being_killed_at_every_step() -> anyhow::Result
 
     let snapshot = "sha256sum Ann*/*/{pid,twinkeepd.toml} prod/{admin,ops,shares}/*";
     let before = shell.succeeds(&format!(
-        "echo '# edited' | tee -a Ann*/w/twinkeepd.toml >/dev/null; {snapshot}"
+        "printf '[api]\\nthreads = 1\\n' | tee -a Ann*/w/twinkeepd.toml >/dev/null; {snapshot}"
     ))?;
     let report = shell.succeeds(&format!("{BOOTSTRAP} --output json 2>messages"))?;
     ensure!(shell.succeeds(snapshot)? == before, "a finished bootstrap changed something");

@@ -168,7 +168,7 @@ pub(super) async fn flush(context: &Context, client: &Client, scope: &Scope) -> 
 
 /// Flushes a node's audit records before its removal. Fails if the node responds but cannot deliver them.
 pub(crate) async fn flush_before_removal(
-    context: &Context,
+    slow: impl Fn(&Client) -> Client,
     client: &Client,
     member: &v1::Member,
 ) -> anyhow::Result<()> {
@@ -186,7 +186,7 @@ pub(crate) async fn flush_before_removal(
             .with_deadline(Duration::from_secs(3))
             .describe_audit(v1::DescribeAuditRequest::default())
             .await?;
-        slow_client(context, &node).any_state().flush_audit(v1::FlushAuditRequest::default()).await
+        slow(&node).any_state().flush_audit(v1::FlushAuditRequest::default()).await
     };
     match flush.await {
         Ok(flushed) => {

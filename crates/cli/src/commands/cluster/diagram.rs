@@ -76,7 +76,9 @@ impl Status {
         if self.leader_node_id == 0 {
             return format!("no leader in term {}: writes wait for an election", self.term);
         }
-        format!("node {} leads in term {}", self.leader_node_id, self.term)
+        let leader = self.zones.iter().flat_map(|zone| &zone.nodes).find(|node| node.leads);
+        let leader = leader.map_or_else(|| self.leader_node_id.to_string(), Node::label);
+        format!("node {} leads in term {}", plain(&leader), self.term)
     }
 }
 
@@ -98,7 +100,7 @@ impl Box {
             let Sign { sign, paint } = sign(node);
             let (role, standing) = (node.role.to_lowercase(), node.standing.to_lowercase());
             lines.push((String::new(), Paint::Plain));
-            lines.push((format!("{sign} node {}  {role} {standing}", node.node_id), paint));
+            lines.push((format!("{sign} node {}  {role} {standing}", node.label()), paint));
             lines.push((format!("  {}", place(node)), Paint::Dim));
             let (condition, paint) = condition(node);
             lines.push((format!("  {condition}"), paint));
@@ -219,6 +221,7 @@ pub(super) mod tests {
     ) -> Node {
         Node {
             node_id,
+            name: String::new(),
             role,
             standing: "VOTER",
             leads: node_id == 1,
@@ -258,6 +261,7 @@ pub(super) mod tests {
         Status {
             cluster_id: "clu-00".to_owned(),
             incarnation: 1,
+            single_zone: false,
             cluster_version: 1,
             timing_profile: "default".to_owned(),
             cluster_time: "2026-11-22T22:00:00Z".to_owned(),

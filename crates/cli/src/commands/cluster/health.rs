@@ -40,6 +40,20 @@ impl Level {
 }
 
 impl Health {
+    /// Judges a cluster that is in one zone by design. Needing that zone is no fault.
+    pub(super) fn of_single_zone(zones: &[Zone], leader_node_id: u64) -> Self {
+        let zone = zones.first().map_or("", |zone| zone.zone.as_str());
+        let health = Self::of(zones, leader_node_id, zone, None);
+        let nodes = zones.iter().flat_map(|zone| &zone.nodes);
+        let (level, summary) = match nodes.filter(|node| node.standing == "VOTER").count() {
+            _ if health.level != Level::Healthy => return health,
+            1 => (Level::Healthy, "a single node; it has no failover, and only a backup survives the loss of its disk".to_owned()),
+            2 => (Level::Degraded, "writes would stop without either of the two voters".to_owned()),
+            _ => (Level::Healthy, format!("every node is up, and any one node may be lost, but not zone {zone}")),
+        };
+        Self { level, summary }
+    }
+
     /// `majority_zone` is the one that changes need by the cluster's set-up; empty where there is a third place.
     pub(super) fn of(
         zones: &[Zone],
@@ -49,8 +63,7 @@ impl Health {
     ) -> Self {
         let all = || zones.iter().flat_map(|zone| &zone.nodes);
         let ids = |which: &dyn Fn(&Node) -> bool| {
-            let ids: Vec<_> =
-                all().filter(|node| which(node)).map(|n| n.node_id.to_string()).collect();
+            let ids: Vec<_> = all().filter(|node| which(node)).map(Node::label).collect();
             (!ids.is_empty()).then(|| ids.join(", "))
         };
         let sealed = |node: &Node| node.own.as_ref().is_some_and(|own| own.sealed);

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
+use super::names::label;
 use super::status::heard;
 use crate::service::status::{NODE_LIMIT, from_leader};
 use crate::ui::names::Named;
@@ -23,6 +24,8 @@ pub(super) struct Members {
 #[derive(Debug, Serialize)]
 struct Member {
     node_id: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
     role: &'static str,
     standing: &'static str,
     zone: String,
@@ -74,6 +77,7 @@ impl Member {
         let removed = member.standing == i32::from(v1::Standing::Removed);
         Self {
             node_id: member.node_id,
+            name: member.name.clone(),
             role: v1::NodeRole::name(member.role),
             standing: v1::Standing::name(member.standing),
             zone: place.zone,
@@ -93,7 +97,7 @@ impl Member {
         // A witness's record has a client address, but nothing listens there.
         let is_witness = self.role == v1::NodeRole::name(i32::from(v1::NodeRole::Witness));
         [
-            self.node_id.to_string(),
+            label(self.node_id, &self.name),
             self.role.to_lowercase(),
             self.standing.to_lowercase(),
             self.zone.clone(),

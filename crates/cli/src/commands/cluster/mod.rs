@@ -9,6 +9,7 @@ mod doctor;
 mod health;
 mod hsm_seal;
 mod members;
+mod names;
 mod rate_limits;
 mod replication;
 mod root;
@@ -27,10 +28,11 @@ use twinkeep_client::{Client, v1};
 
 use self::admission::{Admit, Order};
 use crate::context::Context;
+use crate::service::deadline::slow_client;
 use crate::service::idempotent;
 use crate::ui::exit::Usage;
 use crate::ui::output::show;
-use crate::ui::parse;
+pub(crate) use bootstrap::setup::Setup;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
 pub(crate) use root::ChangeOperators;
@@ -67,9 +69,17 @@ pub(crate) enum Online {
     Admit(Admit),
     /// Promote learners to voters. List all nodes to promote in one command.
     Promote {
-        /// Node ids, from `twinkeep cluster members`.
-        #[arg(required = true, value_parser = parse::node_id)]
-        nodes: Vec<u64>,
+        /// Node ids or names, from `twinkeep cluster members`.
+        #[arg(required = true, value_parser = names::parse)]
+        nodes: Vec<String>,
+    },
+    /// Name a node. Bootstrap does this with the names in the cluster file.
+    Rename {
+        /// The node's id or current name.
+        #[arg(value_parser = names::parse)]
+        node: String,
+        /// The new name. Another node that has this name loses it.
+        name: String,
     },
     /// Raise the cluster version once every node runs the newer release. This is irreversible.
     RaiseVersion(version::RaiseVersion),
@@ -89,9 +99,9 @@ pub(crate) enum Online {
     HsmSeal(hsm_seal::Seal),
     /// Remove a node permanently.
     Remove {
-        /// The node id, from `twinkeep cluster members`.
-        #[arg(value_parser = parse::node_id)]
-        node: u64,
+        /// The node's id or name, from `twinkeep cluster members`.
+        #[arg(value_parser = names::parse)]
+        node: String,
         /// Confirm the removal. The node id is never reused.
         #[arg(long)]
         yes: bool,
@@ -102,6 +112,9 @@ pub(crate) enum Online {
 }
 
 impl Cluster {
+    /// `twinkeep status`.
+    pub(crate) const STATUS: Self = Self::Online(Online::Status);
+
     /// Runs the command.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         match self {
@@ -116,7 +129,7 @@ impl Cluster {
 impl Online {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         let format = context.format();
-        if let Self::Remove { node, yes: false, .. } = self {
+        if let Self::Remove { node, yes: false, .. } = &self {
             let why = "removal is permanent and the node id is never reused";
             return Err(Usage(format!("{why}: `twinkeep cluster remove {node} --yes`")).into());
         }
@@ -128,7 +141,14 @@ impl Online {
             Self::Topology(topology) => topology.run(context, &client).await,
             Self::Order(order) => order.run(&client, format).await,
             Self::Admit(admit) => admit.run(&client, format).await,
-            Self::Promote { nodes: node_ids } => {
+            Self::Rename { node, name } => {
+                let node_id = names::id(&client, &node).await?;
+                let request = v1::RenameNodeRequest { node_id, name, ..Default::default() };
+                let members = client.rename_node(request).await?.members;
+                show(format, &Members::after(&members, &client, pinned).await)
+            }
+            Self::Promote { nodes } => {
+                let node_ids = names::ids(&client, &nodes).await?;
                 let request = v1::PromoteNodesRequest { node_ids, ..Default::default() };
                 let members =
                     idempotent::send(|| client.promote_nodes(request.clone())).await?.members;
@@ -143,13 +163,15 @@ impl Online {
             Self::RateLimits(limits) => limits.run(&client, pinned, format).await,
             Self::SetClock(set) => set.run(&client, format).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
-            Self::Remove { node: node_id, skip_audit_flush, .. } => {
+            Self::Remove { node, skip_audit_flush, .. } => {
+                let node_id = names::id(&client, &node).await?;
                 // Afterwards nobody lists it any more.
                 let before = client.list_members(v1::ListMembersRequest::default()).await?.members;
                 if let Some(member) =
                     before.iter().find(|member| member.node_id == node_id && !skip_audit_flush)
                 {
-                    crate::commands::audit::flush_before_removal(context, &client, member).await?;
+                    let slow = |node: &Client| slow_client(context, node);
+                    crate::commands::audit::flush_before_removal(slow, &client, member).await?;
                 }
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
                 let members = idempotent::send(|| client.remove_node(request)).await?.members;

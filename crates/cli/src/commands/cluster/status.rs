@@ -31,6 +31,8 @@ pub(super) struct Status {
     /// cluster although nothing is wrong.
     pub(super) cluster_time: String,
     pub(super) health: Health,
+    /// Whether all nodes are in one zone by design.
+    pub(super) single_zone: bool,
     /// The replication mode; absent if the cluster version has no replication modes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) replication: Option<Replication>,
@@ -66,6 +68,8 @@ pub(super) struct Zone {
 #[derive(Debug, Serialize)]
 pub(super) struct Node {
     pub(super) node_id: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) name: String,
     pub(super) role: &'static str,
     pub(super) standing: &'static str,
     pub(super) leads: bool,
@@ -118,12 +122,16 @@ impl Status {
         let zones = by_zone(nodes);
         let replication = seen.replication.as_ref().map(Replication::of);
         Ok(Self {
-            health: Health::of(
-                &zones,
-                seen.leader_node_id,
-                &seen.majority_zone,
-                replication.as_ref(),
-            ),
+            health: match seen.single_zone {
+                true => Health::of_single_zone(&zones, seen.leader_node_id),
+                false => Health::of(
+                    &zones,
+                    seen.leader_node_id,
+                    &seen.majority_zone,
+                    replication.as_ref(),
+                ),
+            },
+            single_zone: seen.single_zone,
             replication,
             leadership: Leadership::of(seen.leadership),
             snapshot_schedule: seen.snapshot_schedule.map(ScheduleView::of),
@@ -192,6 +200,7 @@ impl Node {
         };
         let node = Self {
             node_id: member.node_id,
+            name: member.name.clone(),
             role: v1::NodeRole::name(member.role),
             standing: v1::Standing::name(member.standing),
             leads: member.node_id == seen.leader_node_id,
@@ -202,6 +211,11 @@ impl Node {
             own,
         };
         (place, node)
+    }
+
+    /// Returns its id, and its name if it has one.
+    pub(super) fn label(&self) -> String {
+        super::names::label(self.node_id, &self.name)
     }
 
     /// Whether it is a witness, which has no callers.

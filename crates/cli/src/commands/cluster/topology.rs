@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
+use super::names::label;
 use crate::context::Context;
 use crate::ui::output::{Show, columns, show, show_next};
 
@@ -44,6 +45,8 @@ struct View {
 #[derive(Debug, Serialize)]
 struct Endpoint {
     node_id: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
     zone: String,
     address: String,
     reachable: bool,
@@ -54,6 +57,7 @@ impl View {
     fn of(response: &v1::WatchTopologyResponse) -> Self {
         let endpoint = |endpoint: &v1::Endpoint| Endpoint {
             node_id: endpoint.node_id,
+            name: endpoint.name.clone(),
             zone: endpoint.zone.clone(),
             address: endpoint.address.clone(),
             reachable: endpoint.reachable,
@@ -76,8 +80,8 @@ impl Show for View {
                 (true, false, true) => "draining",
                 (true, false, false) => "",
             };
-            let Endpoint { node_id, zone, address, .. } = endpoint;
-            [node_id.to_string(), zone.clone(), address.clone(), state.to_owned()]
+            let Endpoint { node_id, name, zone, address, .. } = endpoint;
+            [label(*node_id, name), zone.clone(), address.clone(), state.to_owned()]
         };
         let rows: Vec<_> = self.endpoints.iter().map(row).collect();
         columns(out, ["NODE", "ZONE", "ADDRESS", "STATE"], &rows)

@@ -14,7 +14,7 @@ use crate::service::lookup;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_line;
 
-/// Place an instance in a VPC and two zones. Its keys can then be used only from its associated VPCs.
+/// Place an instance in a VPC and the data zones. Its keys can then be used only from its associated VPCs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Enable {
     /// The instance's id or name.
@@ -22,7 +22,7 @@ pub(crate) struct Enable {
     /// Its VPC; see `twinkeep network vpc list`.
     #[arg(long)]
     vpc: String,
-    /// A vSwitch of that VPC, once for each of the two zones. Each needs one free address, or four for a hardware instance.
+    /// A vSwitch of that VPC, once for each data zone. Each needs one free address, or four for a hardware instance.
     #[arg(long = "vswitch", value_name = "VSWITCH", required = true)]
     vswitches: Vec<String>,
     /// Move an instance that is enabled in other vSwitches. It gives up its addresses there.

@@ -94,6 +94,7 @@ impl Host<'_> {
             ("pass", self.cluster.host_file(node, "node.pass")),
             ("start", node.expand(&hosts.start)),
             ("stop", node.expand(&hosts.stop)),
+            ("reload", node.expand(hosts.reload().unwrap_or("false"))),
             ("logs", node.expand(&hosts.logs)),
         ];
         let variables =
@@ -108,8 +109,10 @@ impl Host<'_> {
     }
 
     async fn execute(&self, script: String) -> anyhow::Result<Results> {
-        let words: Vec<_> =
-            self.cluster.hosts.shell.iter().map(|word| self.node.expand(word)).collect();
+        let words: Vec<_> = match self.node.local {
+            true => vec!["sh".to_owned()],
+            false => self.cluster.hosts.shell.iter().map(|word| self.node.expand(word)).collect(),
+        };
         let program = &words[0];
         let mut child = Command::new(program)
             .args(&words[1..])

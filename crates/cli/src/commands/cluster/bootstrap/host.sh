@@ -1,5 +1,5 @@
 # The steps that `twinkeep cluster bootstrap` runs on a host. Each can be repeated after an interruption.
-# host.rs sets user, data, config, pass, start, stop and logs, and calls one step.
+# host.rs sets user, data, config, pass, start, stop, reload and logs, and calls one step.
 set -eu
 umask 022
 cd /
@@ -25,6 +25,7 @@ inspect() {
     [ $# = 0 ] || getent ahosts "$1" | result addresses
     [ ! -e "$config" ] || result config <"$config"
     [ ! -e "$config.generated" ] || result generated <"$config.generated"
+    [ ! -e "$config.restarting" ] || result restarting </dev/null
     [ ! -e "$data/identity.toml" ] || as_user cat "$data/identity.toml" | result identity
 }
 
@@ -43,15 +44,57 @@ configure() {
     # An earlier run may have started the node with the previous configuration.
     if [ -e "$config" ] || [ -S "$data/admin.sock" ]; then sh -c "$stop"; fi
     replace "$config"
-    # Lets a later run tell edits on this host from changes of the cluster file.
+    record "$1"
+}
+
+# $1: the configuration that the cluster file describes. A later run uses it to tell edits on this host from changes of that file.
+record() {
     printf %s "$1" >"$config.generated.new"
     commit "$config.generated"
+}
+
+# $1: a configuration. The node's own is not changed.
+validate() {
+    printf %s "$1" >"$config.new"
+    identify "$config.new"
+}
+
+# $1: the configuration. It is replaced while the node is stopped, so a running node never has settings pending.
+restart_with() {
+    printf %s "$1" >"$config.new"
+    : >"$config.restarting"
+    sh -c "$stop"
+    replace "$config"
+    finish_restart
+}
+
+finish_restart() {
+    sh -c "$start"
+    rm "$config.restarting"
+}
+
+# $1: the configuration.
+reload_with() {
+    printf %s "$1" >"$config.new"
+    replace "$config"
+    sh -c "$reload"
+}
+
+# $1: the name of a systemd credential. $2: its file, which is never replaced.
+create_credential() {
+    [ ! -e "$2" ] || return 0
+    command -v systemd-creds >/dev/null || fail "unseal.create-credential needs systemd 250 or later"
+    digits=$(od -vAn -N32 -tx1 /dev/urandom)
+    (umask 077; printf %s "$digits" | tr -d ' \n' | systemd-creds encrypt --name="$1" - "$2.new")
+    commit "$2"
 }
 
 # $1: the service's drop-in; empty if the node needs none.
 install_drop_in() {
     file=/etc/systemd/system/twinkeepd.service.d/bootstrap.conf
     [ -n "$1" ] || [ -e "$file" ] || return 0
+    credential=$(printf %s "$1" | sed -n 's/^LoadCredentialEncrypted=//p')
+    [ -z "$credential" ] || create_credential "${credential%%:*}" "${credential#*:}"
     # Only root can change the system's unit, and `systemctl --user` does not run it.
     [ "$(id -u)" = 0 ] || return 0
     mkdir -p "${file%/*}"

@@ -1,4 +1,4 @@
-//! Joins approved nodes and promotes them.
+//! Joins, names, promotes and removes nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,13 +6,19 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use ipnet::IpNet;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::name::ZoneName;
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_pki::NodeList;
 
 use super::approvals::Approvals;
 use super::host::{Host, retry};
+use super::plan::{Step, Voters};
 use super::prepare::Prepared;
+use crate::commands::audit::flush_before_removal;
 use crate::commands::cluster::admission::admit;
-use crate::commands::cluster::problem;
+use crate::commands::cluster::{problem, removal_advice};
+use crate::service::deadline::SLOW_CALL;
+use crate::service::idempotent;
 use crate::service::status::from_leader;
 
 /// How long replication may take to settle after a promotion, before that is reported.
@@ -53,13 +59,86 @@ pub(super) fn check(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::R
                 );
             }
         }
-        if !nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest) {
-            eprintln!(
-                "warning: node {id} at {} is not in the cluster file; if it is gone, run `twinkeep cluster remove {id}`",
-                place.peer_address
-            );
+    }
+    Ok(())
+}
+
+/// Returns the steps after which the members are those of the cluster file.
+pub(super) async fn plan(
+    ops: &Client,
+    nodes: &[Prepared<'_>],
+    status: &v1::GetStatusResponse,
+) -> anyhow::Result<Vec<Step>> {
+    let votes = |member: &v1::Member| member.standing() == v1::Standing::Voter;
+    let (mut voters, mut learners) = (Voters::default(), Vec::new());
+    for prepared in nodes {
+        let host @ Host { node, .. } = prepared.host;
+        match (prepared.find_in(&status.members).is_some_and(votes), node.learner) {
+            (true, true) => bail!(
+                "{host} is a voter, and cannot become a learner; remove `learner`, or replace the node"
+            ),
+            (true, false) => voters.staying.push(node.zone.parse()?),
+            (false, false) => voters.joining.push(node.zone.parse()?),
+            (false, true) => {}
         }
     }
+    let is_listed =
+        |member: &v1::Member| nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest);
+    let mut unlisted: Vec<_> = status.members.iter().filter(|member| !is_listed(member)).collect();
+    // The quorum may need the nodes that are up until the others are removed.
+    unlisted.sort_by_key(|member| member.reachable);
+    for member in unlisted {
+        match &member.placement {
+            Some(place) if votes(member) => {
+                voters.leaving.push((member.node_id, place.zone.parse()?))
+            }
+            _ => learners.push(Step::Remove(member.node_id)),
+        }
+    }
+    // Unlike the status, this includes the zone that has the majority since a recovery.
+    let preferred: Option<ZoneName> =
+        ops.diagnose(Default::default()).await?.majority_zone.parse().ok();
+    let is_one_zone = nodes.iter().all(|node| node.host.node.zone == nodes[0].host.node.zone);
+    let needed = ClusterVersion::SIZES.0;
+    ensure!(
+        !is_one_zone
+            || voters.joining.is_empty()
+            || preferred.is_some()
+            || status.cluster_version >= needed,
+        "several voters in one zone need cluster version {needed}; run `twinkeep cluster raise-version`"
+    );
+    Ok([voters.steps(preferred.as_ref())?, learners].concat())
+}
+
+/// Gives the members their names from the cluster file.
+pub(super) async fn name(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<()> {
+    let status = from_leader(ops, false).await?;
+    for node in nodes.iter().filter(|_| status.cluster_version >= ClusterVersion::SIZES.0) {
+        let name = node.host.node.name.clone();
+        // A number would be read as a node id.
+        if let Some(member) = node.find_in(&status.members)
+            && member.name != name
+            && name.parse::<u64>().is_err()
+        {
+            ops.rename_node(v1::RenameNodeRequest {
+                node_id: member.node_id,
+                name,
+                ..Default::default()
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn remove(ops: &Client, member: &v1::Member) -> anyhow::Result<()> {
+    let node_id = member.node_id;
+    let failed = || format!("`twinkeep cluster remove {node_id}` failed");
+    let slow = |client: &Client| client.with_deadline(SLOW_CALL);
+    flush_before_removal(slow, ops, member).await.with_context(failed)?;
+    let (ops, request) = (slow(ops), v1::RemoveNodeRequest { node_id, ..Default::default() });
+    idempotent::send(|| ops.remove_node(request)).await.with_context(failed)?;
+    eprintln!("{}", removal_advice(node_id, std::slice::from_ref(member)));
     Ok(())
 }
 
@@ -120,6 +199,11 @@ pub(super) async fn promote(
         retry("the promotion", wait, async || Ok(ops.promote_nodes(request.clone()).await?))
             .await?;
     }
+    Ok(())
+}
+
+/// Waits briefly for the cluster to be healthy.
+pub(super) async fn settle(ops: &Client) {
     let is_healthy = async || match problem(ops).await? {
         Some(problem) => bail!(problem),
         None => Ok(()),
@@ -128,7 +212,6 @@ pub(super) async fn promote(
     if let Err(error) = retry("a healthy cluster", SETTLE_MAX, is_healthy).await {
         eprintln!("warning: {}; see `twinkeep doctor`", error.root_cause());
     }
-    Ok(())
 }
 
 /// Waits until a data node responds to this machine, is unsealed and has a leader.

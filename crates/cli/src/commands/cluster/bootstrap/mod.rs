@@ -6,15 +6,19 @@
 
 mod approvals;
 mod cluster_file;
+mod config_change;
 mod drop_in;
 mod host;
 mod initialize;
 mod membership;
 mod operators;
 mod output_dir;
+mod plan;
 mod prepare;
+mod reconfigure;
 mod report;
 mod settings;
+pub(super) mod setup;
 #[cfg(test)]
 mod tests;
 
@@ -23,32 +27,34 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use twinkeep_client::Client;
+use twinkeep_client::{Client, v1};
 use twinkeep_pki::input;
 
 use self::cluster_file::ClusterFile;
 use self::membership::wait_until_serving;
 use self::output_dir::OutputDir;
+use self::plan::Step;
 use self::prepare::Prepared;
-use self::report::{Configured, Report, Waiting};
-use crate::commands::cluster::admission::{LIFETIME_S, LIFETIME_S_MAX};
+use self::report::{Configured, PendingChange, Report, Waiting};
+use crate::commands::cluster::admission::LIFETIME_S_MAX;
 use crate::context::Endpoint;
-use crate::service::status::from_leader;
+use crate::service::status::{from_leader, named_address};
 use crate::system::work_dir::EXIT_WAITING;
+use crate::ui::duration;
 use crate::ui::exit::Advice;
 use crate::ui::output::{Format, said, show, shown, time};
 
 const ADMIN: &str = "admin";
 const OPS: &str = "ops";
 
-/// Set up a cluster from a cluster file: configure, initialize, join and promote its nodes.
+/// Set up or grow a cluster from a cluster file: configure, initialize, join and promote its nodes.
 ///
 /// Runs commands on the hosts, by default with ssh. Exits with code 7 when it needs the operators'
-/// approvals. Run it again to continue, also after an error or an interruption. It uses the
+/// approvals or --apply-changes. Run it again to continue, also after an error or an interruption. It uses the
 /// credentials in its output directory, not the current context.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Bootstrap {
-    /// The cluster file; see docs/operations/install.md.
+    /// The cluster file; see docs/reference/cluster-file.md.
     file: PathBuf,
     /// Directory for shares, credentials and approvals. Default: FILE without its extension.
     #[arg(long, value_name = "FOLDER")]
@@ -60,11 +66,17 @@ pub(crate) struct Bootstrap {
     /// docs/operations/region-loss.md.
     #[arg(long, conflicts_with = "check")]
     configure_only: bool,
+    /// Restart the nodes whose settings have changed, one at a time, and permanently remove the nodes
+    /// that are not in the file. Refused if a restarted node would stay sealed.
+    #[arg(long, conflicts_with_all = ["check", "configure_only"])]
+    apply_changes: bool,
     /// Time allowed for operator approval of a new order.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=LIFETIME_S_MAX), default_value_t = LIFETIME_S)]
+    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
+    #[arg(default_value = "8h", value_parser = duration::seconds(60..=LIFETIME_S_MAX))]
     lifetime: u64,
     /// How long to wait for a node to start, join or catch up.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400), default_value_t = 60)]
+    #[arg(long, value_name = "DURATION", default_value = "60s")]
+    #[arg(value_parser = duration::seconds(1..=86_400_u64))]
     wait: u64,
 }
 
@@ -102,9 +114,15 @@ impl Bootstrap {
         let status = from_leader(&ops, false).await?;
         ops.require_state_index(status.applied_index);
         let is_rotated = operators::check(&ops, cluster, out).await?;
+        membership::check(&nodes, &status.members)?;
+        let steps = membership::plan(&ops, &nodes, &status).await?;
+        Box::pin(reconfigure::reload(&ops, &mut nodes, wait)).await?;
+        let mut changes = pending_changes(&nodes, &steps, &status.members);
+        if self.apply_changes {
+            reconfigure::check_unsealing(&ops, &nodes).await?;
+        }
         let pending: Vec<_> =
             nodes.iter().filter(|node| node.find_in(&status.members).is_none()).collect();
-        membership::check(&nodes, &status.members)?;
         if !pending.is_empty() {
             let list = approvals::node_list(&pending, &status, self.lifetime, out)?;
             let approvals_dir = out.path(OutputDir::APPROVALS);
@@ -123,7 +141,7 @@ impl Bootstrap {
                     expires,
                     approvals_dir,
                 };
-                return Ok(Report::new(&status, &nodes, out, is_rotated, Some(waiting)));
+                return Ok(Report::new(&status, &nodes, out, is_rotated, Some(waiting), changes));
             }
             for node in pending {
                 membership::join(&ops, node, &list, &approvals, wait).await?;
@@ -135,9 +153,66 @@ impl Bootstrap {
         for node in nodes.iter().filter(|node| node.host.node.is_data()) {
             wait_until_serving(&ops, node, wait).await?;
         }
-        membership::promote(&ops, &nodes, wait).await?;
-        Ok(Report::new(&from_leader(&ops, false).await?, &nodes, out, is_rotated, None))
+        membership::name(&ops, &nodes).await?;
+        update_contexts(&nodes, out, None)?;
+        for step in steps {
+            match removed_by(step, &status.members) {
+                None => membership::promote(&ops, &nodes, wait).await?,
+                Some(member) if self.apply_changes => {
+                    membership::remove(&ops, member).await?;
+                    update_contexts(&nodes, out, member.placement.as_ref())?;
+                }
+                Some(_) => break,
+            }
+        }
+        if self.apply_changes {
+            Box::pin(reconfigure::restart(&ops, &nodes, wait)).await?;
+            changes.clear();
+        }
+        if changes.is_empty() {
+            membership::settle(&ops).await;
+        }
+        Ok(Report::new(&from_leader(&ops, false).await?, &nodes, out, is_rotated, None, changes))
     }
+}
+
+fn removed_by(step: Step, members: &[v1::Member]) -> Option<&v1::Member> {
+    members.iter().find(|member| step == Step::Remove(member.node_id))
+}
+
+fn pending_changes(
+    nodes: &[Prepared<'_>],
+    steps: &[Step],
+    members: &[v1::Member],
+) -> Vec<PendingChange> {
+    let removed = steps.iter().filter_map(|step| removed_by(*step, members));
+    let removals = removed
+        .map(|member| PendingChange::Remove { node_id: member.node_id, name: member.name.clone() });
+    let restarts = reconfigure::pending(nodes).map(|(node, change)| PendingChange::Restart {
+        name: node.host.node.name.clone(),
+        settings: change.keys().into_iter().map(str::to_owned).collect(),
+    });
+    removals.chain(restarts).collect()
+}
+
+fn endpoint(node: &Prepared<'_>) -> Endpoint {
+    Endpoint { zone: Some(node.host.node.zone.clone()), address: node.host.node.client_address() }
+}
+
+/// Makes the contexts in the output directory list every data node, so that they outlast the first nodes.
+fn update_contexts(
+    nodes: &[Prepared<'_>],
+    out: &OutputDir,
+    removed: Option<&v1::Placement>,
+) -> anyhow::Result<()> {
+    let current: Vec<_> =
+        nodes.iter().filter(|node| node.host.node.is_data()).map(endpoint).collect();
+    let removed =
+        [removed.map(|place| place.client_address.clone()), removed.and_then(named_address)];
+    let removed: Vec<_> = removed.into_iter().flatten().collect();
+    [ADMIN, OPS]
+        .into_iter()
+        .try_for_each(|caller| out.caller(caller).update_endpoints(&current, &removed))
 }
 
 /// Returns a client for `ops` once all data nodes that have joined are serving. Creates that caller and the contexts if necessary.
@@ -148,10 +223,6 @@ async fn connect(
 ) -> anyhow::Result<Client> {
     let data = || nodes.iter().filter(|node| node.host.node.is_data());
     let joined = || data().filter(|node| node.in_cluster);
-    let endpoint = |node: &Prepared<'_>| Endpoint {
-        zone: Some(node.host.node.zone.clone()),
-        address: node.host.node.client_address(),
-    };
     let client_for = async |caller: &str| {
         let files = out.caller(caller);
         let client = files.client(joined().map(endpoint).collect())?;

@@ -9,6 +9,7 @@ use twinkeep_pki::order::requested_key;
 use twinkeep_pki::text::from_toml;
 
 use super::cluster_file::ClusterFile;
+use super::config_change::ConfigChange;
 use super::host::{Host, Results};
 use super::output_dir::OutputDir;
 use super::{drop_in, settings};
@@ -21,6 +22,8 @@ pub(super) struct Prepared<'a> {
     pub(super) key_digest: [u8; 32],
     /// Whether its data directory belongs to the cluster.
     pub(super) in_cluster: bool,
+    /// What the cluster file changes on a node that has joined.
+    pub(super) change: Option<ConfigChange>,
 }
 
 impl Prepared<'_> {
@@ -70,6 +73,7 @@ pub(super) async fn prepare<'a>(
         let changed = found.get("config") != Some(config.as_str());
         let id =
             found.get("identity").map(cluster_id).transpose().with_context(|| host.to_string())?;
+        let mut change = None;
         if let Some(id) = &id {
             let is_ours = match &expected {
                 Some(expected) => expected.trim() == id,
@@ -80,14 +84,23 @@ pub(super) async fn prepare<'a>(
                 "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; check the \
                  host, or pass that cluster's directory as --out"
             );
-            if changed {
-                let wanted = settings::parse(&config)?;
-                let edits = settings::parse(host_config(&found).unwrap_or_default())
-                    .map(|on_host| settings::edits(&on_host, &wanted, &wanted))
-                    .unwrap_or_default();
-                eprintln!(
-                    "{host}: {path} differs from the cluster file, and is kept because the node has joined{edits}"
-                );
+            let (on_host, generated) = (host_config(&found), found.get("generated"));
+            change = ConfigChange::find(
+                host,
+                on_host.unwrap_or_default(),
+                generated.unwrap_or_default(),
+            )
+            .with_context(|| host.to_string())?;
+            if found.get("restarting").is_some() {
+                eprintln!("{host}: finishing an interrupted restart");
+                host.run("finish_restart", &[]).await?;
+            }
+            if let Some(change) = &change {
+                drop_in::generate(host, &change.new_text)?;
+                host.run("validate", &[&change.new_text]).await?;
+            } else if cluster.hosts.reconfigure && generated != Some(config.as_str()) {
+                // The same change was made on the host.
+                host.run("record", &[&config]).await?;
             }
         } else {
             let (theirs, ours) = (found.require("version")?, env!("CARGO_PKG_VERSION"));
@@ -99,7 +112,7 @@ pub(super) async fn prepare<'a>(
         }
         let drop_in = if id.is_none() { drop_in::generate(host, &config)? } else { None };
         let config = (changed && id.is_none()).then_some(config);
-        inspected.push((host, ip, id.is_some(), config, drop_in));
+        inspected.push((host, ip, id.is_some(), config, drop_in, change));
     }
     if let Some(id) = expected {
         ensure!(
@@ -111,7 +124,7 @@ pub(super) async fn prepare<'a>(
     }
 
     let mut prepared: Vec<Prepared<'a>> = Vec::new();
-    for (host, ip, in_cluster, config, drop_in) in inspected {
+    for (host, ip, in_cluster, config, drop_in, change) in inspected {
         let results = match config {
             Some(config) => {
                 eprintln!("{host}: writing the configuration");
@@ -130,9 +143,17 @@ pub(super) async fn prepare<'a>(
                 other.host
             );
         }
-        prepared.push(Prepared { host, ip, csr_pem, key_digest, in_cluster });
+        prepared.push(Prepared { host, ip, csr_pem, key_digest, in_cluster, change });
     }
     Ok(prepared)
+}
+
+/// Updates the systemd drop-in for a configuration.
+pub(super) async fn install_drop_in(host: Host<'_>, config: &str) -> anyhow::Result<()> {
+    if let Some(drop_in) = drop_in::generate(host, config)? {
+        host.run("install_drop_in", &[&drop_in]).await?;
+    }
+    Ok(())
 }
 
 fn host_config(found: &Results) -> Option<&str> {

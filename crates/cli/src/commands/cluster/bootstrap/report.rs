@@ -10,6 +10,7 @@ use super::host::Host;
 use super::output_dir::OutputDir;
 use super::prepare::Prepared;
 use super::{ADMIN, OPS};
+use crate::commands::cluster::names::label;
 use crate::context::shell_word;
 use crate::ui::output::{Show, columns};
 
@@ -26,6 +27,15 @@ pub(super) struct Report {
     /// Whether `shares` and `recovery_bundle` belong to an earlier root key.
     outdated_key_files: bool,
     waiting_for: Option<Waiting>,
+    pending_changes: Vec<PendingChange>,
+}
+
+/// A change that needs `--apply-changes`.
+#[derive(Serialize)]
+#[serde(tag = "action", rename_all = "lowercase")]
+pub(super) enum PendingChange {
+    Remove { node_id: u64, name: String },
+    Restart { name: String, settings: Vec<String> },
 }
 
 #[derive(Serialize)]
@@ -55,6 +65,7 @@ impl Report {
         out: &OutputDir,
         is_rotated: bool,
         waiting_for: Option<Waiting>,
+        pending_changes: Vec<PendingChange>,
     ) -> Self {
         let row = |prepared: &Prepared<'_>| {
             let (node, member) = (prepared.host.node, prepared.find_in(&status.members));
@@ -77,7 +88,7 @@ impl Report {
         let recovery_bundle = existing(out.path(OutputDir::BUNDLE));
         Self {
             cluster_id: status.cluster_id.clone(),
-            complete: waiting_for.is_none(),
+            complete: waiting_for.is_none() && pending_changes.is_empty(),
             nodes: nodes.iter().map(row).collect(),
             outdated_key_files: is_rotated && (shares.is_some() || recovery_bundle.is_some()),
             shares,
@@ -85,6 +96,7 @@ impl Report {
             admin_context: existing(out.caller(ADMIN).path("toml")),
             ops_context: existing(out.caller(OPS).path("toml")),
             waiting_for,
+            pending_changes,
         }
     }
 }
@@ -103,7 +115,7 @@ impl Show for Report {
         let (shares, bundle) = match self.outdated_key_files {
             false => (
                 "give each share to a different person, and delete it here",
-                "test it with `twinkeep recovery verify`, and store it off site",
+                "test it with `twinkeep recover verify-bundle`, and store it off site",
             ),
             true => (
                 "of an earlier root key; they no longer unseal the cluster",
@@ -120,9 +132,25 @@ impl Show for Report {
                 writeln!(out, "{}: {purpose}", word(path))?;
             }
         }
-        let Some(waiting) = &self.waiting_for else {
+        if self.complete {
             return writeln!(out, "\nCluster {} is ready.", self.cluster_id);
-        };
+        }
+        if !self.pending_changes.is_empty() {
+            writeln!(out, "\nThese changes are made only with --apply-changes:")?;
+        }
+        for change in &self.pending_changes {
+            match change {
+                PendingChange::Remove { node_id, name } => writeln!(
+                    out,
+                    "  remove node {} permanently: it is not in the cluster file",
+                    label(*node_id, name)
+                )?,
+                PendingChange::Restart { name, settings } => {
+                    writeln!(out, "  restart {name} to change {}", settings.join(", "))?
+                }
+            }
+        }
+        let Some(waiting) = &self.waiting_for else { return Ok(()) };
         writeln!(
             out,
             "\nWaiting for approvals: {} of {} received; none yet from {}. Before {}, each operator runs\n  \

@@ -47,3 +47,31 @@ fn shown(key: &str, value: Option<&Value>) -> String {
         Some(_) => "a value (not shown)".to_owned(),
     }
 }
+
+/// Applies to a host's settings what has changed from `original` to `wanted`, and keeps its other edits.
+pub(super) fn merge(on_host: &Settings, original: &Settings, wanted: &Settings) -> Settings {
+    let mut merged = on_host.clone();
+    for key in differing(original, wanted) {
+        match wanted.get(key) {
+            Some(value) => merged.insert(key.to_owned(), value.clone()),
+            None => merged.remove(key),
+        };
+    }
+    merged
+}
+
+/// Returns the keys whose values differ.
+pub(super) fn differing<'a>(one: &'a Settings, other: &'a Settings) -> BTreeSet<&'a str> {
+    let keys = one.keys().chain(other.keys()).map(String::as_str);
+    keys.filter(|key| one.get(*key) != other.get(*key)).collect()
+}
+
+/// The reverse of [`parse`], for a valid configuration: all its keys are in sections.
+pub(super) fn to_toml(settings: &Settings) -> Result<String, toml::ser::Error> {
+    let mut sections = BTreeMap::<&str, Table>::new();
+    for (name, value) in settings {
+        let (section, key) = name.split_once('.').unwrap_or(("", name));
+        sections.entry(section).or_default().insert(key.to_owned(), value.clone());
+    }
+    toml::to_string(&sections)
+}

@@ -12,8 +12,9 @@ fn key(number: u8) -> String {
 
 /// Returns the first TOML blocks of the guide as one file.
 fn guide(blocks: usize) -> String {
-    let all =
-        include_str!("../../../../../../docs/operations/install.md").split("```toml\n").skip(1);
+    let all = include_str!("../../../../../../docs/operations/install-cluster.md")
+        .split("```toml\n")
+        .skip(1);
     let text: String = all.take(blocks).filter_map(|rest| rest.split("```").next()).collect();
     (1..=3).fold(text, |text, number| text.replacen("age1…:…", &key(number), 1))
 }
@@ -99,6 +100,19 @@ fn bad_files_are_refused_by_key() {
             format!("{:#}", ClusterFile::parse(&guide(1).replacen(from, to, 1)).expect_err(to));
         assert!(error.contains(expected) && !error.contains("SECRET"), "{to}: {error}");
     }
+}
+
+#[test]
+fn one_zone_has_one_voter_or_at_least_three_and_no_witness() {
+    let parse = |omitted: &[&str]| {
+        let text = guide(1).replace("\"b\", address = \"10.66.2.1", "\"a\", address = \"10.66.1.2");
+        let omit = |text: String, name| text.replace(&format!("\n{name} = {{ zone"), "\n#");
+        ClusterFile::parse(&omitted.iter().fold(text, omit)).map_err(|error| error.to_string())
+    };
+    assert_eq!(parse(&["a2", "b1", "b2", "w"]).unwrap().nodes.len(), 1);
+    assert_eq!(parse(&["b2", "w"]).unwrap().nodes.len(), 3);
+    assert!(parse(&["b1", "b2", "w"]).unwrap_err().contains("with two voters"));
+    assert!(parse(&["b1", "b2"]).unwrap_err().contains("nodes.w: a witness decides"));
 }
 
 #[tokio::test]

@@ -82,6 +82,7 @@ pub(super) async fn facts(
     let facts = Facts {
         leader: Some(status.leader_node_id).filter(|leader| *leader != 0),
         nodes: nodes.collect(),
+        is_single_zone: status.single_zone,
         mode: mode(status),
         mode_since: status.replication.as_ref().and_then(|r| r.since.clone()).unwrap_or_default(),
         preferred_zone: leadership.preferred_zone.clone(),
@@ -129,16 +130,17 @@ async fn diagnose(client: &Client, node: &Seen) -> Option<v1::DiagnoseResponse> 
 fn member(zone: &str, node: &Seen, response: Option<&v1::DiagnoseResponse>) -> Node {
     Node {
         id: node.node_id,
+        name: node.name.clone(),
         zone: zone.to_owned(),
         is_witness: node.is_witness(),
         is_voter: node.standing == "VOTER",
         is_up: if response.is_some() { Some(true) } else { node.is_up() },
         behind: node.entries_behind,
-        own: response.map(own),
+        own: response.map(|response| own(response, zone)),
     }
 }
 
-fn own(response: &v1::DiagnoseResponse) -> NodeReport {
+fn own(response: &v1::DiagnoseResponse, zone: &str) -> NodeReport {
     let peer = |peer: &v1::PeerDiagnosis| Peer {
         node: peer.node_id,
         read_ago_ms: peer.read_ago_ms,
@@ -179,18 +181,25 @@ fn own(response: &v1::DiagnoseResponse) -> NodeReport {
             certificates: response.certificates.iter().map(renewed_certificate).collect(),
         },
         peers: response.peers.iter().map(peer).collect(),
-        hsms: response.hsms.iter().filter_map(hsm).collect(),
+        hsms: response.hsms.iter().filter_map(|said| hsm(said, zone)).collect(),
         settings: response.settings.clone(),
+        operator_key_files: response.operator_key_files.clone(),
+        backup_on_host: response.backup_on_host,
     }
 }
 
-fn hsm(said: &v1::DescribeHsmResponse) -> Option<Hsm> {
+fn hsm(said: &v1::DescribeHsmResponse, zone: &str) -> Option<Hsm> {
     let instance = said.instance.as_ref()?;
     let down = said.endpoints.iter().filter(|endpoint| !endpoint.serving);
     Some(Hsm {
         instance: instance.instance_id.clone(),
         disconnected: (instance.status() != v1::InstanceStatus::Connected)
             .then(|| said.reason.clone()),
+        has_endpoints: said
+            .cluster
+            .iter()
+            .flat_map(|cluster| &cluster.zones)
+            .any(|site| site.zone == zone),
         serves: said.endpoints.iter().any(|endpoint| endpoint.serving),
         down: down.map(|endpoint| format!("{}: {}", endpoint.name, endpoint.problem)).collect(),
     })

@@ -39,6 +39,8 @@ pub(super) struct Ceremony<'a> {
     file: RootOrderFile,
     /// Accepts only the data nodes of the order.
     client: Client,
+    /// The ids of the nodes of `--without`.
+    without: Vec<u64>,
 }
 
 impl<'a> Ceremony<'a> {
@@ -83,7 +85,8 @@ impl<'a> Ceremony<'a> {
             Some(client) => client,
             None => context.pinned_client(data_node_keys(file.order()), None)?,
         };
-        Ok(Self { context, options, dir, file, client })
+        let without = crate::commands::cluster::names::ids(&client, &options.without).await?;
+        Ok(Self { context, options, dir, file, client, without })
     }
 
     pub(super) async fn advance(mut self) -> anyhow::Result<Report> {
@@ -271,7 +274,7 @@ impl<'a> Ceremony<'a> {
         loop {
             let mut survey = Survey::of(&self.client, &root.members, &key).await;
             let Some((client, handout)) = survey.holder.take() else { return Err(lost(&survey)) };
-            let Some(missing) = survey.missing(&self.options.without) else {
+            let Some(missing) = survey.missing(&self.without) else {
                 return Ok((client, handout, survey.lacking.into_keys().collect()));
             };
             if Instant::now() >= deadline {
@@ -299,14 +302,16 @@ impl<'a> Ceremony<'a> {
         let request = v1::SwitchRootRequest {
             command_key: handout.keys.command_key.public.to_vec().into(),
             confirmations: confirmations.values().map(signature).collect(),
-            without_node_ids: self.options.without.clone(),
+            without_node_ids: self.without.clone(),
             ..Default::default()
         };
         let client = slow_client(self.context, &holder);
         let switched = idempotent::send(|| client.switch_root(request.clone())).await;
         let switched = switched.context(retry_advice("the switch to the new root key failed"))?;
         eprintln!("switched to root key {}", RootLabel::of(&handout.keys.command_key));
-        if switched.durability() == v1::Durability::SingleZone {
+        if switched.durability() == v1::Durability::SingleZone
+            && !client.get_status(Default::default()).await.is_ok_and(|status| status.single_zone)
+        {
             eprintln!(
                 "warning: only one zone has stored the switch; keep the old shares and bundle until \
                  `twinkeep cluster status` shows both zones in sync"

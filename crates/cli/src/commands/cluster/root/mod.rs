@@ -26,8 +26,8 @@ use self::directory::{Directory, Temporary};
 use self::driver::Ceremony;
 use self::order::{NamedKey, Wish};
 use crate::context::Context;
+use crate::ui::duration;
 use crate::ui::output::show;
-use crate::ui::parse::nonzero_node_id;
 
 /// A minute below the cluster's limit, to allow for clock skew.
 const LIFETIME_S_MAX: u64 = RootOrder::TTL_MAX_MS / 1000 - 60;
@@ -81,21 +81,23 @@ struct CeremonyOptions {
     #[arg(long)]
     drop_hsm_seal: bool,
     /// Time allowed for the whole ceremony, from writing the order to the switch.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=LIFETIME_S_MAX), default_value_t = 86_400)]
+    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
+    #[arg(default_value = "24h", value_parser = duration::seconds(60..=LIFETIME_S_MAX))]
     lifetime: u64,
     /// The new passphrase of a development cluster. Default: the nodes' `unseal.passphrase-file`.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// The id of a data node that is down or sealed, and need not hold the new key. It needs the
     /// new shares when it returns. Can be repeated.
-    #[arg(long, value_name = "NODE", value_parser = nonzero_node_id)]
-    without: Vec<u64>,
+    #[arg(long, value_name = "NODE", value_parser = super::names::parse)]
+    without: Vec<String>,
     /// Stage another key if no node holds the staged one any more. Everybody must confirm again.
     #[arg(long)]
     restage: bool,
-    /// How long to wait for the nodes to get the new key (at least 5), and for the old keys to be
+    /// How long to wait for the nodes to get the new key (at least 5s), and for the old keys to be
     /// retired.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(0..=86_400), default_value_t = 60)]
+    #[arg(long, value_name = "DURATION", default_value = "60s")]
+    #[arg(value_parser = duration::seconds(0..=86_400_u64))]
     wait: u64,
     /// Cancel the staged ceremony. Only the caller that staged it can do so without --approval.
     #[arg(long, conflicts_with = "restage")]

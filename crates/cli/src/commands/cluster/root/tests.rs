@@ -151,16 +151,16 @@ fn private_key_in_place_of_a_public_key_is_not_shown() {
 }
 
 #[test]
-fn node_name_in_place_of_an_id_is_explained() {
+fn invalid_node_is_explained() {
     for line in [
-        "twinkeep cluster rotate-root dir --without b1",
+        "twinkeep cluster rotate-root dir --without B1",
         "twinkeep cluster rotate-root dir --without 0",
-        "twinkeep cluster promote 2 b1",
-        "twinkeep cluster remove b1",
+        "twinkeep cluster promote 2 B1",
+        "twinkeep cluster remove b1:7100",
         "twinkeep audit acknowledge --bucket file:///b --public-key k --reason lost --node b1",
     ] {
         let error = crate::Arguments::try_parse_from(line.split(' ')).unwrap_err().to_string();
-        assert!(error.contains("such as 3; `twinkeep cluster members`"), "{line}: {error}");
+        assert!(error.contains("`twinkeep cluster members`"), "{line}: {error}");
     }
 }
 
