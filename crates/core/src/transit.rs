@@ -58,6 +58,9 @@ pub struct Transit {
     /// The oldest version that may encrypt, sign and generate MACs. Never below `min_decryption`.
     #[n(4)]
     pub min_encryption: Option<KeyVersionNumber>,
+    /// The length of generated HMAC keys, unless it is 32. Needs cluster version 24.
+    #[n(5)]
+    pub hmac_key_bytes: Option<u16>,
 }
 
 /// A change of the minimum versions. `None` keeps a minimum, and 0 removes it.
@@ -76,7 +79,14 @@ impl Transit {
     #[must_use]
     pub const fn new(derived: bool, cipher: Cipher) -> Self {
         let first = KeyVersionNumber::FIRST;
-        Self { derived, cipher, first, min_decryption: first, min_encryption: None }
+        Self {
+            derived,
+            cipher,
+            first,
+            min_decryption: first,
+            min_encryption: None,
+            hmac_key_bytes: None,
+        }
     }
 
     /// Applies a change; `None` unless decryption <= encryption <= `primary` holds afterwards.

@@ -95,6 +95,16 @@ impl<'a> Context<'a> {
         Ok(if bytes.is_empty() { Self::NONE } else { Self(Form::Raw(bytes)) })
     }
 
+    /// As [`Self::from_raw`], up to the format's limit for a plaintext. Only transit keys take
+    /// associated data over [`Self::ENCODED_BYTES_MAX`].
+    pub fn from_long_raw(bytes: &'a [u8]) -> Result<Self, InvalidContext> {
+        match (bytes.len(), crate::PLAINTEXT_BYTES_MAX) {
+            (0, _) => Ok(Self::NONE),
+            (len, max) if len > max => Err(InvalidContext::TooLong { len, max }),
+            _ => Ok(Self(Form::Raw(bytes))),
+        }
+    }
+
     /// Returns the raw associated data, empty without a context; `None` for pairs.
     #[must_use]
     pub fn as_raw(&self) -> Option<&'a [u8]> {

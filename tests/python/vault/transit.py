@@ -16,6 +16,15 @@ def payload(text):
     return base64.urlsafe_b64decode(text.split(":")[2] + "==")
 
 
+def check_batch_warns_of_a_key_version_that_no_item_gets(client):
+    body = {"key_version": 1, "batch_input": [{"plaintext": ""}]}
+    client.write_data("transit/keys/batched")
+    client.write_data("transit/keys/batched/rotate")
+    reply = client.write_data("transit/encrypt/batched", data=body)
+    assert reply["data"]["batch_results"][0]["key_version"] == 2
+    assert "key_version is ignored" in reply["warnings"][0]
+
+
 def check_status_and_mounts(client):
     assert client.is_authenticated() and client.sys.is_initialized() and not client.sys.is_sealed()
     has(client.sys.read_health_status(method="GET"), standby=False)
@@ -158,7 +167,7 @@ KEYS = {
     "ed": {"type": "ed25519"},
     "ed-derived": {"type": "ed25519", "derived": True},
     "rsa": {"type": "rsa-2048"},
-    "mac": {"type": "hmac", "key_size": 32},
+    "mac": {"type": "hmac", "key_size": 64},
 }
 
 

@@ -52,8 +52,11 @@ pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
         rotation_period_days: key.lifecycle.rotation.map_or(0, |rotation| rotation.period_days),
         next_rotation_unix_ms: Task::Rotate.due_ms(key).unwrap_or(0),
         deletion_protection: key.lifecycle.protected,
-        transit: transit
-            .map(|transit| v1::Transit { derived: transit.derived, cipher: transit.cipher as i32 }),
+        transit: transit.map(|transit| v1::Transit {
+            derived: transit.derived,
+            cipher: transit.cipher as i32,
+            hmac_key_bytes: transit.hmac_key_bytes.map_or(0, u32::from),
+        }),
         min_decryption_version: transit.map_or(0, |transit| transit.min_decryption.get()),
         min_encryption_version: transit
             .and_then(|transit| transit.min_encryption)
@@ -139,7 +142,11 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
         mounts: properties
             .mounts
             .iter()
-            .map(|(path, engine)| v1::Mount { path: path.to_string(), engine: engine.to_wire() })
+            .map(|(path, engine)| v1::Mount {
+                path: path.to_string(),
+                engine: engine.to_wire(),
+                description: properties.mount_descriptions.get(path).map(ToString::to_string),
+            })
             .collect(),
         secret_defaults: properties
             .secret_defaults

@@ -4,6 +4,7 @@ use twinkeep_core::arn::KeyUuid;
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, SealedRecord};
+use twinkeep_core::transit::Transit;
 use twinkeep_crypto::{Call, Generated, KeyTemplate, Material, random, transit};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::error::CallError;
@@ -22,11 +23,11 @@ pub(super) async fn generate_software(
     ports: &Ports,
     call: Call,
     template: &KeyTemplate,
-    is_transit: bool,
+    settings: Option<Transit>,
 ) -> Result<Generated, CallError> {
     let backend = &*ports.backends.software;
-    Ok(if is_transit {
-        transit::generate(backend, call, template).await?
+    Ok(if let Some(settings) = settings {
+        transit::generate(backend, call, template, settings).await?
     } else {
         backend.generate(call, template).await?
     })

@@ -39,7 +39,14 @@ async fn every_payload_has_its_limit() {
     let mut crypto = node.crypto("key-user");
     let long = |len: usize| bytes::Bytes::from(vec![7; len]);
     let refused = [
-        crypto.encrypt(v1::EncryptRequest { aad: long(8192), ..Default::default() }).await.err(),
+        crypto
+            .encrypt(v1::EncryptRequest {
+                key_id: key_id.clone(),
+                aad: long(8192),
+                ..Default::default()
+            })
+            .await
+            .err(),
         crypto
             .decrypt(v1::DecryptRequest { ciphertext: long(65_723), ..Default::default() })
             .await
@@ -50,7 +57,11 @@ async fn every_payload_has_its_limit() {
             .await
             .err(),
         crypto
-            .generate_mac(v1::GenerateMacRequest { message: long(65_537), ..Default::default() })
+            .generate_mac(v1::GenerateMacRequest {
+                key_id: key_id.clone(),
+                message: long(65_537),
+                ..Default::default()
+            })
             .await
             .err(),
         crypto.verify_mac(v1::VerifyMacRequest { mac: long(65), ..Default::default() }).await.err(),

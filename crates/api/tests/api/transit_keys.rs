@@ -363,3 +363,16 @@ async fn only_envelopes_use_the_previous_version_until_a_rotation_is_durable() {
     admin(node, "SetMinKeyVersions", json!({"minEncryptionVersion": 2})).await;
     assert_eq!(user(node, "Encrypt", json!({})).await["reason"], "KEY_VERSION_NOT_READY");
 }
+
+#[tokio::test]
+async fn symmetric_key_decrypts_the_longest_input_that_it_encrypts() {
+    let node = &start("AES_256", true).await;
+    let bound = json!({"aad": base64(vec![1; 9_000]), "derivationContext": base64(vec![2; 9_000])});
+    let request = |len| with(&bound, json!({"plaintext": base64(vec![3; len])}));
+    let encrypted = user(node, "Encrypt", request(1_482_000)).await;
+    let body = with(&bound, json!({"ciphertext": encrypted["ciphertext"]}));
+    assert!(bytes(&user(node, "Decrypt", body.clone()).await["plaintext"]) == vec![3; 1_482_000]);
+    let other = with(&body, json!({"aad": base64(vec![1; 9_001])}));
+    assert_eq!(user(node, "Decrypt", other).await["reason"], "INVALID_CIPHERTEXT");
+    assert_eq!(user(node, "Encrypt", request(1_482_001)).await["reason"], "REQUEST_TOO_LARGE");
+}

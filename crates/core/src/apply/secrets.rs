@@ -111,7 +111,17 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Secret, Stop> {
-        let NewSecret { instance, name, origin, key, description, tags, version, metadata } = new;
+        let NewSecret {
+            instance,
+            name,
+            origin,
+            key,
+            description,
+            tags,
+            version,
+            metadata,
+            created_ms,
+        } = new;
         let created_by = actor.ok_or(Refusal::NoActor)?;
         let owner =
             InstanceRecord::load(self.state, &instance)?.ok_or(Refusal::NoInstance(instance))?;
@@ -141,7 +151,7 @@ impl Apply<'_> {
             stages: BTreeMap::new(),
             versions_added: 0,
             created_by: created_by.clone(),
-            created_ms: now,
+            created_ms: created_ms.map_or(now, |at| at.min(now)),
             updated_ms: now,
             revision: Revision::FIRST,
             deletion_ms: None,

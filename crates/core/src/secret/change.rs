@@ -72,6 +72,9 @@ pub struct NewSecret {
     /// Its settings and custom metadata.
     #[n(7)]
     pub metadata: Option<MetadataChange>,
+    /// When it was created in another system. Needs cluster version 24.
+    #[n(8)]
+    pub created_ms: Option<UnixMs>,
 }
 
 impl NewSecret {
@@ -86,6 +89,7 @@ impl NewSecret {
                 tags,
                 version: Some(version),
                 metadata: None,
+                created_ms: None,
                 ..
             } => SecretChange::Create(Create {
                 instance,
@@ -112,6 +116,7 @@ impl From<Create> for NewSecret {
             tags,
             version: Some(version),
             metadata: None,
+            created_ms: None,
         }
     }
 }

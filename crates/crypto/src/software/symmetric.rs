@@ -34,6 +34,17 @@ pub(super) fn encrypt_with(
     randomness: Option<Randomness>,
 ) -> Result<Vec<u8>, Error> {
     limits::check_plaintext(plaintext.len(), PLAINTEXT_BYTES_MAX)?;
+    seal(template, key, plaintext, context, randomness)
+}
+
+/// Encrypts a plaintext whose length the caller has checked.
+pub(super) fn seal(
+    template: &KeyTemplate,
+    key: &OpenKey,
+    plaintext: &[u8],
+    context: &Context<'_>,
+    randomness: Option<Randomness>,
+) -> Result<Vec<u8>, Error> {
     let header = Header::new(template.key_id, template.version);
     let sealed = match randomness {
         Some(randomness) => ciphertext::seal_with(key, &header, context, plaintext, randomness),
@@ -58,6 +69,16 @@ pub fn decrypt(
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     let hint = "the service never produces a ciphertext this long";
     limits::check("ciphertext", blob.len(), PLAINTEXT_BYTES_MAX + OVERHEAD_BYTES, hint)?;
+    open(template, key, blob, context)
+}
+
+/// Decrypts a ciphertext whose length the caller has checked.
+pub(super) fn open(
+    template: &KeyTemplate,
+    key: &OpenKey,
+    blob: &[u8],
+    context: &Context<'_>,
+) -> Result<Zeroizing<Vec<u8>>, Error> {
     // The envelope derives from the header that the blob brings along. Imported material may serve
     // two keys, and then the blob of one would open under the name of the other.
     let named = Header::parse(blob).map_err(|_| Error::InvalidCiphertext)?;

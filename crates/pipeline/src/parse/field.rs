@@ -137,6 +137,18 @@ pub fn context<'a>(
     Context::from_pairs(pairs).map_err(|error| invalid_context(fields.pairs, error))
 }
 
+/// As [`context`], with associated data as long as a transit key takes.
+pub fn long_context<'a>(
+    fields: ContextFields,
+    pairs: &'a [ContextPair],
+    aad: &'a [u8],
+) -> Result<Context<'a>, CallError> {
+    if pairs.is_empty() {
+        return Context::from_long_raw(aad).map_err(|error| invalid_context(fields.aad, error));
+    }
+    context(fields, pairs, aad)
+}
+
 fn invalid_context(field: &'static str, error: InvalidContext) -> CallError {
     match error {
         InvalidContext::TooLong { len, max } => {

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use twinkeep_core::id::KeyVersionNumber;
 use twinkeep_core::key::{Algorithm, KeyUsage};
 use twinkeep_core::record::{KeyRecord, Origin};
-use twinkeep_crypto::{Error as BackendError, Failure};
+use twinkeep_crypto::{Error as BackendError, Failure, Reply, transit};
 use twinkeep_envelope::ciphertext::Header;
 use twinkeep_envelope::{Context, text};
 use twinkeep_pipeline::error::{CallError, Invalid};
-use twinkeep_pipeline::limits::{CIPHERTEXT_BYTES_MAX, PLAINTEXT_BYTES_MAX, Work, check};
+use twinkeep_pipeline::limits::{PLAINTEXT_BYTES_MAX, Work};
 use twinkeep_pipeline::parse::field::ContextFields;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
@@ -18,7 +18,7 @@ use twinkeep_pipeline::{AdmittedCall, Authorized, EncryptMode, Handle, operation
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{Crypto, KeyRequest, PreparedKey, Target, Version};
+use super::{Crypto, KeyRequest, PreparedKey, Target, Version, sizes};
 
 /// A ciphertext and the other inputs of a decryption.
 pub(super) struct Sealed<'a> {
@@ -39,7 +39,13 @@ pub(super) struct Sealed<'a> {
 impl<'a> Sealed<'a> {
     fn key(&self) -> Result<KeyRef, CallError> {
         Ok(match self.key_id {
-            "" => header(self.ciphertext)?.key().into(),
+            "" => match header(self.ciphertext) {
+                Ok(header) => header.key().into(),
+                Err(invalid) => {
+                    sizes::check_ciphertext(self.ciphertext)?;
+                    return Err(invalid.into());
+                }
+            },
             named => field::key(self.field, named)?,
         })
     }
@@ -72,17 +78,22 @@ impl Handle<op::Encrypt> for Crypto {
         call: &AdmittedCall,
         request: &v1::EncryptRequest,
     ) -> Result<v1::EncryptResponse, CallError> {
-        let hint = "encrypt the data with a data key (GenerateDataKey) and store the encrypted data key \
-             with it";
-        check("plaintext", request.plaintext.len(), PLAINTEXT_BYTES_MAX, hint)?;
         let context =
-            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+            field::long_context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
         let verified = checksum::verify("plaintext", &request.plaintext, request.plaintext_crc32c)?;
         let verified_aad = checksum::verify("aad", &request.aad, request.aad_crc32c)?;
         let is_text = call.encrypt_mode() == EncryptMode::Text;
         let target = Target::new(&request.key_id, request.key_version, &request.derivation_context);
+        let key = call.on_key_with(field::key("key_id", target.key_id)?, &context, false)?;
+        sizes::check_encryption(
+            &key,
+            ContextFields::PLAIN,
+            &request.plaintext,
+            &request.aad,
+            target.derivation_context,
+        )?;
         let (ciphertext, ready) = self
-            .seal(call, target, request.algorithm, &request.plaintext, &context, is_text)
+            .seal_with(&key, target, request.algorithm, &request.plaintext, &context, is_text)
             .await?;
         let ciphertext_crc32c = checksum::of(&ciphertext);
         if call.encrypt_mode() == EncryptMode::TrialDecryption {
@@ -109,9 +120,9 @@ impl Handle<op::Decrypt> for Crypto {
         call: &AdmittedCall,
         request: &v1::DecryptRequest,
     ) -> Result<v1::DecryptResponse, CallError> {
-        check_ciphertext(&request.ciphertext)?;
+        require_ciphertext(&request.ciphertext)?;
         let context =
-            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+            field::long_context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
         let verified =
             checksum::verify("ciphertext", &request.ciphertext, request.ciphertext_crc32c)?;
         let verified_aad = checksum::verify("aad", &request.aad, request.aad_crc32c)?;
@@ -125,7 +136,14 @@ impl Handle<op::Decrypt> for Crypto {
             context,
             algorithm: request.algorithm,
         };
-        let (plaintext, ready) = self.open(call, sealed).await?;
+        let key = call.on_key_with(sealed.key()?, &sealed.context, true)?;
+        sizes::check_decryption(
+            key.resource(),
+            ContextFields::PLAIN,
+            sealed.ciphertext,
+            &request.aad,
+        )?;
+        let (plaintext, ready) = self.open_with(&key, sealed).await?;
         Ok(v1::DecryptResponse {
             plaintext_crc32c: checksum::of(&plaintext),
             // Wiped when the last handle to these bytes is dropped.
@@ -147,13 +165,13 @@ impl Handle<op::ReEncrypt> for Crypto {
         call: &AdmittedCall,
         request: &v1::ReEncryptRequest,
     ) -> Result<v1::ReEncryptResponse, CallError> {
-        check_ciphertext(&request.ciphertext)?;
-        let context = field::context(
+        require_ciphertext(&request.ciphertext)?;
+        let context = field::long_context(
             ContextFields::SOURCE,
             &request.source_encryption_context,
             &request.source_aad,
         )?;
-        let new_context = field::context(
+        let new_context = field::long_context(
             ContextFields::DESTINATION,
             &request.destination_encryption_context,
             &request.destination_aad,
@@ -182,12 +200,25 @@ impl Handle<op::ReEncrypt> for Crypto {
             (destination, &new_context),
             keeps_parameters,
         )?;
+        sizes::check_decryption(
+            from.resource(),
+            ContextFields::SOURCE,
+            sealed.ciphertext,
+            &request.source_aad,
+        )?;
         let (plaintext, source) = self.open_with(&from, sealed).await?;
         let target = Target::new(
             &request.destination_key_id,
             request.destination_key_version,
             &request.destination_derivation_context,
         );
+        sizes::check_encryption(
+            &to,
+            ContextFields::DESTINATION,
+            &plaintext,
+            &request.destination_aad,
+            target.derivation_context,
+        )?;
         let algorithm = request.destination_algorithm;
         let is_text = source.algorithm == Algorithm::SymmetricDefault
             && text::has_flag(&request.ciphertext)
@@ -246,6 +277,11 @@ impl Crypto {
         let context = text_context.as_ref().unwrap_or(context);
         let (backend, handle, algorithm) = (&ready.backend, ready.handle(), ready.algorithm);
         let sealing = match key.call().take_randomness() {
+            _ if plaintext.len() > PLAINTEXT_BYTES_MAX
+                && sizes::takes_long_inputs(key.resource()) =>
+            {
+                Reply::ready(transit::encrypt_long(handle, algorithm, plaintext, context))
+            }
             Some(randomness) => {
                 backend.encrypt_with(ready.call, handle, algorithm, plaintext, context, randomness)
             }
@@ -304,9 +340,24 @@ impl Crypto {
             Some(unflagged) => (unflagged.as_slice(), sealed.context.for_text()),
             None => (sealed.ciphertext, sealed.context),
         };
-        let opening = ready.backend.decrypt(ready.call, handle, algorithm, ciphertext, &context);
-        Ok((opening.await?, ready))
+        let plaintext = decrypt(&ready, ciphertext, &context).await?;
+        Ok((plaintext, ready))
     }
+}
+
+fn decrypt<'a>(
+    ready: &'a PreparedKey<'_>,
+    ciphertext: &'a [u8],
+    context: &'a Context<'a>,
+) -> Reply<'a, Zeroizing<Vec<u8>>> {
+    let (handle, algorithm) = (ready.handle(), ready.algorithm);
+    if ciphertext.len() > PLAINTEXT_BYTES_MAX
+        && ready.transit.is_some()
+        && algorithm == Algorithm::SymmetricDefault
+    {
+        return Reply::ready(transit::decrypt_long(handle, algorithm, ciphertext, context));
+    }
+    ready.backend.decrypt(ready.call, handle, algorithm, ciphertext, context)
 }
 
 /// Fails with an internal error unless a new ciphertext decrypts to its plaintext.
@@ -316,9 +367,7 @@ async fn check_decrypts(
     context: &Context<'_>,
     plaintext: &[u8],
 ) -> Result<(), BackendError> {
-    let opening =
-        ready.backend.decrypt(ready.call, ready.handle(), ready.algorithm, ciphertext, context);
-    match opening.await {
+    match decrypt(ready, ciphertext, context).await {
         Ok(decrypted) if decrypted.as_slice() == plaintext => Ok(()),
         Ok(_) | Err(BackendError::InvalidCiphertext) => Err(Failure::TrialDecryption.into()),
         Err(error) => Err(error),
@@ -335,11 +384,10 @@ fn header(ciphertext: &[u8]) -> Result<Header, Invalid> {
     })
 }
 
-pub(super) fn check_ciphertext(ciphertext: &[u8]) -> Result<(), CallError> {
+pub(super) fn require_ciphertext(ciphertext: &[u8]) -> Result<(), CallError> {
     if ciphertext.is_empty() {
         let hint = "send the bytes that Encrypt returned";
         return Err(Invalid::Missing { field: "ciphertext", hint }.into());
     }
-    let hint = "the service never produces a longer ciphertext";
-    Ok(check("ciphertext", ciphertext.len(), CIPHERTEXT_BYTES_MAX, hint)?)
+    Ok(())
 }

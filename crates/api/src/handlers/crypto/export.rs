@@ -9,7 +9,8 @@ use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::encrypt::{Sealed, check_ciphertext};
+use super::encrypt::{Sealed, require_ciphertext};
+use super::sizes::check_ciphertext;
 use super::{Crypto, Target};
 
 impl Handle<op::GenerateAndExportDataKey> for Crypto {
@@ -41,6 +42,7 @@ impl Handle<op::ExportDataKey> for Crypto {
         call: &AdmittedCall,
         request: &v1::ExportDataKeyRequest,
     ) -> Result<v1::ExportDataKeyResponse, CallError> {
+        require_ciphertext(&request.ciphertext)?;
         check_ciphertext(&request.ciphertext)?;
         let context =
             field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;

@@ -1,6 +1,8 @@
 //! GenerateMac, VerifyMac.
 
 use twinkeep_core::key::KeyUsage;
+use twinkeep_core::record::KeyRecord;
+use twinkeep_crypto::transit::INPUT_BYTES_MAX;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{MAC_BYTES_MAX, MESSAGE_BYTES_MAX, Work, check};
 use twinkeep_pipeline::parse::wire::Wire as _;
@@ -17,9 +19,9 @@ impl Handle<op::GenerateMac> for Crypto {
         call: &AdmittedCall,
         request: &v1::GenerateMacRequest,
     ) -> Result<v1::GenerateMacResponse, CallError> {
-        check_message(&request.message)?;
         let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+        check_message(key.resource(), &request.message)?;
         let key_request = KeyRequest {
             usage: KeyUsage::GenerateVerifyMac,
             version: Version::for_output(request.key_version),
@@ -52,11 +54,11 @@ impl Handle<op::VerifyMac> for Crypto {
         call: &AdmittedCall,
         request: &v1::VerifyMacRequest,
     ) -> Result<v1::VerifyMacResponse, CallError> {
-        check_message(&request.message)?;
         check("mac", request.mac.len(), MAC_BYTES_MAX, "send the MAC unmodified")?;
         let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
         let verified_mac = checksum::verify("mac", &request.mac, request.mac_crc32c)?;
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+        check_message(key.resource(), &request.message)?;
         let version = Version::named(&request.key_version_id, request.key_version)?;
         let mut candidates = Candidates::new(call, version);
         loop {
@@ -92,7 +94,8 @@ impl Handle<op::VerifyMac> for Crypto {
     }
 }
 
-fn check_message(message: &[u8]) -> Result<(), CallError> {
+fn check_message(key: &KeyRecord, message: &[u8]) -> Result<(), CallError> {
+    let max = if key.lifecycle.transit.is_some() { INPUT_BYTES_MAX } else { MESSAGE_BYTES_MAX };
     let hint = "authenticate a hash of the data";
-    Ok(check("message", message.len(), MESSAGE_BYTES_MAX, hint)?)
+    Ok(check("message", message.len(), max, hint)?)
 }

@@ -13,6 +13,7 @@ mod random;
 mod secret;
 mod shared_secret;
 mod sign;
+mod sizes;
 mod version;
 
 use std::sync::Arc;

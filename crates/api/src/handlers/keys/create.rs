@@ -109,9 +109,9 @@ impl Handle<op::CreateKey> for Keys {
             }
             InstanceKind::Software => {
                 let deadline = Call::until(call.deadline()).of(call.share());
-                let is_transit = new_key.setup.transit.is_some();
+                let transit = new_key.setup.transit;
                 (
-                    generate_software(&self.ports, deadline, &new_key.template, is_transit).await?,
+                    generate_software(&self.ports, deadline, &new_key.template, transit).await?,
                     if request.await_import { Source::AwaitImport } else { Source::Software },
                 )
             }

@@ -76,7 +76,9 @@ impl Keys {
             Some(wrapped) => {
                 self.unwrap_version(limit, template, settings.cipher, &transport, wrapped).await?
             }
-            None => transit::generate(&*self.ports.backends.software, limit, template).await?,
+            None => {
+                transit::generate(&*self.ports.backends.software, limit, template, settings).await?
+            }
         };
         let imported_primary_ms = newest.first().map(created_ms);
         new_key.setup.transit = Some(settings);

@@ -122,9 +122,8 @@ pub async fn prepare_rotation(
     let (next, instance) = (next_template(records, key)?, records.instance_of(key)?);
     match instance.kind {
         InstanceKind::Software => {
-            let is_transit = key.lifecycle.transit.is_some();
-            let generated =
-                generate_software(ports, Call::until(deadline), &next, is_transit).await?;
+            let transit = key.lifecycle.transit;
+            let generated = generate_software(ports, Call::until(deadline), &next, transit).await?;
             let sealed = Box::new(seal_generated(ports, &instance, &next, generated.material)?);
             Ok((
                 Command::RotateKey {

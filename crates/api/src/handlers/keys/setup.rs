@@ -6,7 +6,7 @@ use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::ROTATION_DAYS;
 use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord};
 use twinkeep_core::transit::{Cipher, SPECS, Transit};
-use twinkeep_crypto::transit::default_algorithm;
+use twinkeep_crypto::transit::{MAC_KEY_BYTES, default_algorithm};
 use twinkeep_pipeline::Authorized;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
@@ -29,6 +29,9 @@ impl Keys {
             return Ok(());
         }
         self.changes.cluster_from(ClusterVersion::VAULT_API)?;
+        if setup.transit.is_some_and(|transit| transit.hmac_key_bytes.is_some()) {
+            self.changes.cluster_from(ClusterVersion::VAULT_MIGRATION)?;
+        }
         let (call, kind) = (instance.call(), instance.resource().kind);
         if let Some(alias) = &setup.alias
             && (call.permission() == Permission::ImportKey || kind == InstanceKind::External)
@@ -95,7 +98,19 @@ fn transit(spec: KeySpec, settings: v1::Transit) -> Result<Transit, CallError> {
         Ok(v1::TransitCipher::Chacha20Poly1305) => Cipher::ChaCha20Poly1305,
         Err(_) => return Err(Invalid::UnknownValue { field, number }.into()),
     };
-    Ok(Transit::new(settings.derived, cipher))
+    let hmac_key_bytes = match u16::try_from(settings.hmac_key_bytes) {
+        Ok(0 | 32) => None,
+        Ok(len) if spec == KeySpec::Hmac256 && MAC_KEY_BYTES.contains(&usize::from(len)) => {
+            Some(len)
+        }
+        _ => {
+            return Err(invalid(
+                "setup.transit.hmac_key_bytes",
+                "give 32 to 512, for HMAC_256 only",
+            ));
+        }
+    };
+    Ok(Transit { hmac_key_bytes, ..Transit::new(settings.derived, cipher) })
 }
 
 pub(super) fn invalid(field: &'static str, problem: impl Into<String>) -> CallError {

@@ -87,6 +87,11 @@ impl Handle<op::CreateSecret> for Secrets {
         if request.without_value || metadata.is_some() {
             self.changes.cluster_from(ClusterVersion::VAULT_API)?;
         }
+        let created_ms = Some(request.created_unix_ms).filter(|ms| *ms != 0);
+        if created_ms.is_some() {
+            check_absent("value", request.without_value, "created_unix_ms")?;
+            self.changes.cluster_from(ClusterVersion::VAULT_MIGRATION)?;
+        }
         let rotation = request.rotation.as_ref().map(RotationPolicy::parse).transpose()?;
         if rotation.is_some() {
             check_absent("without_value", !request.without_value, "rotation")?;
@@ -124,8 +129,17 @@ impl Handle<op::CreateSecret> for Secrets {
                 }
                 None => None,
             };
-            let new =
-                NewSecret { instance, name, origin, key, description, tags, version, metadata };
+            let new = NewSecret {
+                instance,
+                name,
+                origin,
+                key,
+                description,
+                tags,
+                version,
+                metadata,
+                created_ms,
+            };
             Ok(Write::Create(new, setup))
         };
         let (secret, reached) = self.write(call, request, create).await?;

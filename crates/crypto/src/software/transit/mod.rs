@@ -27,11 +27,13 @@ use crate::backend::{
 };
 use crate::{limits, random};
 
-/// Longest derivation context, in bytes.
-pub const CONTEXT_BYTES_MAX: usize = 8192;
+/// Most bytes of a plaintext, its associated data and its derivation context together. The request
+/// that decrypts them must fit into 2 MiB in base64.
+pub const INPUT_BYTES_MAX: usize = 1_500_000;
+/// The lengths that an HMAC key can have.
+pub const MAC_KEY_BYTES: RangeInclusive<usize> = 32..=512;
 
 const FORMAT: u8 = 1;
-const MAC_KEY_BYTES: RangeInclusive<usize> = 32..=512;
 /// Separates the keys of envelopes from the keys that Vault used, which it derives without a salt.
 const ENVELOPE_SALT: &[u8] = b"twinkeep-transit-v1";
 
@@ -55,12 +57,13 @@ pub async fn generate(
     backend: &dyn KeyBackend,
     call: Call,
     template: &KeyTemplate,
+    settings: Transit,
 ) -> Result<Generated, Error> {
     let main = match template.spec {
         KeySpec::Hmac256 => symmetric(SecretBytes::copy_of(&[])),
         _ => backend.generate(call, template).await?,
     };
-    bundle(main, None)
+    bundle(main, settings.hmac_key_bytes.map(|len| random::secret(len.into())).transpose()?)
 }
 
 /// Checks a version's keys from Vault, and returns its material. A missing HMAC key is generated.
@@ -142,6 +145,41 @@ pub fn default_algorithm(spec: KeySpec, usage: KeyUsage) -> Option<Algorithm> {
     (usage == KeyUsage::GenerateVerifyMac).then_some(Algorithm::HmacSha256)
 }
 
+/// Encrypts more bytes than a backend takes, with a symmetric key from [`Version::key`].
+///
+/// # Errors
+/// As [`KeyBackend::encrypt`].
+pub fn encrypt_long(
+    key: &KeyHandle,
+    algorithm: Algorithm,
+    plaintext: &[u8],
+    context: &Context<'_>,
+) -> Result<Vec<u8>, Error> {
+    limits::check_plaintext(plaintext.len(), INPUT_BYTES_MAX)?;
+    super::symmetric::seal(key.template(), aes(key, algorithm)?, plaintext, context, None)
+}
+
+/// Reverses [`encrypt_long`].
+///
+/// # Errors
+/// As [`KeyBackend::decrypt`].
+pub fn decrypt_long(
+    key: &KeyHandle,
+    algorithm: Algorithm,
+    ciphertext: &[u8],
+    context: &Context<'_>,
+) -> Result<Zeroizing<Vec<u8>>, Error> {
+    super::symmetric::open(key.template(), aes(key, algorithm)?, ciphertext, context)
+}
+
+fn aes(key: &KeyHandle, algorithm: Algorithm) -> Result<&OpenKey, Error> {
+    key.template().check(algorithm)?;
+    match key.key()? {
+        Key::Aes(open) => Ok(open),
+        _ => Err(library("choice of an AES key")),
+    }
+}
+
 impl Version {
     /// Returns the version in a handle that [`open`] created.
     #[must_use]
@@ -165,7 +203,7 @@ impl Version {
                 "is missing; a derived key needs a context with each call",
             ));
         }
-        limits::check("derivation_context", context.len(), CONTEXT_BYTES_MAX, "send its hash")?;
+        limits::check("derivation_context", context.len(), INPUT_BYTES_MAX, "send its hash")?;
         if self.template.spec == KeySpec::Aes256 {
             return Ok(self.envelope_key(context));
         }

@@ -84,13 +84,14 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Outcome {
             encrypt_item(key, item)
         })
     };
-    match run().await {
+    let reply = match run().await {
         Err(error) if error.is(ErrorReason::NotFound) && call.client.operations().is_fresh() => {
             Box::pin(manage::create_for_encrypt(key)).await?;
             run().await
         }
         outcome => outcome,
-    }
+    }?;
+    Ok(warn_of_ignored(call.params, reply))
 }
 
 async fn encrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error> {
@@ -131,8 +132,22 @@ async fn decrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Decrypted, Erro
 
 pub(super) async fn rewrap(call: &Call<'_>) -> Outcome {
     let key = &Key::of(call, 0)?;
-    batch::run(call, Style { fails_request: false, always: None }, |item| rewrap_item(key, item))
-        .await
+    let style = Style { fails_request: false, always: None };
+    let reply = batch::run(call, style, |item| rewrap_item(key, item)).await?;
+    Ok(warn_of_ignored(call.params, reply))
+}
+
+/// Names the parameters beside `batch_input` that apply to no item. Vault ignores them silently.
+fn warn_of_ignored(params: Params<'_>, reply: Reply) -> Reply {
+    if params.get("batch_input").is_none() {
+        return reply;
+    }
+    let is_set = |name: &&str| params.get(name).is_some_and(|value| value != "" && *value != 0);
+    ["key_version", "context", "associated_data"]
+        .into_iter()
+        .filter(is_set)
+        .map(|name| format!("{name} is ignored beside batch_input; set it in each item"))
+        .fold(reply, Reply::with_warning)
 }
 
 async fn rewrap_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error> {

@@ -93,7 +93,9 @@ pub(super) async fn show(key: &Key<'_>) -> Outcome {
         versions.insert(version.number.to_string(), shown);
     }
     match native.spec() {
-        KeySpec::Hmac256 => data["key_size"] = 32.into(),
+        KeySpec::Hmac256 => {
+            data["key_size"] = native.transit.unwrap_or_default().hmac_key_bytes.max(32).into()
+        }
         _ => data["keys"] = versions.into(),
     }
     let warning = is_withheld.then_some("public keys need GetPublicKey on an enabled key");

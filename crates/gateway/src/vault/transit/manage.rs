@@ -42,7 +42,9 @@ fn rotation_days(params: Params<'_>) -> Result<Option<u32>, Error> {
 fn key_type(params: Params<'_>, derived: bool) -> Result<(KeySpec, v1::Transit), Error> {
     let wanted = params.text("type")?.unwrap_or_default();
     match TYPES.iter().find(|(name, ..)| wanted.is_empty() || *name == wanted) {
-        Some((_, spec, cipher)) => Ok((*spec, v1::Transit { derived, cipher: (*cipher).into() })),
+        Some((_, spec, cipher)) => {
+            Ok((*spec, v1::Transit { derived, cipher: (*cipher).into(), hmac_key_bytes: 0 }))
+        }
         None => Err(Error::invalid(format!(
             "type must be one of {}",
             TYPES.map(|(name, ..)| name).join(", ")
@@ -54,13 +56,16 @@ pub(super) async fn create(call: &Call<'_>) -> Outcome {
     let (key, params) = (Key::of(call, 0)?, call.params);
     refuse_export(params)?;
     params.refuse("convergent_encryption", NO_CONVERGENCE)?;
-    let (spec, transit) = key_type(params, params.flag("derived")?.unwrap_or(false))?;
-    if !matches!(
-        (params.number("key_size")?, spec),
-        (None | Some(0), _) | (Some(32), KeySpec::Hmac256)
-    ) {
-        return Err(Error::invalid("key_size must be 32, and applies only to the type `hmac`"));
-    }
+    let (spec, mut transit) = key_type(params, params.flag("derived")?.unwrap_or(false))?;
+    transit.hmac_key_bytes = match (params.number("key_size")?, spec) {
+        (None | Some(0), _) | (Some(32), KeySpec::Hmac256) => 0,
+        (Some(bytes @ 33..=512), KeySpec::Hmac256) => bytes,
+        _ => {
+            return Err(Error::invalid(
+                "key_size must be 32 to 512, and applies only to the type `hmac`",
+            ));
+        }
+    };
     let days = rotation_days(params)?.unwrap_or(0);
     let is_new = create_if_missing(&key, spec, transit, days).await?;
     let reply = show_changed(&key).await;
@@ -123,7 +128,10 @@ async fn create_if_missing(
         ..Default::default()
     };
     match call.rpc(request).await {
-        Ok(_) => Ok(true),
+        Ok(_) => {
+            call.client.peer().vault_request.iter().for_each(|one| one.note_created_key());
+            Ok(true)
+        }
         Err(error) if error.is(ErrorReason::AlreadyExists) => {
             operations.catch_up().await;
             // The name may belong to a key that is closed to the caller.

@@ -94,6 +94,9 @@ impl AuditFields {
         for mount in added.iter().take(MOUNTS_MAX) {
             self.parsed::<MountPath>("mount", &mount.path);
             self.choice("engine", mount.engine().as_str_name(), "MOUNT_ENGINE_");
+            if mount.description.is_some() {
+                self.detail("mount-description", "changed");
+            }
         }
         removed.iter().take(MOUNTS_MAX).for_each(|path| self.parsed::<MountPath>("unmount", path));
     }
@@ -171,6 +174,9 @@ impl AuditFields {
         if let Some(transit) = setup.transit {
             self.detail("transit", if transit.derived { "derived" } else { "plain" });
             self.choice("cipher", transit.cipher().as_str_name(), "TRANSIT_CIPHER_");
+            if transit.hmac_key_bytes != 0 {
+                self.detail("hmac-key-bytes", transit.hmac_key_bytes);
+            }
         }
     }
 

@@ -48,6 +48,9 @@ request!(CreateSecretRequest, |m, a| {
     a.secret_settings(m.settings);
     a.custom_metadata(&m.custom_metadata);
     a.rotation_policy(m.rotation.as_ref());
+    if m.created_unix_ms != 0 {
+        a.detail("action", "import");
+    }
     a.input_bytes = m.value.len();
 });
 response!(CreateSecretResponse, |m, a| a.secret_versions(&m.version));
