@@ -14,6 +14,10 @@ pub(crate) async fn resolve(
     text: &str,
     instance: Option<&str>,
 ) -> anyhow::Result<String> {
+    // Trimming would make it empty, which selects a default key or no filter.
+    if !text.is_empty() && text.trim().is_empty() {
+        return Err(Usage("the key's name is blank; give an id, alias or ARN".to_owned()).into());
+    }
     Ok(match KeyName::parse(text).map_err(|remedy| Usage(remedy.to_owned()))? {
         KeyName::Native(name) => name,
         KeyName::Alias(name) => alias(&name.to_string(), instance),
