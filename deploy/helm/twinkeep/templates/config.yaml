@@ -25,8 +25,8 @@ data:
     config-dir = "/var/lib/twinkeep/bootstrap"
     data-dir = "/var/lib/twinkeep/data"
     start = "touch /var/lib/twinkeep/enabled && sync /var/lib/twinkeep"
-    # Stopping the node would also end the shell.
     reconfigure = false
+    # Stopping the node would also end the shell.
     stop = """
     rm -f /var/lib/twinkeep/enabled
     if grep -qx twinkeepd /proc/1/comm; then echo 'delete pod {host} to stop its node' >&2; exit 1; fi
