@@ -6,11 +6,13 @@ use twinkeep_tests::in_private_network;
 use super::Workstation;
 
 const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
-const KILL: &str = "test -d my*/data; flock -n my*/data true || kill -KILL $(cat my*/twinkeepd.pid); flock -w 60 my*/data true";
+const KILL: &str = r#"for v in my*; do
+    test -d "$v/data"; flock -n "$v/data" true || kill -KILL $(cat "$v/twinkeepd.pid"); flock -w 60 "$v/data" true
+done"#;
 
-struct Node<'a>(&'a Workstation);
+struct Nodes<'a>(&'a Workstation);
 
-impl Drop for Node<'_> {
+impl Drop for Nodes<'_> {
     fn drop(&mut self) {
         let _ = self.0.run(KILL);
     }
@@ -23,7 +25,7 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         return Ok(());
     }
     let shell = Workstation::new()?;
-    let _node = Node(&shell);
+    let _nodes = Nodes(&shell);
     let setup = |flags: &str, code, phrases: &[&str]| {
         shell.exits(&format!("{SETUP} {flags}"), code, phrases)
     };
@@ -40,6 +42,8 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
 
     setup("--address 127.0.1.1", 0, &["off this host", "does not survive"])?;
     shell.succeeds("echo hello | twinkeep encrypt --key alias/first -o hello.enc")?;
+    // A blank name must not leave the file under its old key.
+    shell.exits("twinkeep rewrap --to ' ' hello.enc", 2, &["is blank"])?;
     shell.succeeds("echo value | twinkeep secret create first")?;
     shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
     ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
@@ -62,4 +66,27 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     // A lost disk must not lead to a new, empty cluster.
     shell.succeeds(&format!("{KILL}; rm -r my*/data"))?;
     setup("--foreground", 1, &["restore the backup"]).map(drop)
+}
+
+#[test]
+fn slow_setup_refuses_its_cluster_file_after_growth_from_a_copy() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    let setup = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume my-a1 --address 127.0.1.1";
+    shell.succeeds(&format!("umask 077; printf %064d 7 >twinkeep-unseal; {setup}"))?;
+    let grow = r#"cp -a my-a1/setup copy; cd copy
+        sed -i -e '/^\[hosts\]/,$s/my-a1/my-{node}/g' \
+            -e 's/^outbound.allow = .*/outbound.allow = ["127.0.9.9:443"]/' cluster.toml
+        printf '[nodes.a2]\nzone = "a"\naddress = "127.0.1.2"\nlocal = true\nlearner = true\n' >>cluster.toml
+        twinkeep cluster bootstrap cluster.toml || [ $? = 7 ]
+        for name in operator-1 operator-2; do
+            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order >cluster/approvals/$name
+        done
+        twinkeep cluster bootstrap cluster.toml"#;
+    shell.succeeds(grow)?;
+    shell.exits(setup, 1, &["is not in this host's cluster file"])?;
+    shell.succeeds("grep 127.0.9.9 my-a1/twinkeepd.toml").map(drop)
 }

@@ -78,6 +78,8 @@ pub(crate) struct Bootstrap {
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     #[arg(value_parser = duration::seconds(1..=86_400_u64))]
     wait: u64,
+    #[arg(skip)]
+    is_setup: bool,
 }
 
 impl Bootstrap {
@@ -115,6 +117,9 @@ impl Bootstrap {
         ops.require_state_index(status.applied_index);
         let is_rotated = operators::check(&ops, cluster, out).await?;
         membership::check(&nodes, &status.members)?;
+        if self.is_setup {
+            setup::check_members(&nodes, &status.members)?;
+        }
         let steps = membership::plan(&ops, &nodes, &status).await?;
         Box::pin(reconfigure::reload(&ops, &mut nodes, wait)).await?;
         let mut changes = pending_changes(&nodes, &steps, &status.members);

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
-use twinkeep_client::Client;
+use twinkeep_client::{Client, v1};
 use twinkeep_delivery::Access;
 
 use self::address::Address;
@@ -25,9 +25,11 @@ use self::layout::Layout;
 use self::summary::Summary;
 use super::cluster_file::{ClusterFile, Node};
 use super::output_dir::OutputDir;
+use super::prepare::Prepared;
 use super::{ADMIN, Bootstrap, OPS};
 use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S;
+use crate::commands::cluster::names::label;
 use crate::context::{Context, Endpoint};
 use crate::system::work_dir::{EXIT_WAITING, WorkDir};
 use crate::ui::exit::Usage;
@@ -91,8 +93,12 @@ impl Setup {
             layout.start(&cluster)?;
         }
         let out = OutputDir::open(dir.path(OUTPUT))?;
-        let bootstrap =
-            Bootstrap { lifetime: LIFETIME_S, wait: WAIT_MAX.as_secs(), ..Bootstrap::default() };
+        let bootstrap = Bootstrap {
+            lifetime: LIFETIME_S,
+            wait: WAIT_MAX.as_secs(),
+            is_setup: true,
+            ..Bootstrap::default()
+        };
         let report = Box::pin(bootstrap.advance(&cluster, &out)).await?;
         if !report.complete {
             show(context.format(), &report)?;
@@ -193,6 +199,20 @@ impl Setup {
         }
         Ok(())
     }
+}
+
+/// Refuses this host's cluster file once the cluster has grown from a copy. Bootstrap would undo the
+/// copy's settings, and offer to remove its nodes.
+pub(super) fn check_members(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::Result<()> {
+    for member in members {
+        ensure!(
+            nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest),
+            "node {} is not in this host's cluster file; update the file, or use `twinkeep cluster \
+             bootstrap` with your current copy. For the console, run `twinkeep console`",
+            label(member.node_id, &member.name)
+        );
+    }
+    Ok(())
 }
 
 fn own_node(cluster: &ClusterFile) -> anyhow::Result<&Node> {
