@@ -12,12 +12,12 @@ use bytes::Bytes;
 use http::header::{HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -71,27 +71,30 @@ pub struct Limits {
 /// # Errors
 /// [`Error::Ca`].
 pub fn trusting(ca_pem: &str) -> Result<ClientConfig, Error> {
+    Ok(tls_builder().with_root_certificates(roots(ca_pem)?).with_no_client_auth())
+}
+
+pub(crate) fn roots(ca_pem: &str) -> Result<Arc<RootCertStore>, Error> {
     static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         Arc::new(roots)
     });
-    let roots = if ca_pem.is_empty() {
-        Arc::clone(&SYSTEM)
+    if ca_pem.is_empty() {
+        Ok(Arc::clone(&SYSTEM))
     } else {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
             roots.add(certificate.map_err(|_| Error::Ca)?).map_err(|_| Error::Ca)?;
         }
-        Some(Arc::new(roots)).filter(|roots| !roots.is_empty()).ok_or(Error::Ca)?
-    };
-    let builder = ClientConfig::builder_with_provider(Arc::new(
-        rustls::crypto::aws_lc_rs::default_provider(),
-    ));
-    let builder = builder
+        Some(Arc::new(roots)).filter(|roots| !roots.is_empty()).ok_or(Error::Ca)
+    }
+}
+
+pub(crate) fn tls_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
-        .expect("the provider has the default versions");
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+        .expect("the provider has the default versions")
 }
 
 /// Sends requests over pooled connections. Cheap to clone.
@@ -102,11 +105,23 @@ impl Client {
     /// Creates a client. Without a guard it connects anywhere, which is for a user's own command line.
     #[must_use]
     pub fn new(guard: Option<Arc<Guard>>, tls: ClientConfig) -> Self {
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        Self::with_server_name(guard, tls, None)
+    }
+
+    /// As [`Self::new`]. TLS requests and verifies `name`, if there is one, instead of the URL's host.
+    #[must_use]
+    pub fn with_server_name(
+        guard: Option<Arc<Guard>>,
+        tls: ClientConfig,
+        name: Option<ServerName<'static>>,
+    ) -> Self {
+        let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        if let Some(name) = name {
+            connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
-        Self(builder.build(connector.wrap_connector(Dialer(guard))))
+        Self(builder.build(connector.enable_http1().wrap_connector(Dialer(guard))))
     }
 
     /// Sends a request and reads the whole response.

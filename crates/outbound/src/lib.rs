@@ -6,6 +6,8 @@
 
 mod allow;
 mod client;
+mod pinned;
 
 pub use self::allow::{AllowList, Denied, Guard, InvalidRule, Rule};
 pub use self::client::{Client, Error, Limits, dial, trusting};
+pub use self::pinned::{Identity, trusting_or_pinning};
