@@ -148,7 +148,11 @@ def certificate(names="IP:127.0.0.1", issuer=None):
 
 
 def tls_listener(file, **settings):
-    return {"address": free_address(), "tls_cert_file": f"{file}.pem", "tls_key_file": f"{file}.key"} | settings
+    return {
+        "address": free_address(),
+        "tls_cert_file": f"{file}.pem",
+        "tls_key_file": f"{file}.key",
+    } | settings
 
 
 @contextlib.contextmanager
@@ -162,7 +166,10 @@ def real_vault(tls=False, listeners=()):
     client = connect(f"http://{address}", token)
     if tls:
         own = tls_listener(certificate())
-        client, listeners = connect(f"https://{own['address']}", token, own["tls_cert_file"]), [own, *listeners]
+        client, listeners = (
+            connect(f"https://{own['address']}", token, own["tls_cert_file"]),
+            [own, *listeners],
+        )
     if listeners:
         config = Path(f"vault-{secrets.token_hex(4)}.json")
         blocks = [{"tcp": one | {"cluster_address": free_address()}} for one in listeners]

@@ -95,13 +95,13 @@ def read_all(client, samples):
     seen = {"config": client.read("team/kv/config")["data"]}
     for mount, name in KEYS:
         key = client.read(f"{mount}/keys/{name}")["data"]
-        seen[mount, name] = [key[field] for field in ["type", "derived", "deletion_allowed"]]
+        seen[mount, name] = [key.get(field) for field in ["type", "derived", "deletion_allowed", "key_size"]]
         if key["supports_signing"]:
             seen[mount, name].append({number: one["public_key"] for number, one in key["keys"].items()})
     for mount, path in SECRETS:
         metadata = client.secrets.kv.v2.read_secret_metadata(path, mount)["data"]
         fields = ["current_version", "custom_metadata", "max_versions", "delete_version_after"]
-        seen[mount, path] = [metadata[field] for field in fields]
+        seen[mount, path] = [metadata[field] for field in fields] + [metadata["created_time"][:19]]
         seen[mount] = client.secrets.kv.v2.list_secrets("", mount)["data"]["keys"]
         for number, version in metadata["versions"].items():
             status, read = send(client, "GET", f"{mount}/data/{path}?version={number}")
@@ -111,7 +111,7 @@ def read_all(client, samples):
 
 
 def check_everything_is_readable_without_vault_and_one_zone(client):
-    with real_vault() as vault:
+    with real_vault(tls=True) as vault:
         vault.sys.enable_secrets_engine("transit", path="team/keys")
         vault.sys.enable_secrets_engine("kv-v2", path="team/kv")
         samples = write_keys(vault)
@@ -119,12 +119,12 @@ def check_everything_is_readable_without_vault_and_one_zone(client):
         expected = read_all(vault, samples)
         for mount, name in KEYS:
             write(vault, f"{mount}/keys/{name}/config", exportable=True)
-        policy = guide_example("hcl")
+        policy = guide_example("hcl", "vault-migration")
         policy += policy.replace("transit/", "team/keys/").replace("secret/", "team/kv/")
         vault.sys.create_or_update_policy("migrate", policy)
         vault.token = vault.auth.token.create(policies=["migrate"])["auth"]["client_token"]
 
-        everything = {"/".join(item) for item in [*KEYS, *SECRETS]} | {"team/keys/", "team/kv/"}
+        everything = {"/".join(item) for item in [*KEYS, *SECRETS]} | {"team/keys/", "team/kv/", "secret/"}
         assert paths(migrate(vault, client, "--dry-run"), "WILL_COPY") == everything
         assert client.list("transit/keys") is None and client.list("secret/metadata") is None
         assert paths(migrate(vault, client), "COPIED") == everything

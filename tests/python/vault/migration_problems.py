@@ -10,13 +10,15 @@ from pathlib import Path
 from harness import admin, cli, connect, env_of, eventually, free_address, has, real_vault, run, send, tenant
 from migration import MESSAGE, command, migrate, paths, write
 
+LONG_NAME = "n" * 2000
+
 
 def expect(report, path, status, words=""):
     assert report[path].startswith(status) and words in report[path], (path, report)
 
 
 def follow_remedy(text):
-    cli(text.split("`")[1].removeprefix("twinkeep "))
+    cli(text.split("`twinkeep ")[1].split("`")[0])
 
 
 def value(client, path):
@@ -51,7 +53,6 @@ def proxy(vault, intercept):
 def check_report_names_each_obstacle_and_its_remedy(client):
     with real_vault() as vault:
         vault.sys.enable_secrets_engine("pki")
-        vault.sys.enable_secrets_engine("kv", path="old")
         write(vault, "transit/keys/locked")
         write(vault, "transit/keys/convergent", derived=True, convergent_encryption=True)
         for name in ["lost", "restored"]:
@@ -61,7 +62,7 @@ def check_report_names_each_obstacle_and_its_remedy(client):
                 write(vault, f"secret/data/{name}", data={"n": number})
             write(vault, f"transit/keys/{name}/config", min_decryption_version=2, min_encryption_version=3)
             write(vault, f"secret/delete/{name}", versions=[2])
-        write(vault, "secret/data/two words", data={})
+        write(vault, f"secret/data/{LONG_NAME}", data={})
         for size in [1, 70_000]:
             write(vault, "secret/data/large", data={"text": "x" * size})
 
@@ -69,15 +70,14 @@ def check_report_names_each_obstacle_and_its_remedy(client):
         expect(report, "pki/", "OTHER_ENGINE")
         expect(report, "transit/locked", "NEEDS_CHANGE", "Vault cannot undo this")
         unsupported = paths(report, "UNSUPPORTED")
-        assert unsupported == {"transit/convergent", "secret/two words", "secret/large"}
-        assert migrate(vault, client, code=1) == report
+        assert unsupported == {"transit/convergent", f"secret/{LONG_NAME}", "secret/large"}
+        assert migrate(vault, client, code=1) == report | {"secret/": "COPIED: "}
         assert client.list("transit/keys") is None and client.list("secret/metadata") is None
         has(vault.read("transit/keys/locked")["data"], exportable=False)
         assert "Cannot be copied (3):\n  secret/large\n" in run(command(client), env_of(vault), code=1).stdout
 
-        for path in ["old/", "transit/locked", "transit/restored", "secret/restored"]:
+        for path in ["transit/locked", "transit/restored", "secret/restored"]:
             run(report[path].split("`")[1], env_of(vault))
-        eventually(lambda: vault.read("old/config"))
         excluded = " ".join(f"--exclude {shlex.quote(path)}" for path in unsupported)
         report = migrate(vault, client, f"{excluded} --skip-hidden-versions --no-rotate")
         expect(report, "transit/lost", "COPIED", "without version 1")
@@ -177,6 +177,39 @@ def check_differences_are_reported_and_nothing_is_overwritten(_):
             expect(migrate(vault, client, path), path, "COPIED")
         write(vault, "secret/config", delete_version_after="1h")
         expect(migrate(vault, client, "secret", code=1), "secret/", "FAILED", "other settings")
+
+
+def check_second_run_reports_removals_expiry_and_key_settings(_):
+    client = tenant()
+    with real_vault() as vault:
+        vault.sys.enable_secrets_engine("kv-v2", path="gone")
+        eventually(lambda: write(vault, "gone/data/db", data={}))
+        write(vault, "transit/keys/orders", exportable=True)
+        write(vault, "transit/keys/orders/config", deletion_allowed=True)
+        write(vault, "secret/metadata/leaked", max_versions=1)
+        write(vault, "secret/metadata/extended", delete_version_after="1h")
+        for name in ["leaked", "destroyed", "extended"]:
+            write(vault, f"secret/data/{name}", data={"n": 1})
+        migrate(vault, client)
+
+        write(vault, "secret/data/leaked", data={"n": 2})
+        client.delete("secret/data/destroyed")
+        write(vault, "secret/destroy/destroyed", versions=[1])
+        write(vault, "secret/undelete/extended", versions=[1])
+        write(vault, "transit/keys/orders/config", deletion_allowed=False, auto_rotate_period="720h")
+        vault.sys.disable_secrets_engine("gone")
+        for arguments in ["--dry-run", ""]:
+            report = migrate(vault, client, arguments, code=1)
+            expect(report, "secret/leaked", "FAILED", "destroy-versions")
+            expect(report, "secret/destroyed", "FAILED", "destroy-versions")
+            expect(report, "secret/extended", "FAILED", "expires at another time")
+            expect(report, "transit/orders", "FAILED", "key protect")
+            expect(report, "transit/orders", "FAILED", "--days 30")
+            expect(report, "gone/db", "ONLY_IN_TWINKEEP")
+        for arguments, status in [("--dry-run", 200), ("", 404)]:
+            migrate(vault, client, f"secret/leaked --destroy-removed-versions {arguments}")
+            assert send(client, "GET", "secret/data/leaked?version=1")[0] == status
+        assert value(client, "leaked") == {"n": 2}
 
 
 def check_mistakes_in_the_connection_are_explained(client):

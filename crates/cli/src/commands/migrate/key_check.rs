@@ -10,7 +10,7 @@ use twinkeep_client::v1::{self, Algorithm, KeySpec};
 use super::Migration;
 use super::keys::{VaultKey, versions_text};
 use super::mounts::Mount;
-use super::report::{Outcome, Status};
+use super::report::{Findings, Outcome, Status};
 use crate::service::lookup::{NO_KEY, describe_key};
 
 /// The plaintext, message and derivation context of every check.
@@ -21,7 +21,8 @@ pub(super) async fn check(
     mount: &Mount,
     name: &str,
 ) -> anyhow::Result<Outcome> {
-    let source: VaultKey = migration.vault.read(&mount.join(&format!("keys/{name}"))).await?;
+    let path = mount.join(&format!("keys/{name}"));
+    let source: VaultKey = migration.vault.read(&path).await?;
     let alias = format!("{}/{}", migration.instance_id(), mount.native_name(name)?);
     let described = describe_key(&migration.client, &alias).await?;
     let key = described.key.context(NO_KEY)?;
@@ -51,22 +52,54 @@ pub(super) async fn check(
             && (!source.supports_signing || version.verifies_signature().await?);
         ensure!(agrees, "version {number} differs between Vault and Twinkeep. {remedy}");
     }
-    check_minimums(&source, &key)?;
-    Ok(Status::UpToDate.with(notes))
+    if described.versions.iter().any(|one| one.number < source.min_available_version) {
+        notes.push(format!(
+            "Twinkeep keeps the versions below min_available_version {}",
+            source.min_available_version
+        ));
+    }
+    let mut findings = source.findings(&path, notes);
+    compare_minimums(&source, &key, &mut findings);
+    compare_settings(&source, &key, &mut findings);
+    Ok(findings.outcome(Status::UpToDate, migration.options.accept_losses))
 }
 
-/// Fails if Twinkeep accepts a version that Vault has retired.
-fn check_minimums(source: &VaultKey, key: &v1::Key) -> anyhow::Result<()> {
-    let decryption = source.min_decryption_version.max(key.min_decryption_version);
-    let current_encryption = key.min_encryption_version.max(key.min_decryption_version);
-    let encryption = source.min_encryption_version.max(current_encryption).max(decryption);
-    ensure!(
-        (decryption, encryption) == (key.min_decryption_version, current_encryption),
-        "Vault has retired more versions; run `twinkeep key set-min-versions {} --decryption \
-         {decryption} --encryption {encryption}`",
-        key.key_id
-    );
-    Ok(())
+/// Twinkeep must neither accept a version that Vault has retired, nor refuse one that is in use.
+fn compare_minimums(source: &VaultKey, key: &v1::Key, findings: &mut Findings) {
+    let effective = |decryption: u32, encryption: u32| {
+        [decryption, encryption.max(decryption)].map(|number| number.max(1))
+    };
+    let (decryption, encryption) = (source.min_decryption_version, source.min_encryption_version);
+    if effective(decryption, encryption)
+        != effective(key.min_decryption_version, key.min_encryption_version)
+    {
+        findings.differences.push(format!(
+            "min_decryption_version or min_encryption_version differs; to use Vault's, run \
+             `twinkeep key set-min-versions {} --decryption {decryption} --encryption {encryption}`",
+            key.key_id
+        ));
+    }
+}
+
+fn compare_settings(source: &VaultKey, key: &v1::Key, findings: &mut Findings) {
+    let id = &key.key_id;
+    match (source.deletion_allowed, key.deletion_protection) {
+        (false, false) => findings.differences.push(format!(
+            "deletion_allowed is false only in Vault; run `twinkeep key protect {id}`"
+        )),
+        (true, true) => findings.notes.push("deletion_allowed is true only in Vault".to_owned()),
+        _ => {}
+    }
+    match (source.rotation_period_days(), key.rotation_period_days) {
+        (days, own) if days == own => {}
+        // The first run asks the user to stop rotation in Vault.
+        (0, own) => {
+            findings.notes.push(format!("auto_rotate_period is 0 in Vault, and {own}d in Twinkeep"))
+        }
+        (days, _) => findings.differences.push(format!(
+            "auto_rotate_period differs; run `twinkeep key set-rotation {id} --days {days}`"
+        )),
+    }
 }
 
 /// One version of a key in both systems.

@@ -19,7 +19,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::Migration;
 use super::mounts::Mount;
-use super::report::{Outcome, Status};
+use super::report::{Findings, Outcome, Status};
 use super::vault::unix_ms;
 use crate::ui::names::Named as _;
 
@@ -27,6 +27,23 @@ const IMPORT_RETRIES_MAX: usize = 2;
 const DAY_S: u64 = 24 * 60 * 60;
 /// The bytes before an Ed25519 seed in PKCS#8 (RFC 8410, 7).
 const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// What Vault can produce and Twinkeep refuses, by the start of the key's type.
+const REFUSED: [(&[&str], &str); 10] = [
+    (&[""], "HMACs with sha1, sha3-224, sha3-256, sha3-384 or sha3-512"),
+    (&[""], "results whose input and contexts have over 1.5 MB together"),
+    (&["rsa"], "RSA ciphertexts with padding_scheme=pkcs1v15; rewrap them to oaep in Vault first"),
+    (
+        &["rsa"],
+        "RSA signatures with sha1, sha2-224, sha3-224, sha3-256, sha3-384, sha3-512 or none",
+    ),
+    (&["rsa"], "RSA signatures with a numeric salt_length, unless the verifier sends it too"),
+    (&["ecdsa", "ed25519"], "ECDSA and Ed25519 signatures with sha1, sha3-224 or none"),
+    (&["ecdsa"], "ECDSA signatures of a prehashed input under 20 or over 64 bytes"),
+    (&["ed25519"], "Ed25519 signatures of an input over 64 KiB"),
+    (&["ed25519"], "Ed25519 signatures of a prehashed input"),
+    (&["rsa", "ecdsa", "ed25519"], "signatures with signature_context"),
+];
 
 /// A key's metadata in Vault.
 #[derive(Default, Deserialize)]
@@ -37,11 +54,13 @@ pub(super) struct VaultKey {
     kdf: String,
     convergent_encryption: bool,
     exportable: bool,
-    deletion_allowed: bool,
+    pub(super) deletion_allowed: bool,
+    /// In bytes, for an HMAC key.
+    key_size: u32,
     /// In seconds.
     auto_rotate_period: u64,
     pub(super) latest_version: u32,
-    min_available_version: u32,
+    pub(super) min_available_version: u32,
     pub(super) min_decryption_version: u32,
     pub(super) min_encryption_version: u32,
     pub(super) supports_encryption: bool,
@@ -69,16 +88,21 @@ pub(super) async fn copy(
     };
     let changes = key.needed_changes(&path, options.skip_hidden_versions);
     if !changes.is_empty() {
-        return Ok(Status::NeedsChange.with(changes));
+        return Ok(key
+            .findings(&path, changes)
+            .outcome(Status::NeedsChange, options.accept_losses));
     }
     // A new version of any other key would change the public key or the MACs that others expect.
     let rotate = spec == KeySpec::Aes256 && !options.no_rotate;
     if options.dry_run {
-        return Ok(Status::WillCopy.with(key.notes(rotate)));
+        return Ok(key
+            .findings(&path, key.notes(rotate))
+            .outcome(Status::WillCopy, options.accept_losses));
     }
 
     let transport = TransportKey::generate()?;
     let versions = wrap_versions(migration, mount, name, &key, spec, &transport).await?;
+    let hmac_key_bytes = if spec == KeySpec::Hmac256 { key.key_size } else { 0 };
     let request = v1::ImportKeyRequest {
         instance_id: migration.instance_id(),
         spec: spec.into(),
@@ -87,7 +111,11 @@ pub(super) async fn copy(
             alias: mount.native_name(name)?,
             deletion_protection: !key.deletion_allowed,
             rotation_period_days: key.rotation_period_days(),
-            transit: Some(v1::Transit { derived: key.derived, cipher: cipher.into() }),
+            transit: Some(v1::Transit {
+                derived: key.derived,
+                cipher: cipher.into(),
+                hmac_key_bytes,
+            }),
         }),
         history: Some(v1::ImportedVersions {
             versions,
@@ -172,6 +200,23 @@ impl VaultKey {
         self.min_decryption_version.max(1)..=self.latest_version
     }
 
+    /// Returns what a copy of the key lacks.
+    pub(super) fn findings(&self, path: &str, notes: Vec<String>) -> Findings {
+        let has_chain = |version: &Value| {
+            version["certificate_chain"].as_str().is_some_and(|pem| !pem.is_empty())
+        };
+        let chains = self.keys.values().any(has_chain).then(|| format!("Twinkeep does not store its certificate chains; save them with `vault read -format=json {path}`"));
+        let refused = REFUSED
+            .iter()
+            .filter(|(types, _)| types.iter().any(|prefix| self.r#type.starts_with(prefix)));
+        Findings {
+            losses: Vec::from_iter(chains),
+            notes,
+            warnings: refused.map(|(_, kind)| *kind).collect(),
+            ..Findings::default()
+        }
+    }
+
     fn hidden_versions(&self) -> RangeInclusive<u32> {
         self.min_available_version.max(1)..=self.min_decryption_version.saturating_sub(1)
     }
@@ -246,7 +291,7 @@ impl VaultKey {
         notes
     }
 
-    fn rotation_period_days(&self) -> u32 {
+    pub(super) fn rotation_period_days(&self) -> u32 {
         let days = u32::try_from(self.auto_rotate_period.div_ceil(DAY_S)).unwrap_or(u32::MAX);
         days.min(*ROTATION_DAYS.end())
     }

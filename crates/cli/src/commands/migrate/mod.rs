@@ -1,14 +1,19 @@
 //! `twinkeep migrate vault`: copies transit keys and KV secrets, and then compares both systems.
 //!
-//! The command changes nothing in Vault, only adds to Twinkeep, and writes no file. It resumes from
-//! what the instance already contains (ADR 0075).
+//! The command changes nothing in Vault, replaces no application's write, and writes no file.
+//! It resumes from what the instance already contains (ADR 0075).
 
+mod access;
 mod key_check;
 mod keys;
 mod mounts;
 mod report;
 mod secrets;
 mod selection;
+mod target;
+mod tls;
+mod unversioned;
+mod value;
 mod vault;
 
 use std::collections::BTreeSet;
@@ -38,10 +43,10 @@ pub(crate) enum Migrate {
     Vault(Options),
 }
 
-/// Copy transit keys and KV version 2 secrets, with their versions, from a running Vault.
+/// Copy transit keys, KV secrets, login roles and policies from a running Vault.
 ///
 /// Ends by checking each key and secret against both systems. Changes nothing in Vault, and
-/// overwrites nothing in Twinkeep. Run it again to resume. Exits with 1 if a selected key or
+/// replaces no application's write. Run it again to resume. Exits with 1 if a selected key or
 /// secret cannot be copied or differs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -56,9 +61,17 @@ pub(crate) struct Options {
     /// Copy keys without their versions below `min_decryption_version`, and soft-deleted versions of secrets as destroyed. Vault reveals neither, and they cannot be added later.
     #[arg(long)]
     skip_hidden_versions: bool,
+    /// Exit with 0 although Twinkeep cannot store the certificate chains of keys, parts of roles and policies, or old versions of secrets that are over 64 KiB.
+    #[arg(long)]
+    accept_losses: bool,
+    /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of `max_versions`. They cannot be restored.
+    #[arg(long)]
+    destroy_removed_versions: bool,
     /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.
     #[arg(long)]
     no_rotate: bool,
+    #[command(flatten)]
+    logins: access::LoginOptions,
     #[command(flatten)]
     connection: vault::Connection,
 }
@@ -97,11 +110,13 @@ impl Migrate {
 impl Migration {
     async fn run(&self) -> anyhow::Result<Report> {
         let mut report = Report::new(self.options.dry_run);
-        let mounts = mounts::discover(self, &mut report).await?;
+        let mut mounts = mounts::discover(self, &mut report).await?;
         let mut listed = Vec::new();
-        for mount in &mounts {
-            listed.push((mount, mount.list_vault(self, &mut report).await?));
+        for mount in &mut mounts {
+            let names = mount.list_vault(self, &mut report).await?;
+            listed.push((mount, names));
         }
+        let logins = access::Logins::discover(self, &mut report).await?;
         let found = listed.iter().flat_map(|(mount, names)| {
             names.iter().map(String::as_str).chain([""]).map(|name| mount.join(name))
         });
@@ -126,6 +141,7 @@ impl Migration {
         for mount in prepared {
             self.check(mount, &mut report).await?;
         }
+        logins.copy(self, &mut report).await?;
         Ok(report)
     }
 
@@ -165,6 +181,7 @@ impl Migration {
                 (Pass::Check, Engine::Transit, true) => key_check::check(self, mount, name).await,
                 (Pass::Check, Engine::Kv, true) => secrets::check(self, mount, name).await,
                 (Pass::Check, _, false) => Ok(Status::Failed.because(WRITTEN_MEANWHILE)),
+                (_, Engine::Kv1, exists) => unversioned::run(self, pass, mount, name, exists).await,
             };
             anyhow::Ok((name, outcome.or_else(failure)?))
         });

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::Value;
-use twinkeep_client::v1;
+use twinkeep_client::{Error, v1};
 pub(super) use twinkeep_core::mount::MountEngine as Engine;
-use twinkeep_core::mount::{MountPath, Mounts};
+use twinkeep_core::mount::{MountDescription, MountPath, Mounts};
 
 use super::report::{Outcome, Report, Status};
 use super::secrets::{Settings, same_settings};
@@ -20,13 +20,22 @@ const BUILT_IN: [&str; 4] = ["system", "identity", "cubbyhole", "agent_registry"
 pub(super) struct Mount {
     pub(super) path: MountPath,
     pub(super) engine: Engine,
+    /// Changes when the mount is disabled and enabled again.
+    pub(super) uuid: String,
+    description: String,
+    /// Whether no version of a secret expires. [`Self::prepare`] reads this.
+    pub(super) disables_expiry: bool,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+pub(super) struct Listed {
     r#type: String,
     #[serde(default)]
     options: Value,
+    #[serde(default)]
+    uuid: String,
+    #[serde(default)]
+    description: String,
 }
 
 /// Returns the selected mounts that can be copied, and reports the others.
@@ -42,10 +51,18 @@ pub(super) async fn discover(
     );
     let mut planned = Mounts::default();
     for mount in &migration.instance.mounts {
-        let engine =
-            if mount.engine() == v1::MountEngine::Kv { Engine::Kv } else { Engine::Transit };
+        let engine = match mount.engine() {
+            v1::MountEngine::Kv => Engine::Kv,
+            v1::MountEngine::Kv1 => Engine::Kv1,
+            _ => Engine::Transit,
+        };
         let path = mount.path.parse::<MountPath>().map_err(anyhow::Error::msg)?;
-        planned.add(path, engine).map_err(anyhow::Error::msg)?;
+        planned.set_kv_version(&path, engine);
+        planned.add(path.clone(), engine).map_err(anyhow::Error::msg)?;
+        let own = Mount::new(path, engine);
+        if listed.get(&own.join("")).and_then(Listed::engine).is_none() {
+            own.report_absent(migration, report).await?;
+        }
     }
     let mut mounts = Vec::new();
     for (path, listed) in listed {
@@ -62,7 +79,64 @@ pub(super) async fn discover(
     Ok(mounts)
 }
 
+impl Listed {
+    pub(super) fn engine(&self) -> Option<Engine> {
+        match self.r#type.as_str() {
+            "transit" => Some(Engine::Transit),
+            "kv" | "generic" if self.options["version"] == "2" => Some(Engine::Kv),
+            "kv" | "generic" => Some(Engine::Kv1),
+            _ => None,
+        }
+    }
+}
+
 impl Mount {
+    fn new(path: MountPath, engine: Engine) -> Self {
+        Self {
+            path,
+            engine,
+            uuid: String::new(),
+            description: String::new(),
+            disables_expiry: false,
+        }
+    }
+
+    /// Reports the contents of a mount that only the instance has.
+    async fn report_absent(
+        &self,
+        migration: &Migration,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let (selection, root) = (&migration.options.selection, self.join(""));
+        if !selection.includes(&root) {
+            report.unselected.insert(root);
+            return Ok(());
+        }
+        match self.list_native(migration).await {
+            Ok(names) => {
+                for path in names.iter().map(|name| self.join(name)) {
+                    if selection.includes(&path) {
+                        report.add(path, Status::OnlyInTwinkeep.because("Vault has no such mount"));
+                    } else {
+                        report.unselected.insert(path);
+                    }
+                }
+            }
+            // A caller that moves only secrets needs no access to keys.
+            Err(error)
+                if error.downcast_ref().and_then(Error::reason)
+                    == Some(v1::ErrorReason::PermissionDenied) =>
+            {
+                report.add(
+                    root,
+                    Status::OnlyInTwinkeep.because("the caller may not list this mount"),
+                );
+            }
+            Err(error) => report.add(root, failure(error)?),
+        }
+        Ok(())
+    }
+
     /// Adds a mount of Vault to `planned`, or returns why it cannot be copied.
     fn plan(
         path: &str,
@@ -70,29 +144,23 @@ impl Mount {
         instance: &v1::Instance,
         planned: &mut Mounts,
     ) -> Result<Self, Outcome> {
-        let engine = match listed.r#type.as_str() {
-            "transit" if instance.r#type() == v1::InstanceType::Software => Engine::Transit,
-            "transit" => {
-                return Err(Status::Unsupported.because("transit keys need a software instance"));
-            }
-            "kv" | "generic" => Engine::Kv,
-            other => {
-                return Err(Status::OtherEngine.because(format!("Twinkeep has no {other} engine")));
-            }
+        let Some(engine) = listed.engine() else {
+            return Err(
+                Status::OtherEngine.because(format!("Twinkeep has no {} engine", listed.r#type))
+            );
         };
+        if engine == Engine::Transit && instance.r#type() != v1::InstanceType::Software {
+            return Err(Status::Unsupported.because("transit keys need a software instance"));
+        }
         let refused = |rule: &str| {
             let hint = "`vault secrets move` renames a mount";
             Status::NeedsChange.because(format!("Twinkeep cannot add this mount: {rule}. {hint}"))
         };
         let parsed = path.trim_end_matches('/').parse::<MountPath>().map_err(refused)?;
+        planned.set_kv_version(&parsed, engine);
         planned.add(parsed.clone(), engine).map_err(|rule| refused(&rule))?;
-        if engine == Engine::Kv && listed.options["version"] != "2" {
-            return Err(Status::NeedsChange.because(format!(
-                "this is KV version 1. `vault kv enable-versioning {path}` upgrades it, which \
-                 changes the paths that its clients and policies use"
-            )));
-        }
-        Ok(Self { path: parsed, engine })
+        let (uuid, description) = (listed.uuid.clone(), listed.description.clone());
+        Ok(Self { uuid, description, ..Self::new(parsed, engine) })
     }
 
     /// Returns a path inside this mount.
@@ -104,7 +172,7 @@ impl Mount {
     pub(super) fn native_name(&self, name: &str) -> anyhow::Result<String> {
         match self.engine {
             Engine::Transit => self.path.alias(name).map(|alias| alias.to_string()),
-            Engine::Kv => self.path.secret_name(name).map(|name| name.to_string()),
+            Engine::Kv | Engine::Kv1 => self.path.secret_name(name).map(|name| name.to_string()),
         }
         .map_err(anyhow::Error::msg)
     }
@@ -115,7 +183,11 @@ impl Mount {
         migration: &Migration,
         report: &mut Report,
     ) -> anyhow::Result<BTreeSet<String>> {
-        let root = self.join(if self.engine == Engine::Transit { "keys/" } else { "metadata/" });
+        let root = self.join(match self.engine {
+            Engine::Transit => "keys/",
+            Engine::Kv => "metadata/",
+            Engine::Kv1 => "",
+        });
         let (mut names, mut folders) = (BTreeSet::new(), vec![String::new()]);
         while let Some(folder) = folders.pop() {
             let entries = match migration.vault.list(&format!("{root}{folder}")).await {
@@ -145,37 +217,80 @@ impl Mount {
     }
 
     /// Gives the instance this mount, with Vault's settings.
-    pub(super) async fn prepare(&self, migration: &Migration) -> anyhow::Result<Outcome> {
+    pub(super) async fn prepare(&mut self, migration: &Migration) -> anyhow::Result<Outcome> {
         let mut notes = Vec::new();
         let (engine, secret_defaults) = match self.engine {
             Engine::Transit => (v1::MountEngine::Transit, None),
+            Engine::Kv1 => (v1::MountEngine::Kv1, None),
             Engine::Kv => (v1::MountEngine::Kv, self.new_defaults(migration, &mut notes).await?),
         };
-        let mount = v1::Mount { path: self.path.as_str().to_owned(), engine: engine.into() };
-        if migration.instance.mounts.contains(&mount) && secret_defaults.is_none() {
+        let path = self.path.as_str().to_owned();
+        let existing = migration.instance.mounts.iter().find(|one| one.path == path);
+        let changes_version = existing.is_some_and(|one| one.engine() != engine);
+        ensure!(
+            !changes_version || self.list_native(migration).await?.is_empty(),
+            "the instance has secrets in this mount, with the other KV version; copy into another instance"
+        );
+        let has_defaults = |one: &v1::SecretDefaults| {
+            one.mount == path && !same_settings(one.settings, v1::SecretSettings::default())
+        };
+        ensure!(
+            self.engine != Engine::Kv1
+                || !migration.instance.secret_defaults.iter().any(has_defaults),
+            "the instance has KV version 2 settings for this mount, which could make the copies \
+             expire; reset them with `twinkeep secret defaults`, or copy into another instance"
+        );
+        let is_usable = existing.is_some() && !changes_version && secret_defaults.is_none();
+        let description =
+            self.new_description(existing.map_or("", v1::Mount::description), &mut notes);
+        if is_usable && description.is_none() {
             return Ok(Status::UpToDate.with(notes));
         }
         if migration.options.dry_run {
             return Ok(Status::WillCopy.with(notes));
         }
-        let request = v1::UpdateInstanceRequest {
+        let update = |description| v1::UpdateInstanceRequest {
             instance_id: migration.instance_id(),
-            add_mounts: vec![mount],
-            secret_defaults,
+            add_mounts: vec![v1::Mount { path: path.clone(), engine: engine.into(), description }],
             ..Default::default()
         };
-        migration.client.update_instance(request).await?;
+        if !is_usable {
+            let remove_mounts = Vec::from_iter(changes_version.then(|| path.clone()));
+            let request =
+                v1::UpdateInstanceRequest { remove_mounts, secret_defaults, ..update(None) };
+            migration.client.update_instance(request).await?;
+        }
+        // The contents of an existing mount need neither ADMIN nor cluster version 24.
+        if description.is_some()
+            && let Err(error) = migration.client.update_instance(update(description)).await
+        {
+            notes.push(format!("its description is not copied: {error}"));
+        }
         Ok(Status::Copied.with(notes))
+    }
+
+    /// Returns Vault's description, if the instance has none and can store it.
+    fn new_description(&self, existing: &str, notes: &mut Vec<String>) -> Option<String> {
+        let reason = match self.description.parse::<MountDescription>() {
+            _ if existing == self.description => return None,
+            Ok(_) if existing.is_empty() => return Some(self.description.clone()),
+            Ok(_) => "the instance has another one",
+            Err(rule) => rule,
+        };
+        notes.push(format!("its description is not copied: {reason}"));
+        None
     }
 
     /// Returns the settings of a KV mount in Vault, if the instance's differ.
     async fn new_defaults(
-        &self,
+        &mut self,
         migration: &Migration,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Option<v1::SecretDefaults>> {
         let (mount, config) = (self.path.as_str().to_owned(), self.join("config"));
-        let settings = migration.vault.read::<Settings>(&config).await?.native(notes)?;
+        let settings = migration.vault.read::<Settings>(&config).await?;
+        self.disables_expiry = settings.disables_expiry();
+        let settings = settings.native(notes)?;
         let existing = migration.instance.secret_defaults.iter().find(|one| one.mount == mount);
         if same_settings(existing.and_then(|one| one.settings), settings) {
             return Ok(None);
@@ -210,7 +325,7 @@ impl Mount {
                         page.aliases.into_iter().map(|one| one.alias).collect(),
                     )
                 }
-                Engine::Kv => {
+                Engine::Kv | Engine::Kv1 => {
                     let name_prefix = self.path.secret_prefix();
                     let request = v1::ListSecretsRequest {
                         instance_id,

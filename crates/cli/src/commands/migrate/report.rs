@@ -7,6 +7,9 @@ use serde::Serialize;
 
 use crate::ui::output::{Show, plain};
 
+/// Most keys that the table names for one warning. JSON names all.
+const WARNED_PATHS_MAX: usize = 5;
+
 /// In the order of the table, which ends with the items that need attention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
@@ -16,6 +19,8 @@ pub(super) enum Status {
     WillCopy,
     OtherEngine,
     OnlyInTwinkeep,
+    /// Copied without a part that Twinkeep cannot store.
+    Partial,
     NeedsChange,
     Unsupported,
     Failed,
@@ -23,7 +28,7 @@ pub(super) enum Status {
 
 impl Status {
     pub(super) fn with(self, notes: Vec<String>) -> Outcome {
-        Outcome { status: self, notes }
+        Outcome { status: self, notes, warnings: Vec::new() }
     }
 
     pub(super) fn because(self, note: impl Into<String>) -> Outcome {
@@ -35,7 +40,7 @@ impl Status {
     }
 
     pub(super) fn is_problem(self) -> bool {
-        matches!(self, Self::NeedsChange | Self::Unsupported | Self::Failed)
+        matches!(self, Self::Partial | Self::NeedsChange | Self::Unsupported | Self::Failed)
     }
 
     fn heading(self) -> &'static str {
@@ -45,6 +50,7 @@ impl Status {
             Self::WillCopy => "Will be copied",
             Self::OtherEngine => "Stays in Vault",
             Self::OnlyInTwinkeep => "Only in Twinkeep",
+            Self::Partial => "Copied in part; --accept-losses accepts this",
             Self::NeedsChange => "Needs a change in Vault first",
             Self::Unsupported => "Cannot be copied",
             Self::Failed => "Failed",
@@ -56,6 +62,32 @@ impl Status {
 pub(super) struct Outcome {
     status: Status,
     notes: Vec<String>,
+    /// The kinds of results that Vault may have produced with a key, and that Twinkeep refuses.
+    warnings: Vec<&'static str>,
+}
+
+/// What a comparison of one key or secret has found.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Each has a remedy.
+    pub(super) differences: Vec<String>,
+    /// What Twinkeep cannot store.
+    pub(super) losses: Vec<String>,
+    pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<&'static str>,
+}
+
+impl Findings {
+    /// Returns an outcome with `status`, unless a finding needs the user's attention.
+    pub(super) fn outcome(self, status: Status, accept_losses: bool) -> Outcome {
+        let Self { differences, losses, notes, warnings } = self;
+        let status = match (differences.is_empty(), losses.is_empty() || accept_losses) {
+            (false, _) => Status::Failed,
+            (true, false) => status.max(Status::Partial),
+            (true, true) => status,
+        };
+        Outcome { status, notes: [differences, losses, notes].concat(), warnings }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -79,6 +111,7 @@ impl Report {
         item.status = item.status.max(outcome.status);
         outcome.notes.retain(|note| !item.notes.contains(note));
         item.notes.extend(outcome.notes);
+        item.warnings.extend(outcome.warnings);
     }
 
     pub(super) fn status(&self, path: &str) -> Option<Status> {
@@ -97,6 +130,31 @@ impl Report {
     pub(super) fn is_complete(&self) -> bool {
         !self.items.values().any(|item| item.status.is_problem())
     }
+
+    fn write_warnings(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut kinds = BTreeMap::<_, Vec<_>>::new();
+        for (path, item) in &self.items {
+            for kind in &item.warnings {
+                kinds.entry(kind).or_default().push(path.as_str());
+            }
+        }
+        if kinds.is_empty() {
+            return Ok(());
+        }
+        writeln!(
+            out,
+            "Warning: these will stop working. Vault cannot tell whether applications have any:"
+        )?;
+        for (kind, paths) in kinds {
+            let (named, more) = paths.split_at(paths.len().min(WARNED_PATHS_MAX));
+            let more = match more.len() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            writeln!(out, "  {kind}\n      under {}{more}", plain(&named.join(", ")))?;
+        }
+        writeln!(out)
+    }
 }
 
 impl Show for Report {
@@ -113,6 +171,7 @@ impl Show for Report {
             }
             writeln!(out)?;
         }
+        self.write_warnings(out)?;
         let summary = match (self.dry_run, self.is_complete()) {
             (true, _) => "This was a dry run: nothing was changed.",
             (false, true) => "The selected keys and secrets are in Twinkeep.",

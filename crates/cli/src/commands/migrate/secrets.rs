@@ -1,4 +1,4 @@
-//! Copies and checks a KV secret. Versions are added oldest first, so that a partial copy can be continued.
+//! Copies and checks a KV version 2 secret. Versions are added oldest first, so that a partial copy can be continued.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,15 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use twinkeep_client::v1;
+use twinkeep_client::v1::{self, ErrorReason, SecretVersionState};
 use twinkeep_core::secret::{VALUE_BYTES_MAX, VERSIONS_MAX};
-use zeroize::Zeroizing;
 
 use super::mounts::Mount;
-use super::report::{Outcome, Status};
+use super::report::{Findings, Outcome, Status};
+use super::target::{COPIED, Target};
 use super::vault::unix_ms;
-use super::{Migration, WRITTEN_MEANWHILE};
+use super::{Migration, WRITTEN_MEANWHILE, value};
+use crate::context::shell_word;
 
 /// The settings of a secret or a mount in Vault.
 #[derive(Default, Deserialize)]
@@ -43,11 +44,10 @@ struct Version {
 /// One secret in both systems.
 struct Secret<'a> {
     migration: &'a Migration,
-    /// Its name in Twinkeep.
-    name: String,
-    data_path: String,
+    mount: &'a Mount,
+    path: &'a str,
     source: Metadata,
-    target: Option<v1::DescribeSecretResponse>,
+    target: Target<'a>,
 }
 
 pub(super) async fn copy(
@@ -65,26 +65,26 @@ pub(super) async fn copy(
     if exists && secret.missing().next().is_none() {
         return Ok(Status::UpToDate.with(Vec::new()));
     }
-    secret.compare().await?;
-    let copied = secret.target.as_ref().map_or(0, |target| target.versions.len());
+    let mut findings = secret.compare().await?;
     ensure!(
-        copied + secret.missing().count() <= VERSIONS_MAX,
+        secret.target.versions.len() + secret.missing().count() <= VERSIONS_MAX,
         "the copy would have more than {VERSIONS_MAX} versions. {}",
-        secret.remedy()
+        secret.target.remedy()
     );
 
     // All values are read first: a copy that stopped at a problem would serve an old value as the current one.
     let (mut requests, mut hidden, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for (&number, version) in secret.missing() {
-        let value = secret.vault_value(number).await?;
-        if value.len() > VALUE_BYTES_MAX {
-            return Ok(Status::Unsupported.because(format!(
-                "version {number} has {} bytes; the limit is {VALUE_BYTES_MAX}",
-                value.len()
-            )));
-        }
+        let mut value = secret.vault_value(number).await?;
         if value.is_empty() && !version.destroyed {
             hidden.push(number.to_string());
+        }
+        if value.len() > VALUE_BYTES_MAX {
+            if number == secret.newest() {
+                return Ok(Status::Unsupported.because(oversized(number, &value)));
+            }
+            findings.losses.push(oversized(number, &value));
+            value = Bytes::new();
         }
         requests.push(secret.put_request(number, version, value)?);
     }
@@ -95,16 +95,26 @@ pub(super) async fn copy(
             return Ok(Status::NeedsChange.because(format!(
                 "Vault hides soft-deleted versions: run `vault kv undelete -versions={hidden} {}`, \
                  which lets its clients read them again, or pass --skip-hidden-versions",
-                mount.join(path)
+                shell_word(&mount.join(path))
             )));
         }
     }
     let create = secret.create_request(&mut notes)?;
     if migration.options.dry_run {
-        return Ok(Status::WillCopy.with(notes));
+        findings.notes.extend(notes);
+        return Ok(findings.outcome(Status::WillCopy, migration.options.accept_losses));
     }
     if !exists {
-        migration.client.create_secret(create).await?;
+        match migration.client.create_secret(create.clone()).await {
+            Err(error) if error.reason() == Some(ErrorReason::ClusterVersionTooLow) => {
+                notes.push("keeping created_time needs cluster version 24".to_owned());
+                migration
+                    .client
+                    .create_secret(v1::CreateSecretRequest { created_unix_ms: 0, ..create })
+                    .await?
+            }
+            created => created?,
+        };
     }
     for request in requests {
         migration.client.put_secret_value(request).await?;
@@ -119,87 +129,138 @@ pub(super) async fn check(
 ) -> anyhow::Result<Outcome> {
     let secret = Secret::read(migration, mount, path, true).await?;
     ensure!(secret.missing().next().is_none(), WRITTEN_MEANWHILE);
-    secret.compare().await?;
-    Ok(Status::UpToDate.with(Vec::new()))
+    let (findings, removed, options) =
+        (secret.compare().await?, secret.removed(), &migration.options);
+    let status = if removed.is_empty() || !options.destroy_removed_versions {
+        Status::UpToDate
+    } else if options.dry_run {
+        Status::WillCopy
+    } else {
+        let request = v1::DestroySecretVersionsRequest {
+            name: secret.target.name,
+            instance_id: migration.instance_id(),
+            version_ids: removed,
+            ..Default::default()
+        };
+        let destroyed = migration.client.destroy_secret_versions(request).await?;
+        ensure!(
+            destroyed.effective_everywhere,
+            "its removed versions are destroyed, but an unreachable node may still serve them"
+        );
+        Status::Copied
+    };
+    Ok(findings.outcome(status, options.accept_losses))
+}
+
+fn oversized(number: u64, value: &[u8]) -> String {
+    format!("version {number} has {} bytes; the limit is {VALUE_BYTES_MAX}", value.len())
 }
 
 impl<'a> Secret<'a> {
     async fn read(
         migration: &'a Migration,
-        mount: &Mount,
-        path: &str,
+        mount: &'a Mount,
+        path: &'a str,
         exists: bool,
     ) -> anyhow::Result<Self> {
-        let name = mount.native_name(path)?;
-        let request = v1::DescribeSecretRequest {
-            name: name.clone(),
-            instance_id: migration.instance_id(),
-            ..Default::default()
-        };
-        Ok(Self {
-            migration,
-            name,
-            data_path: mount.join(&format!("data/{path}")),
-            source: migration.vault.read(&mount.join(&format!("metadata/{path}"))).await?,
-            target: if exists {
-                Some(migration.client.describe_secret(request).await?)
-            } else {
-                None
-            },
-        })
+        // In this order, a version that another run adds meanwhile does not look removed from Vault.
+        let target = Target::read(migration, mount, path, exists).await?;
+        let source = migration.vault.read(&mount.join(&format!("metadata/{path}"))).await?;
+        Ok(Self { migration, mount, path, source, target })
     }
 
-    /// Returns the highest version number in Twinkeep, or 0.
-    fn newest_copied(&self) -> u64 {
-        let versions = self.target.iter().flat_map(|target| &target.versions);
-        versions.map(|version| version.number).max().unwrap_or_default()
+    /// Returns the highest version number in Vault, or 0.
+    fn newest(&self) -> u64 {
+        self.source.versions.keys().copied().max().unwrap_or_default()
     }
 
     fn missing(&self) -> impl Iterator<Item = (&u64, &Version)> {
-        self.source.versions.range(self.newest_copied() + 1..)
+        self.source.versions.range(self.target.newest() + 1..)
     }
 
-    fn remedy(&self) -> String {
-        format!(
-            "If no application uses it in Twinkeep yet, erase that copy with `twinkeep secret \
-             delete {} --instance {} --force` and migrate again",
-            self.name, self.migration.instance.name
-        )
-    }
-
-    /// Fails unless Twinkeep's secret equals Vault's, apart from versions that are still missing.
-    async fn compare(&self) -> anyhow::Result<()> {
-        let Some(target) = self.target.as_ref().and_then(|target| target.secret.as_ref()) else {
-            return Ok(());
+    /// Returns the ids of the versions that Twinkeep stores, and Vault has destroyed or dropped.
+    fn removed(&self) -> Vec<String> {
+        let is_removed = |copy: &&v1::SecretVersion| {
+            copy.state() != SecretVersionState::Destroyed
+                && self.source.versions.get(&copy.number).is_none_or(|version| version.destroyed)
         };
-        let remedy = self.remedy();
-        let (expected, newest) = (self.create_request(&mut Vec::new())?, self.newest_copied());
+        self.target.versions.iter().filter(is_removed).map(|copy| copy.version_id.clone()).collect()
+    }
+
+    /// Compares all but the missing versions. Fails if adding those could replace an application's write.
+    async fn compare(&self) -> anyhow::Result<Findings> {
+        let mut findings = Findings::default();
+        let Some(target) = &self.target.secret else { return Ok(findings) };
+        let (expected, newest) = (self.create_request(&mut findings.notes)?, self.target.newest());
+        self.target.check_is_copy(&expected.description)?;
         ensure!(
-            target.description == expected.description,
-            "Twinkeep has another secret of this name; rename one of them, or pass --exclude"
-        );
-        ensure!(
-            newest <= self.source.versions.keys().copied().max().unwrap_or_default(),
+            newest <= self.newest(),
             "version {newest} exists only in Twinkeep; pass --exclude if its writers have switched"
         );
-        ensure!(
-            target.custom_metadata == expected.custom_metadata
-                && same_settings(target.settings, expected.settings.unwrap_or_default()),
-            "its metadata differs between Vault and Twinkeep. {remedy}"
-        );
-        for (&number, _) in self.source.versions.range(..=newest) {
-            let request = v1::GetSecretValueRequest {
-                name: self.name.clone(),
-                instance_id: self.migration.instance_id(),
-                number,
-                allow_deleted: true,
-                ..Default::default()
-            };
-            let copied = self.migration.client.get_secret_value(request).await?;
-            ensure!(
-                copied.value == self.vault_value(number).await?,
-                "version {number} differs between Vault and Twinkeep. {remedy}"
-            );
+        if target.custom_metadata != expected.custom_metadata
+            || !same_settings(target.settings, expected.settings.unwrap_or_default())
+        {
+            findings.differences.push(format!(
+                "its metadata differs between Vault and Twinkeep. {}",
+                self.target.remedy()
+            ));
+        }
+        for (&number, version) in self.source.versions.range(..=newest) {
+            if !version.destroyed {
+                self.compare_version(number, version, &mut findings).await?;
+            }
+        }
+        match (self.removed().join(" ").as_str(), self.migration.options.destroy_removed_versions) {
+            ("", _) => {}
+            (ids, true) => findings.notes.push(format!("removed versions become destroyed: {ids}")),
+            (ids, false) => findings.differences.push(format!(
+                "Twinkeep still stores versions that Vault has removed: run `{} {ids}`, or pass \
+                 --destroy-removed-versions",
+                self.target.command("destroy-versions")
+            )),
+        }
+        Ok(findings)
+    }
+
+    async fn compare_version(
+        &self,
+        number: u64,
+        version: &Version,
+        findings: &mut Findings,
+    ) -> anyhow::Result<()> {
+        let (target, value) = (&self.target, self.vault_value(number).await?);
+        let differs = |how: &str| format!("version {number} differs: {how}. {}", target.remedy());
+        let copy = target
+            .versions
+            .iter()
+            .find(|one| one.number == number && one.state() != SecretVersionState::Destroyed);
+        let Some(copy) = copy else {
+            match value.len() {
+                0 => findings.notes.push(format!(
+                    "version {number} is soft-deleted in Vault, and destroyed in Twinkeep"
+                )),
+                1..=VALUE_BYTES_MAX => {
+                    findings.differences.push(differs("only Vault has its value"))
+                }
+                _ => findings.losses.push(oversized(number, &value)),
+            }
+            return Ok(());
+        };
+        let copied = target.value(number).await?;
+        match (value.is_empty(), copied.is_empty()) {
+            (true, true) => {}
+            (true, false) => findings.differences.push(format!(
+                "version {number} differs: it is deleted only in Vault; run `{} {}`",
+                target.command("delete-versions"),
+                copy.version_id
+            )),
+            (false, true) => findings.differences.push(differs("it is deleted only in Twinkeep")),
+            (false, false) => {
+                ensure!(copied == value, differs("Twinkeep has another value"));
+                if copy.deletion_unix_ms != unix_ms(&version.deletion_time)? {
+                    findings.differences.push(differs("it expires at another time in Twinkeep"));
+                }
+            }
         }
         Ok(())
     }
@@ -210,22 +271,30 @@ impl<'a> Secret<'a> {
         struct Read {
             data: Box<RawValue>,
         }
-        let path = format!("{}?version={number}", self.data_path);
-        let read: Option<Read> = self.migration.vault.find(&path).await?;
-        let text: Box<str> = read.map(|read| read.data.into()).unwrap_or_default();
-        Ok(Bytes::from_owner(Zeroizing::new(text.into_string())))
+        let path = self.mount.join(&format!("data/{}", self.path));
+        let read: Option<Read> =
+            self.migration.vault.query(&path, &format!("?version={number}")).await?;
+        Ok(read.map(|read| value::from_vault(read.data)).unwrap_or_default())
     }
 
     fn create_request(&self, notes: &mut Vec<String>) -> anyhow::Result<v1::CreateSecretRequest> {
         let Metadata { created_time, custom_metadata, settings, .. } = &self.source;
         let entries = custom_metadata.clone().into_iter().flatten();
+        let mut settings = settings.native(notes)?;
+        if self.mount.disables_expiry && settings.delete_versions_after_seconds() > 0 {
+            settings.delete_versions_after_seconds = Some(0);
+            notes.push(
+                "delete_version_after becomes 0, because Vault's mount disables it".to_owned(),
+            );
+        }
         Ok(v1::CreateSecretRequest {
-            name: self.name.clone(),
+            name: self.target.name.clone(),
             instance_id: self.migration.instance_id(),
             // A later run recognizes the copy by this text.
-            description: format!("Copied from Vault, where it was created at {created_time}"),
+            description: format!("{COPIED}, where it was created at {created_time}"),
+            created_unix_ms: unix_ms(created_time)?,
             without_value: true,
-            settings: Some(settings.native(notes)?),
+            settings: Some(settings),
             custom_metadata: entries.map(|(key, value)| v1::Tag { key, value }).collect(),
             ..Default::default()
         })
@@ -238,7 +307,7 @@ impl<'a> Secret<'a> {
         value: Bytes,
     ) -> anyhow::Result<v1::PutSecretValueRequest> {
         Ok(v1::PutSecretValueRequest {
-            name: self.name.clone(),
+            name: self.target.name.clone(),
             instance_id: self.migration.instance_id(),
             imported: Some(v1::ImportedSecretVersion {
                 number,
@@ -253,6 +322,11 @@ impl<'a> Secret<'a> {
 }
 
 impl Settings {
+    /// A mount's negative `delete_version_after` also overrides the settings of its secrets.
+    pub(super) fn disables_expiry(&self) -> bool {
+        self.delete_version_after.as_ref().is_some_and(|after| after.starts_with('-'))
+    }
+
     pub(super) fn native(&self, notes: &mut Vec<String>) -> anyhow::Result<v1::SecretSettings> {
         if self.max_versions > VERSIONS_MAX {
             notes.push(format!(
@@ -260,7 +334,11 @@ impl Settings {
                 self.max_versions
             ));
         }
-        let after = self.delete_version_after.as_deref().unwrap_or("0s");
+        let after = self
+            .delete_version_after
+            .as_deref()
+            .filter(|_| !self.disables_expiry())
+            .unwrap_or("0s");
         let seconds =
             humantime::parse_duration(after).ok().and_then(|time| time.as_secs().try_into().ok());
         let seconds =

@@ -8,19 +8,22 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use twinkeep_outbound::{Client, Limits, trusting};
+use twinkeep_outbound::{Client, Error, Limits};
 use twinkeep_pki::input;
 use zeroize::Zeroizing;
 
+use super::tls::{self, Tls};
 use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 const LIMITS: Limits = Limits { time: Duration::from_secs(60), response_bytes: 32 << 20 };
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 const MESSAGE_CHARS_MAX: usize = 300;
 const THROTTLED_RETRIES_MAX: usize = 60;
 const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
@@ -30,9 +33,8 @@ pub(super) struct Connection {
     /// Vault's address, such as `https://vault.example.com:8200`.
     #[arg(long, env = "VAULT_ADDR", hide_env_values = true, value_name = "URL")]
     vault_addr: Uri,
-    /// The CA certificates that verify Vault, in PEM. Default: the system's.
-    #[arg(long, env = "VAULT_CACERT", hide_env_values = true, value_name = "FILE")]
-    vault_cacert: Option<PathBuf>,
+    #[command(flatten)]
+    tls: Tls,
     /// The namespace in Vault.
     #[arg(long, env = "VAULT_NAMESPACE", hide_env_values = true, value_name = "NAME")]
     vault_namespace: Option<HeaderValue>,
@@ -54,14 +56,6 @@ impl Connection {
             Some("http" | "https") => {}
             _ => bail!(Usage("--vault-addr must start with https:// or http://".to_owned())),
         }
-        let tls = match &self.vault_cacert {
-            Some(file) => {
-                let name = || format!("cannot use --vault-cacert {}", shown(file));
-                // An empty text would select the system's CAs.
-                trusting(&(input::text(file).with_context(name)? + "\n")).with_context(name)?
-            }
-            None => trusting("")?,
-        };
         let mut headers = HeaderMap::new();
         headers.insert("x-vault-token", self.token()?);
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
@@ -69,7 +63,7 @@ impl Connection {
             headers.insert("x-vault-namespace", namespace.clone());
         }
         let address = self.vault_addr.to_string().trim_end_matches('/').to_owned();
-        Ok(Vault { client: Client::new(None, tls), address, headers })
+        Ok(Vault { client: self.tls.client()?, address, headers })
     }
 
     fn token(&self) -> anyhow::Result<HeaderValue> {
@@ -107,7 +101,7 @@ impl fmt::Display for Unavailable {
     }
 }
 
-/// Paths follow `/v1/`. They consist of names that are valid in Twinkeep, which need no escaping.
+/// Paths follow `/v1/`, and are not percent-encoded.
 pub(super) struct Vault {
     client: Client,
     address: String,
@@ -116,12 +110,21 @@ pub(super) struct Vault {
 
 impl Vault {
     pub(super) async fn read<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        data(path, &self.send(Method::GET, path, Bytes::new()).await?)
+        data(path, &self.send(Method::GET, path, "", Bytes::new()).await?)
     }
 
     /// Returns `None` if Vault has nothing at the path.
     pub(super) async fn find<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Option<T>> {
-        let response = self.send(Method::GET, path, Bytes::new()).await?;
+        self.query(path, "").await
+    }
+
+    /// As [`Self::find`], with a query that starts with `?`.
+    pub(super) async fn query<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &str,
+    ) -> anyhow::Result<Option<T>> {
+        let response = self.send(Method::GET, path, query, Bytes::new()).await?;
         (response.status() != StatusCode::NOT_FOUND).then(|| data(path, &response)).transpose()
     }
 
@@ -130,26 +133,29 @@ impl Vault {
         struct List {
             keys: Vec<String>,
         }
-        let list: Option<List> = self.find(&format!("{path}?list=true")).await?;
+        let list: Option<List> = self.query(path, "?list=true").await?;
         Ok(list.map(|list| list.keys).unwrap_or_default())
     }
 
     pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        data(path, &self.send(Method::POST, path, body.to_string().into()).await?)
+        data(path, &self.send(Method::POST, path, "", body.to_string().into()).await?)
     }
 
     async fn send(
         &self,
         method: Method,
         path: &str,
+        query: &str,
         body: Bytes,
     ) -> anyhow::Result<Response<Bytes>> {
-        let uri = format!("{}/v1/{path}", self.address);
+        let uri = format!("{}/v1/{}{query}", self.address, utf8_percent_encode(path, ESCAPED));
         let mut request = Request::builder().method(method).uri(uri).body(body)?;
         *request.headers_mut() = self.headers.clone();
         for _ in 0..THROTTLED_RETRIES_MAX {
             let response = self.client.send(request.clone(), LIMITS).await.map_err(|error| {
-                Unavailable(format!("{path}: {error}; check --vault-addr and --vault-cacert"))
+                let hint =
+                    if matches!(error, Error::Tls(_)) { tls::HINT } else { "check --vault-addr" };
+                Unavailable(format!("{path}: {error}; {hint}"))
             })?;
             if response.status() != StatusCode::TOO_MANY_REQUESTS {
                 return Ok(response);
