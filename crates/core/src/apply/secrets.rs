@@ -151,7 +151,7 @@ impl Apply<'_> {
             stages: BTreeMap::new(),
             versions_added: 0,
             created_by: created_by.clone(),
-            created_ms: created_ms.map_or(now, |at| at.min(now)),
+            created_ms: created_ms.map_or(now, |at| at.min(context.wall_ms)),
             updated_ms: now,
             revision: Revision::FIRST,
             deletion_ms: None,
