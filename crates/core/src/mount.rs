@@ -5,7 +5,7 @@
 
 use crate::lifecycle::AliasName;
 use crate::record::mount::{DEFAULT_KV, DEFAULT_TRANSIT};
-pub use crate::record::mount::{MOUNTS_MAX, MountEngine, MountPath, Mounts};
+pub use crate::record::mount::{MOUNTS_MAX, MountDescription, MountEngine, MountPath, Mounts};
 use crate::secret::SecretName;
 
 impl MountPath {

@@ -115,7 +115,11 @@ impl FromStr for ResourcePattern {
             Some(("transit", pattern)) if is_pattern(pattern, "*-_./") => {
                 ResourceKind::Transit(Glob::new(format!("alias/{pattern}")))
             }
-            Some(("secret", pattern)) if is_pattern(pattern, "*_/+=.@-") => {
+            Some(("secret", pattern))
+                if (1..=256).contains(&pattern.len())
+                    && pattern.split('/').all(|segment| segment.trim() == segment)
+                    && pattern.chars().all(crate::name::is_secret_char) =>
+            {
                 ResourceKind::Secret(Glob::new(pattern))
             }
             _ => return Err(EXPECTED),

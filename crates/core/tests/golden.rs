@@ -2015,7 +2015,7 @@ fn logins_keep_their_encoding() {
         generation: expected,
         settings: of_jwt,
         is_default: true,
-        longest_ttl_s: 8,
+        ttl_lowered_ms: 8,
     };
     let secret = SecretId {
         key: (key.clone(), accessor),
@@ -2048,7 +2048,7 @@ fn logins_keep_their_encoding() {
         LoginChange::Revoke(login(Via::Jwt(18))),
         LoginChange::Revoke(claims(Source::Token { id, tenant: instance })),
         LoginChange::Revoke(claims(Source::Jwt {
-            issuer: (name("k8s"), expected),
+            issuer: (name("k8s"), 1, twinkeep_core::record::Digest([4; 32])),
             tenant: instance,
             default_instance: Some(instance),
         })),

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::checked_text::checked_text;
 use crate::cidr::Cidr;
+use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision, TokenId};
 use crate::name::{CallerName, Description, IssuerName};
 use crate::pattern::Glob;
@@ -96,9 +97,9 @@ pub struct LoginRole {
     /// Whether it takes the logins that name no instance.
     #[n(4)]
     pub is_default: bool,
-    /// The longest [`RoleSettings::ttl_s`] that it has had.
+    /// When [`RoleSettings::ttl_s`] was last lowered; 0 if never.
     #[n(5)]
-    pub longest_ttl_s: u32,
+    pub ttl_lowered_ms: UnixMs,
 }
 
 /// The settings of a role.
@@ -175,30 +176,28 @@ pub struct JwtRole {
     pub claims: Vec<(String, Vec<Glob>)>,
 }
 
-impl RoleSettings {
-    /// Tells whether every login that `old` accepted certainly has the same result now.
-    pub(crate) fn keeps_tokens_of(&self, old: &Self) -> bool {
+impl Method {
+    /// Tells whether it certainly accepts every proof that `old` accepts.
+    #[must_use]
+    pub fn accepts_all_of(&self, old: &Self) -> bool {
         fn includes<T: PartialEq>(new: &[T], old: &[T]) -> bool {
             new.is_empty() == old.is_empty() && old.iter().all(|one| new.contains(one))
         }
-        self.caller == old.caller
-            && match (&self.method, &old.method) {
-                (Method::AppRole(new), Method::AppRole(old)) => {
-                    new.role_id == old.role_id
-                        && (new.secret_cidrs.is_empty()
-                            || includes(&new.secret_cidrs, &old.secret_cidrs))
-                }
-                (Method::Jwt(new), Method::Jwt(old)) => {
-                    new.issuer == old.issuer
-                        && includes(&new.audiences, &old.audiences)
-                        && new.claims.iter().all(|(name, patterns)| {
-                            old.claims
-                                .iter()
-                                .any(|old| old.0 == *name && includes(patterns, &old.1))
-                        })
-                }
-                _ => false,
+        match (self, old) {
+            (Method::AppRole(new), Method::AppRole(old)) => {
+                new.role_id == old.role_id
+                    && (new.secret_cidrs.is_empty()
+                        || includes(&new.secret_cidrs, &old.secret_cidrs))
             }
+            (Method::Jwt(new), Method::Jwt(old)) => {
+                new.issuer == old.issuer
+                    && includes(&new.audiences, &old.audiences)
+                    && new.claims.iter().all(|(name, patterns)| {
+                        old.claims.iter().any(|old| old.0 == *name && includes(patterns, &old.1))
+                    })
+            }
+            _ => false,
+        }
     }
 }
 
@@ -260,6 +259,13 @@ impl LoginRole {
         let prefix = [Self::PREFIX, instance.as_bytes(), mount.as_bytes()].concat();
         let from = after.map(|key| [Self::row(key), vec![0]].concat()).unwrap_or_default();
         Self::list(state, &prefix, &from, limit)
+    }
+
+    /// Returns the longest first validity period of a token from a secret id of this age.
+    pub(crate) fn longest_ttl_ms(&self, created_ms: UnixMs) -> u64 {
+        // Two nodes' clocks gave these times.
+        let is_older = created_ms < self.ttl_lowered_ms.saturating_add(600_000);
+        1000 * u64::from(if is_older { super::TTL_S_MAX } else { self.settings.ttl_s })
     }
 
     pub(crate) fn selector(&self) -> Selector {

@@ -197,6 +197,14 @@ impl<'b, C> minicbor::Decode<'b, C> for Description {
     }
 }
 
+/// The greatest characters of three, two and one bytes that a secret's name can have.
+pub(crate) const GREATEST_SECRET_CHARS: [char; 3] = ['\u{ffdc}', '\u{7fa}', 'z'];
+
+/// Tells whether a secret's name can have a character. None needs escaping in JSON or shell quotes.
+pub(crate) fn is_secret_char(c: char) -> bool {
+    c.is_alphanumeric() && c <= GREATEST_SECRET_CHARS[0] || "_/+=.@-:,* ".contains(c)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

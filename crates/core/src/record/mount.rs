@@ -23,12 +23,25 @@ closed_set! {
         Transit = 1, "transit";
         /// KV version 2, over secrets.
         Kv = 2, "kv";
+        /// KV version 1, over the current versions of secrets. Needs cluster version 24.
+        Kv1 = 3, "kv1";
     }
 }
 
 checked_text! {
     /// The path of a mount, without a leading or trailing `/`.
     MountPath, mount_path
+}
+
+checked_text! {
+    /// Says what a mount is for.
+    MountDescription, mount_description
+}
+
+fn mount_description(text: &str) -> Result<String, &'static str> {
+    (text.len() <= 256 && text.chars().all(|c| c == '\n' || !c.is_control()))
+        .then(|| text.to_owned())
+        .ok_or("a mount's description has at most 256 bytes and no control characters")
 }
 
 fn mount_path(text: &str) -> Result<String, &'static str> {
@@ -60,7 +73,7 @@ impl MountPath {
 }
 
 /// The mounts of an instance. None is inside another. `transit` and `secret` always exist, and are
-/// not stored.
+/// not stored unless `secret` is KV version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 #[cbor(transparent)]
 pub struct Mounts(#[n(0)] BTreeMap<MountPath, MountEngine>);
@@ -69,7 +82,8 @@ impl Mounts {
     /// Returns all mounts, the default ones first.
     pub fn iter(&self) -> impl Iterator<Item = (&MountPath, MountEngine)> {
         let added = self.0.iter().map(|(path, engine)| (path, *engine));
-        DEFAULTS.iter().map(|(path, engine)| (path, *engine)).chain(added)
+        let defaults = DEFAULTS.iter().filter(|(path, _)| !self.0.contains_key(path));
+        defaults.map(|(path, engine)| (path, *engine)).chain(added)
     }
 
     /// Returns the mount that contains a request's path, and the rest of that path.
@@ -89,7 +103,7 @@ impl Mounts {
         match overlapping {
             Some(existing) if existing == (&path, engine) => Ok(()),
             Some((other, _)) => Err(format!("path is already in use at {other}/; choose another")),
-            None if self.0.len() >= MOUNTS_MAX => {
+            None if self.iter().count() >= MOUNTS_MAX + DEFAULTS.len() => {
                 Err(format!("an instance has at most {MOUNTS_MAX} added mounts; remove one first"))
             }
             None => {
@@ -97,6 +111,19 @@ impl Mounts {
                 Ok(())
             }
         }
+    }
+
+    /// Sets the version of a KV mount. Returns false unless both engines are KV.
+    pub fn set_kv_version(&mut self, path: &MountPath, engine: MountEngine) -> bool {
+        let is_kv = |engine| engine != MountEngine::Transit;
+        if !is_kv(engine) || !self.iter().any(|(other, old)| other == path && is_kv(old)) {
+            return false;
+        }
+        match (path.as_str(), engine) {
+            (DEFAULT_KV, MountEngine::Kv) => self.0.remove(path),
+            _ => self.0.insert(path.clone(), engine),
+        };
+        true
     }
 
     /// Removes a mount, if it exists.

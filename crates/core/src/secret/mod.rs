@@ -31,7 +31,7 @@ pub use self::version::{Selection, Version, VersionState};
 use crate::checked_text::checked_text;
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
-use crate::name::{CallerName, Description};
+use crate::name::{CallerName, Description, GREATEST_SECRET_CHARS, is_secret_char};
 use crate::record::policy::Policy;
 pub use crate::record::secret_settings::{
     SecretSettings, SettingsChange, VERSIONS_DEFAULT, VERSIONS_MAX,
@@ -68,9 +68,18 @@ fn is_word(text: &str, max: usize, symbols: &str) -> bool {
 }
 
 fn secret_name(text: &str) -> Result<String, &'static str> {
-    is_word(text, SecretName::LEN_MAX, "_/+=.@-")
-        .then(|| text.to_owned())
-        .ok_or("a secret's name has 1 to 192 letters, digits and `_ / + = . @ -`")
+    if !(1..=SecretName::LEN_MAX).contains(&text.len()) || !text.chars().all(is_secret_char) {
+        return Err(
+            "a secret's name has 1 to 192 bytes of letters, digits, spaces and `_ / + = . @ - : , *`",
+        );
+    }
+    if text.contains(" /") || text.contains("/ ") {
+        return Err("a secret's name cannot have a space next to a `/`");
+    }
+    if text.starts_with("acs:") {
+        return Err("a secret's name cannot start with `acs:`, which marks an ARN");
+    }
+    Ok(text.to_owned())
 }
 
 fn version_id(text: &str) -> Result<String, &'static str> {
@@ -91,10 +100,20 @@ impl SecretName {
     /// Most bytes of a name.
     pub const LEN_MAX: usize = 192;
 
+    /// Tells whether the name has a character that needs cluster version 24.
+    pub(crate) fn is_extended(&self) -> bool {
+        !is_word(&self.0, Self::LEN_MAX, "_/+=.@-")
+    }
+
     /// Returns the name that sorts last among all possible names with a prefix.
     #[must_use]
     pub fn last_with_prefix(prefix: &str) -> Option<Self> {
-        format!("{prefix:z<len$}", len = Self::LEN_MAX).parse().ok()
+        let mut name = prefix.to_owned();
+        for c in GREATEST_SECRET_CHARS {
+            let count = Self::LEN_MAX.saturating_sub(name.len()) / c.len_utf8();
+            name.extend(std::iter::repeat_n(c, count));
+        }
+        name.parse().ok()
     }
 }
 

@@ -119,6 +119,7 @@ twins!(core_key::Algorithm, v1::Algorithm, {
 twins!(MountEngine, v1::MountEngine, {
     Transit = Transit,
     Kv = Kv,
+    Kv1 = Kv1,
 });
 
 twins!(core_access::Role, v1::Role, {

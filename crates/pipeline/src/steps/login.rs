@@ -3,15 +3,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use twinkeep_core::access::{Class, Permission, Role, Scope};
+use twinkeep_core::access::{Permission, Role, Scope};
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::command::Command;
 use twinkeep_core::credential::{CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::login::{
     AuthMount, Claims, JwtRole, Link, LoginRole, Method, SecretId, Selector, Source, Via, admits,
 };
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, ClusterVersion, Record as _};
+use twinkeep_core::tenancy::BindingEdit;
 use twinkeep_proto::v1;
 
 use super::audit::PendingRecord;
@@ -83,8 +85,11 @@ pub(super) fn short_lived(
     now_ms: UnixMs,
 ) -> Result<Authenticated, CallError> {
     let token = find(bearer, caches)?.ok_or_else(|| unless_stale(UNKNOWN, &caches.records))?;
-    if token.expires_ms <= now_ms {
+    if token.claims.max_ms.is_some_and(|max_ms| max_ms <= now_ms) {
         return Err(Unauthenticated::TokenExpired.into());
+    }
+    if token.expires_ms <= now_ms {
+        return Err(unless_stale(Unauthenticated::TokenExpired, &caches.records));
     }
     accept(token, peer, &caches.records)
 }
@@ -280,17 +285,22 @@ impl Authenticated {
 impl AdmittedCall {
     /// Refuses a confined token's write if `apply` would credit its caller with roles from outside
     /// the instance.
-    pub(super) fn check_actor(&self) -> Result<(), CallError> {
-        let class = self.operation.permission.class();
-        if self.authenticated.instance().is_none() || class == Class::Basic {
+    pub(super) fn check_actor(&self, command: &Command) -> Result<(), CallError> {
+        if self.authenticated.instance().is_none() || matches!(command, Command::Login(_)) {
             return Ok(());
         }
+        // An empty new binding counts against any instance that its creator administers.
+        let creates_empty_binding = match command {
+            Command::Binding(change) if matches!(change.edit, BindingEdit::Revoke(_)) => {
+                Binding::load(&*self.records().control().view(), &change.caller)?.is_none()
+            }
+            _ => false,
+        };
         let whole = self.records().caller(self.caller())?;
         let mut outside =
             whole.binding.grants.iter().filter(|grant| !self.binding().grants.contains(grant));
         if outside.any(|grant| {
-            grant.scope == Scope::Cluster
-                || grant.role == Role::Admin && class == Class::Administrative
+            grant.scope == Scope::Cluster || grant.role == Role::Admin && creates_empty_binding
         }) {
             return Err(CallError::NeedsMoreAccess(
                 "this login role's caller has roles outside the instance, so its tokens cannot make this change; give the role a caller of its own",

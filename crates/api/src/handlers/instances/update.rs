@@ -2,7 +2,7 @@
 
 use twinkeep_core::instance::{InstanceEdit, Properties};
 use twinkeep_core::lifecycle::DELETION_DAYS;
-use twinkeep_core::mount::{MOUNTS_MAX, MountEngine, MountPath, Mounts};
+use twinkeep_core::mount::{MOUNTS_MAX, MountDescription, MountEngine, MountPath};
 use twinkeep_core::name::{InstanceName, VpcName};
 use twinkeep_core::network::{Network, VPCS_MAX};
 use twinkeep_core::record::InstanceRecord;
@@ -84,7 +84,7 @@ fn updated(
     let more = field::list::<VpcName>("associate_vpcs", &request.associate_vpcs, VPCS_MAX)?;
     properties.more_vpcs.extend(more.into_iter().filter(|vpc| Some(vpc) != own));
     properties.protected = request.deletion_protection.unwrap_or(properties.protected);
-    update_mounts(&mut properties.mounts, request)?;
+    update_mounts(&mut properties, request)?;
     if let Some(defaults) = &request.secret_defaults {
         update_secret_defaults(&mut properties, defaults)?;
     }
@@ -93,9 +93,18 @@ fn updated(
 }
 
 /// The defaults of a removed mount must not apply to the secrets of a mount with another path.
+/// KV version 1 can have none, because its clients expect no expiry or check-and-set.
 fn check_no_foreign_defaults(properties: &Properties) -> Result<(), Invalid> {
     let is_inside = |a: &MountPath, b: &MountPath| a != b && b.strip_from(a.as_str()).is_some();
-    for (path, _) in properties.mounts.iter().filter(|(_, engine)| *engine == MountEngine::Kv) {
+    for (path, engine) in
+        properties.mounts.iter().filter(|(_, engine)| *engine != MountEngine::Transit)
+    {
+        if engine == MountEngine::Kv1 && properties.secret_defaults.contains_key(path) {
+            let problem = format!(
+                "{path} has default settings, which KV version 1 cannot use; reset them with `twinkeep secret defaults --mount {path}`"
+            );
+            return Err(Invalid::Text { field: "add_mounts", problem });
+        }
         let mut configured = properties.secret_defaults.keys();
         if let Some(old) = configured.find(|old| is_inside(old, path) || is_inside(path, old)) {
             let problem = format!(
@@ -127,21 +136,35 @@ fn update_secret_defaults(
 }
 
 fn update_mounts(
-    mounts: &mut Mounts,
+    Properties { mounts, mount_descriptions, .. }: &mut Properties,
     request: &v1::UpdateInstanceRequest,
 ) -> Result<(), CallError> {
-    for path in field::list("remove_mounts", &request.remove_mounts, MOUNTS_MAX)? {
+    check("add_mounts", request.add_mounts.len(), MOUNTS_MAX, "give fewer")?;
+    let mut added = Vec::new();
+    for mount in &request.add_mounts {
+        let path: MountPath = field::parse("add_mounts", &mount.path)?;
+        let engine = MountEngine::required("add_mounts.engine", mount.engine)?;
+        added.push((path, engine, mount.description.as_deref()));
+    }
+    for path in field::list::<MountPath>("remove_mounts", &request.remove_mounts, MOUNTS_MAX)? {
+        if added.iter().any(|(new, engine, _)| *new == path && mounts.set_kv_version(new, *engine))
+        {
+            continue;
+        }
         mounts
             .remove(&path)
             .map_err(|problem| Invalid::Text { field: "remove_mounts", problem })?;
+        mount_descriptions.remove(&path);
     }
-    check("add_mounts", request.add_mounts.len(), MOUNTS_MAX, "give fewer")?;
-    for mount in &request.add_mounts {
-        let path = field::parse("add_mounts", &mount.path)?;
-        let engine = MountEngine::required("add_mounts.engine", mount.engine)?;
+    for (path, engine, description) in added {
         mounts
-            .add(path, engine)
+            .add(path.clone(), engine)
             .map_err(|problem| Invalid::Text { field: "add_mounts", problem })?;
+        let Some(text) = description else { continue };
+        match field::optional::<MountDescription>("add_mounts.description", text.trim())? {
+            Some(description) => mount_descriptions.insert(path, description),
+            None => mount_descriptions.remove(&path),
+        };
     }
     Ok(())
 }

@@ -84,7 +84,7 @@ compared! {
     LoginRole {
         settings: nested,
         id | is_default: other,
-        key | generation | longest_ttl_s: ignored,
+        key | generation | ttl_lowered_ms: ignored,
     }
     RoleSettings {
         caller | ttl_s | max_ttl_s | is_periodic | token_cidrs | allows_children: access,
