@@ -20,7 +20,7 @@ use crate::limits::STATE_WAIT_MAX;
 
 /// Request: the Raft log index that the node must have applied.
 pub const MIN_STATE_INDEX: HeaderName = HeaderName::from_static("x-twinkeep-min-state-index");
-/// Request: the Vault API responds 428 instead of changing state.
+/// Request: the Vault API responds 428 instead of a change that must not run twice.
 pub const READ_ONLY: HeaderName = HeaderName::from_static("x-twinkeep-read-only");
 /// Request: the milliseconds within which the first change must succeed or fail. Later RPCs keep
 /// their own timeouts, so that an action is not left half done.

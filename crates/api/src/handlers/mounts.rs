@@ -73,6 +73,19 @@ impl Namespace {
         self.instance.kind == InstanceKind::Software
     }
 
+    /// Tells whether the caller has path rules that were written for another engine at this mount.
+    /// Their `deny` paths would miss the same secrets.
+    #[must_use]
+    pub fn has_outdated_rules(&self, mount: &MountPath) -> bool {
+        let engine = || self.mounts().find(mount.as_str()).map(|(_, engine, _)| engine);
+        let policies = self.caller.binding.attached.policies.iter();
+        policies
+            .filter(|one| [self.id(), InstanceId::CLUSTER].contains(&one.scope))
+            .flat_map(|one| one.policy.statements())
+            .flat_map(|statement| statement.vault_acls())
+            .any(|acl| acl.mount == *mount && Some(acl.engine) != engine())
+    }
+
     fn allows(&self, permission: Permission, subject: Subject<'_>) -> bool {
         let call = Request::new(permission, subject, self.source);
         self.caller.decide(&Request { vault: self.request.as_deref(), ..call }).is_allowed()

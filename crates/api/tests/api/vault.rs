@@ -90,6 +90,13 @@ impl Vault {
     }
 }
 
+fn set_version(node: &Json, version: ClusterVersion) {
+    node.control.write(|state| {
+        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
+        ClusterRecord { version, ..cluster }.store(state);
+    });
+}
+
 fn plaintext() -> Value {
     json!({"plaintext": "aGk="})
 }
@@ -182,7 +189,7 @@ async fn a_mount_is_a_prefix_of_aliases() {
             ann.send("PUT", &format!("sys/mounts/{path}"), json!({"type": "kv-v2"})).await;
         assert_eq!(refused.0, 400, "{path}");
     }
-    assert_eq!(ann.send("PUT", "sys/mounts/old", json!({"type": "kv"})).await.0, 400);
+    assert_eq!(ann.send("PUT", "sys/mounts/old", json!({"type": "pki"})).await.0, 400);
     assert_eq!(ann.status("DELETE", "sys/mounts/secret").await, 400);
 
     assert_eq!(ann.status("DELETE", "sys/mounts/team/pay").await, 204);
@@ -288,12 +295,13 @@ async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
 }
 
 #[tokio::test]
-async fn a_login_returns_the_jwt_and_stores_nothing() {
+async fn a_login_returns_the_jwt_before_cluster_version_24() {
     let (node, signer) = (Json::start().await, Signer::new("one"));
     node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
     node.bind("oidc.pay.ann", &[on_instance(Role::KeyUser, MAIN)]);
     let jwt = |signer: &Signer, claims| signer.bearer(claims).replace("Bearer ", "");
     let valid = jwt(&signer, json!({}));
+    set_version(&node, ClusterVersion::LOGIN_CHECKS);
     // Clients send their expired token with the next login.
     let (stranger, applied) = (Vault::new(&node, "expired"), node.control.applied());
     for path in ["auth/jwt/login", "auth/kubernetes/eu/login"] {
@@ -317,7 +325,7 @@ async fn a_login_returns_the_jwt_and_stores_nothing() {
     );
     assert_eq!(
         ann.send("PUT", "auth/token/renew-self", json!({})).await.1["auth"]["renewable"],
-        false
+        true
     );
     assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 204);
     let bearer =
@@ -339,7 +347,7 @@ async fn what_cannot_be_honoured_is_refused() {
     let batch = json!({"batch_input": vec![plaintext(); 10_001]});
     assert_eq!(ann.send("PUT", "transit/encrypt/k", batch).await.0, 400);
     assert_eq!(ann.status("GET", "transit/encrypt/k").await, 405);
-    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 400);
+    assert_eq!(ann.status("PUT", "auth/token/create-orphan").await, 400);
     let token = ann.data("GET", "auth/token/lookup-self", json!({})).await;
     node.ok("admin", "RevokeToken", json!({"tokenId": token["accessor"]})).await;
     assert_eq!(ann.status("PUT", "transit/random").await, 403);
@@ -347,6 +355,31 @@ async fn what_cannot_be_honoured_is_refused() {
     // This router was never told that the node is ready.
     assert_eq!(ann.status("HEAD", "sys/health").await, 503);
     assert_eq!(ann.status("GET", "sys/health?sealedcode=299").await, 299);
+}
+
+#[tokio::test]
+async fn kv_1_descriptions_and_wider_names_need_cluster_version_24() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    let target = json!({"caller": "ann", "instanceId": "main"});
+    node.ok("admin", "PutPolicy", json!({"target": target, "template": "secret-admin"})).await;
+    for version in [ClusterVersion::LOGIN_CHECKS, ClusterVersion::VAULT_MIGRATION] {
+        set_version(&node, version);
+        ann.data("PUT", "sys/mounts/new", json!({"type": "kv-v2", "description": "x"})).await;
+        for (path, body) in [
+            ("sys/mounts/old", json!({"type": "kv"})),
+            ("sys/mounts/secret/tune", json!({"description": "x"})),
+            ("secret/data/a:b", json!({"data": {}})),
+            ("secret/metadata/a%20b", json!({"max_versions": 1})),
+        ] {
+            let (status, response) = ann.send("PUT", path, body).await;
+            assert_eq!(
+                status < 300,
+                version == ClusterVersion::VAULT_MIGRATION,
+                "{path}: {response}"
+            );
+        }
+    }
 }
 
 #[tokio::test]
@@ -359,10 +392,7 @@ async fn the_api_mounts_and_dotted_aliases_need_cluster_version_20() {
         (ClusterVersion::POST_QUANTUM, 501, "CLUSTER_VERSION_TOO_LOW"),
         (ClusterVersion::VAULT_API, 200, "OK"),
     ] {
-        node.control.write(|state| {
-            let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-            ClusterRecord { version, ..cluster }.store(state);
-        });
+        set_version(&node, version);
         assert_eq!(node.reason("ann", "UpdateInstance", mounts.clone()).await, reason);
         assert_eq!(ann.status("PUT", "transit/encrypt/a.b").await, status);
     }

@@ -31,7 +31,7 @@ pub struct Route {
     pub path: &'static str,
     /// The RPCs that it may call, with the main one first.
     pub rpcs: &'static [&'static str],
-    /// The parameters that it reads, separated by spaces.
+    /// The parameters that it reads, separated by spaces; `*` for any.
     pub params: &'static str,
     pub(super) kind: Kind,
     pub(super) run: for<'a> fn(&'a Call<'a>) -> BoxFuture<'a, Outcome>,
@@ -61,11 +61,14 @@ pub(super) struct Call<'a> {
     pub(super) params: Params<'a>,
     /// The JSON text of the parameters; may be empty.
     pub(super) body: &'a [u8],
+    /// In a login, the JWT if its issuer's rules decide, and otherwise empty.
     pub(super) token: &'a str,
+    /// From `X-Vault-Namespace`.
+    pub(super) named_instance: Option<&'a str>,
     /// Whether the request has [`READ_ONLY`], because other nodes may be running it too.
     pub(super) is_read_only: bool,
     pub(super) args: Vec<&'a str>,
-    /// `None` under `auth/`.
+    /// `None` in a login and under `auth/token/`.
     pub(super) namespace: Option<&'a Namespace>,
     /// `None` under `auth/` and `sys/`.
     pub(super) mount: Option<&'a MountPath>,
@@ -79,7 +82,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn namespace(&self) -> &'a Namespace {
-        self.namespace.expect("the routes under auth/ use no instance")
+        self.namespace.expect("logins and auth/token/ use no instance")
     }
 
     pub(super) fn instance_id(&self) -> String {
@@ -103,11 +106,25 @@ impl<'a> Call<'a> {
         &self,
         request: R,
     ) -> Result<R::Response, Error> {
-        Ok(decode(self.encoded(rpc_of(&R::METHOD), request.encode_to_vec()).await?))
+        Ok(decode(
+            self.encoded(rpc_of(&R::METHOD), request.encode_to_vec(), R::METHOD.is_write).await?,
+        ))
     }
 
-    async fn encoded(&self, rpc: &EncodedRpc, request: Vec<u8>) -> Result<Bytes, Error> {
-        let is_write = rpc.method.is_write;
+    /// As [`Self::rpc`], for a write that works without a leader and may run on several nodes.
+    pub(super) async fn repeatable_rpc<R: Rpc<Response: Default>>(
+        &self,
+        request: R,
+    ) -> Result<R::Response, Error> {
+        Ok(decode(self.encoded(rpc_of(&R::METHOD), request.encode_to_vec(), false).await?))
+    }
+
+    async fn encoded(
+        &self,
+        rpc: &EncodedRpc,
+        request: Vec<u8>,
+        is_write: bool,
+    ) -> Result<Bytes, Error> {
         if is_write && self.is_read_only {
             let message = format!("the request changes state; send it without {READ_ONLY}");
             return Err(Error::new(StatusCode::PRECONDITION_REQUIRED, message));
@@ -122,7 +139,8 @@ impl<'a> Call<'a> {
     }
 
     pub(super) async fn respond(&self, mount_type: &str) -> Result<Response, Error> {
-        let reply = if self.route.kind == Kind::Use {
+        // A stranger's failed login must not make the node catch up.
+        let reply = if self.route.kind == Kind::Use && !self.token.is_empty() {
             self.client.retry_after_catch_up(|| self.run_when_ready(), Error::may_be_stale).await?
         } else {
             (self.route.run)(self).await?

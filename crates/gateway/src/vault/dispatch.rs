@@ -18,7 +18,7 @@ use twinkeep_core::mount::{MountEngine, MountPath, Mounts};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::{Peer, Principal, UNKNOWN_OPERATION};
 use twinkeep_proto::v1;
-use zeroize::Zeroizing;
+use zeroize::{Zeroize as _, Zeroizing};
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
@@ -60,13 +60,15 @@ const TRANSIT: Section = Section {
 };
 const KV: Section =
     Section { prefix: "secret", routes: kv::ROUTES, refused: &[], mount_type: "kv" };
+const KV_1: Section =
+    Section { prefix: "kv", routes: kv::unversioned::ROUTES, refused: &[], mount_type: "kv" };
 const AUTH: Section =
     Section { prefix: "auth", routes: auth::ROUTES, refused: auth::REFUSED, mount_type: "token" };
 const SYS: Section =
     Section { prefix: "sys", routes: sys::ROUTES, refused: sys::REFUSED, mount_type: "system" };
 
 /// All paths that need a token.
-pub const SECTIONS: [Section; 4] = [TRANSIT, KV, AUTH, SYS];
+pub const SECTIONS: [Section; 5] = [TRANSIT, KV, KV_1, AUTH, SYS];
 
 impl Section {
     pub(super) fn find<'a>(
@@ -141,15 +143,18 @@ impl VaultApi {
         .map_err(Error::invalid)?;
         if !matches!(header(&head, &WRAP_TTL), "" | "0") {
             return Err(Error::invalid(
-                "response wrapping is not supported; omit X-Vault-Wrap-TTL",
+                "response wrapping is not supported; omit X-Vault-Wrap-TTL, and hand over a secret id with num_uses=1 and a short ttl",
             ));
         }
         let mut request = Incoming::new(head, target);
-        if request.target.path.starts_with("auth/") {
+        let is_on_role = |found: Located<'_>| found.route.path.starts_with(auth::ROLES);
+        if request.target.path.starts_with("auth/") && !request.locate().is_ok_and(is_on_role) {
             request.read(body, VAULT_AUTH_BODY_BYTES_MAX).await?;
             if request.locate()?.route.path == auth::LOGIN {
-                request.token = auth::jwt(Params(&request.target.params))?;
-                request.peer = sender(&request.head, &request.token);
+                request.begin_login(operations).await?;
+                if request.token.is_empty() {
+                    return request.run(operations).await;
+                }
             }
             // Before the handler, whose refusal would make the node catch up for a stranger.
             if !operations.accepts(&request.peer).await {
@@ -202,13 +207,33 @@ struct Located<'a> {
 }
 
 impl Incoming {
-    fn new(head: Parts, target: Target) -> Self {
+    fn new(mut head: Parts, target: Target) -> Self {
+        // `peer_as` passes it on to the policies.
+        head.extensions.insert(Arc::new(target.for_policies()));
         let token = match (header(&head, &TOKEN), header(&head, &AUTHORIZATION).split_once(' ')) {
             ("", Some((scheme, token))) if scheme.eq_ignore_ascii_case("bearer") => token,
             (token, _) => token,
         };
         let (peer, token) = (sender(&head, token), Zeroizing::new(token.to_owned()));
         Self { head, target, body: Bytes::new(), token, peer, namespace: None }
+    }
+
+    /// Replaces the header's token, which is often an expired one. The sender is the JWT if its
+    /// issuer's rules decide the login, and otherwise anonymous.
+    async fn begin_login(&mut self, operations: &Operations) -> Result<(), Error> {
+        let mount = self.locate()?.args[0];
+        let mut login =
+            auth::login::request(Params(&self.target.params), mount, named_instance(&self.head))?;
+        login.secret_id.zeroize();
+        self.peer = sender(&self.head, &login.jwt);
+        if login.jwt.is_empty()
+            || !operations.directory().is_login_by_rules(&login, &self.peer).await
+        {
+            login.jwt.zeroize();
+            self.peer = Arc::new(peer_as(Principal::Anonymous, &self.head));
+        }
+        self.token = Zeroizing::new(login.jwt);
+        Ok(())
     }
 
     /// Finds the instance and the route. Unless that is a use of a key or secret, or the token is
@@ -320,6 +345,7 @@ impl Incoming {
             _ => match mounts?.find(path)? {
                 (mount, MountEngine::Transit, rest) => (&TRANSIT, Some(mount), rest),
                 (mount, MountEngine::Kv, rest) => (&KV, Some(mount), rest),
+                (mount, MountEngine::Kv1, rest) => (&KV_1, Some(mount), rest),
             },
         })
     }
@@ -365,12 +391,17 @@ impl Incoming {
         audit::note(&self.head, |notes| {
             notes.instance = self.namespace.as_ref().map(Namespace::id)
         });
+        if self.namespace.as_ref().zip(mount).is_some_and(|(own, at)| own.has_outdated_rules(at)) {
+            let message = "permission denied: the caller's Vault policy was written for another engine or KV version at this mount; update it with `twinkeep access put-policy`";
+            return Err(Error::new(StatusCode::FORBIDDEN, message));
+        }
         let call = Call {
             client: self.client(operations, route.path),
             route,
             params: Params(&self.target.params),
             body: without_bom(&self.body),
             token: &self.token,
+            named_instance: named_instance(&self.head),
             is_read_only: self.head.headers.contains_key(READ_ONLY),
             args,
             namespace: self.namespace.as_ref(),

@@ -1,4 +1,4 @@
-//! HashiCorp Vault's HTTP API: the transit and KV version 2 engines, sign-in, and parts of `sys/`.
+//! HashiCorp Vault's HTTP API: the transit and KV engines, sign-in, and parts of `sys/`.
 //!
 //! A request authenticates only with its token. A TLS client certificate is ignored, so a web page
 //! cannot make calls with one that the browser holds, although Vault's clients send no content type.
@@ -66,6 +66,7 @@ pub fn parse_errors(uri: &http::Uri, body: &[u8]) -> Vec<String> {
             let params = params::Params(&object);
             errors.extend(params.flag("field").err());
             errors.extend(params.seconds("field").err());
+            errors.extend(params.list("field").err());
             errors.extend(params.base64("field").err());
             errors.extend(transit::encoding::read(params, "field").err());
             errors.extend(transit::encoding::read_jws(params, "field", Some(66)).err());

@@ -133,6 +133,17 @@ impl<'a> Params<'a> {
         self.read(name, "a JSON object", |value| value.as_object().map(Self))
     }
 
+    /// Reads a list, or a text with commas between its items.
+    pub(super) fn list(self, name: &str) -> Result<Vec<String>, Error> {
+        let items = self.read(name, "a list of strings", |value| match value {
+            Value::Array(items) => items.iter().map(|one| Some(text(one)?.into_owned())).collect(),
+            one => Some(text(one)?.split(',').map(|item| item.trim().to_owned()).collect()),
+        });
+        let mut items: Vec<String> = items?.unwrap_or_default();
+        items.retain(|item| !item.is_empty());
+        Ok(items)
+    }
+
     /// Refuses a parameter that Vault honours and Twinkeep cannot, unless it is empty or off.
     pub(super) fn refuse(self, name: &str, reason: &str) -> Result<(), Error> {
         match self.flag(name) {
@@ -146,7 +157,10 @@ impl<'a> Params<'a> {
         let is_name = |name: &str| {
             name.len() <= 32 && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
         };
-        let unknown = self.0.keys().filter(|name| !known.split(' ').any(|known| known == *name));
+        let unknown = self
+            .0
+            .keys()
+            .filter(|name| !known.split(' ').any(|known| known == *name || known == "*"));
         let shown: Vec<_> =
             unknown.take(16).map(|name| if is_name(name) { name.as_str() } else { "?" }).collect();
         (!shown.is_empty()).then(|| {

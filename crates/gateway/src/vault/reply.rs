@@ -4,7 +4,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use twinkeep_core::id::RequestId;
@@ -20,11 +20,17 @@ pub(super) struct Reply {
     /// The start of the envelope, ending after a member's comma. Empty for no content.
     body: Zeroizing<Vec<u8>>,
     warnings: Vec<String>,
+    lease_s: u64,
 }
 
 impl Reply {
     pub(super) fn empty() -> Self {
-        Self { status: StatusCode::NO_CONTENT, body: Zeroizing::default(), warnings: Vec::new() }
+        Self {
+            status: StatusCode::NO_CONTENT,
+            body: Zeroizing::default(),
+            warnings: Vec::new(),
+            lease_s: 0,
+        }
     }
 
     pub(super) fn data(data: &(impl Serialize + ?Sized)) -> Self {
@@ -37,12 +43,25 @@ impl Reply {
         members.fold(Self::data(data), |reply, (name, value)| reply.member(name, value))
     }
 
+    /// Returns a list. Vault reports an empty one as missing.
+    pub(super) fn keys(keys: impl IntoIterator<Item = String>) -> Outcome {
+        let keys = Vec::from_iter(keys);
+        (!keys.is_empty())
+            .then(|| Self::data(&json!({ "keys": keys })))
+            .ok_or_else(Error::not_found)
+    }
+
     pub(super) fn auth(auth: &Value) -> Self {
         Self::open().member("data", &()).member("auth", auth)
     }
 
     pub(super) fn with_status(self, status: StatusCode) -> Self {
         Self { status, ..self }
+    }
+
+    /// Tells clients after how many seconds to read again.
+    pub(super) fn with_lease(self, lease_s: u64) -> Self {
+        Self { lease_s, ..self }
     }
 
     /// Adds a warning. A response without content drops it.
@@ -54,7 +73,7 @@ impl Reply {
     fn open() -> Self {
         let mut body = Zeroizing::new(Vec::with_capacity(512));
         body.push(b'{');
-        Self { status: StatusCode::OK, body, warnings: Vec::new() }
+        Self { status: StatusCode::OK, body, warnings: Vec::new(), lease_s: 0 }
     }
 
     fn member(mut self, name: &str, value: &(impl Serialize + ?Sized)) -> Self {
@@ -76,13 +95,13 @@ impl Reply {
         // Vault names the engine only with this status.
         let mount_type = if self.status == StatusCode::OK { mount_type } else { "" };
         let warnings = Some(std::mem::take(&mut self.warnings)).filter(|all| !all.is_empty());
+        let lease_s = self.lease_s;
         let Self { status, mut body, .. } = self
             .member("request_id", &request.map(|id| id.to_string()).unwrap_or_default())
+            .member("lease_duration", &lease_s)
             .member("warnings", &warnings)
             .member("mount_type", mount_type);
-        body.extend_from_slice(
-            br#""lease_id":"","renewable":false,"lease_duration":0,"wrap_info":null}"#,
-        );
+        body.extend_from_slice(br#""lease_id":"","renewable":false,"wrap_info":null}"#);
         body.push(b'\n');
         json_response(status, Bytes::from_owner(body))
     }

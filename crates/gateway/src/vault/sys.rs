@@ -3,7 +3,9 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
-use twinkeep_core::mount::{MountEngine, MountPath, Mounts};
+use twinkeep_api::Namespace;
+use twinkeep_core::mount::{MountEngine, MountPath};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1;
 
 use super::call::{Call, Refused, Route};
@@ -14,7 +16,8 @@ pub(super) const ROUTES: &[Route] = &[
     route!(Read "mounts", Read, list, ["GetCallerIdentity"], ""),
     route!(Read "mounts/*path/tune", Read, tuning, ["GetCallerIdentity"], ""),
     route!(Read "mounts/*path", Read, read, ["GetCallerIdentity"], ""),
-    route!(Write "mounts/*path", Write, mount, ["UpdateInstance"], "type options seal_wrap external_entropy_access"),
+    route!(Write "mounts/*path/tune", Write, tune, ["UpdateInstance", "GetCallerIdentity"], "description options"),
+    route!(Write "mounts/*path", Write, mount, ["UpdateInstance"], "type description options seal_wrap external_entropy_access"),
     route!(Delete "mounts/*path", Write, unmount, ["UpdateInstance"], ""),
     route!(Read "internal/ui/mounts", Read, list_for_ui, ["GetCallerIdentity"], ""),
     route!(Read "internal/ui/mounts/*path", Use, containing, ["GetCallerIdentity"], ""),
@@ -23,25 +26,32 @@ pub(super) const ROUTES: &[Route] = &[
 pub(super) const REFUSED: &[Refused] = &[
     Refused { path: "policy/*name", reason: "use `twinkeep access put-policy`" },
     Refused { path: "policies/*name", reason: "use `twinkeep access put-policy`" },
-    Refused { path: "auth/*path", reason: "use `twinkeep access put-jwt-issuer`" },
+    Refused {
+        path: "auth/*path",
+        reason: "a login mount needs no enabling; create a login role on its path",
+    },
     Refused {
         path: "namespaces/*path",
         reason: "a namespace is an instance; use `twinkeep instance`",
     },
     Refused { path: "remount", reason: "a mount's path is part of its keys' and secrets' names" },
-    Refused { path: "wrapping/*action", reason: "Twinkeep has no response wrapping" },
+    Refused {
+        path: "wrapping/*action",
+        reason: "Twinkeep has no response wrapping; hand over a secret id with num_uses=1 and a short ttl",
+    },
 ];
 
-/// Returns the instance's mounts, after a call that leaves the audit record.
-async fn mounts<'a>(call: &Call<'a>) -> Result<&'a Mounts, Error> {
+/// Returns the instance, after a call that leaves the audit record.
+async fn instance<'a>(call: &Call<'a>) -> Result<&'a Namespace, Error> {
     call.rpc(v1::GetCallerIdentityRequest::default()).await?;
-    Ok(call.namespace().mounts())
+    Ok(call.namespace())
 }
 
 fn options(engine: MountEngine) -> Value {
     match engine {
         MountEngine::Transit => json!({}),
         MountEngine::Kv => json!({ "version": "2" }),
+        MountEngine::Kv1 => json!({ "version": "1" }),
     }
 }
 
@@ -49,28 +59,30 @@ fn leases() -> Value {
     json!({ "default_lease_ttl": 0, "max_lease_ttl": 0, "force_no_cache": false })
 }
 
-fn described(path: &MountPath, engine: MountEngine) -> Value {
+fn described(instance: &Namespace, path: &MountPath, engine: MountEngine) -> Value {
+    let kind = if engine == MountEngine::Transit { "transit" } else { "kv" };
     json!({
-        "type": engine.as_str(), "options": options(engine), "config": leases(),
-        "accessor": format!("{engine}_{path}"), "description": "", "local": false,
-        "seal_wrap": false, "external_entropy_access": false,
+        "type": kind, "options": options(engine), "config": leases(),
+        "accessor": format!("{kind}_{path}"), "description": instance.description(path),
+        "local": false, "seal_wrap": false, "external_entropy_access": false,
     })
 }
 
-fn table(mounts: &Mounts) -> Value {
-    mounts.iter().map(|(path, engine)| (format!("{path}/"), described(path, engine))).collect()
+fn table(instance: &Namespace) -> Value {
+    let mounts = instance.mounts().iter();
+    mounts.map(|(path, engine)| (format!("{path}/"), described(instance, path, engine))).collect()
 }
 
 async fn list(call: &Call<'_>) -> Outcome {
-    Ok(Reply::data_twice(&table(mounts(call).await?)))
+    Ok(Reply::data_twice(&table(instance(call).await?)))
 }
 
 async fn list_for_ui(call: &Call<'_>) -> Outcome {
-    Ok(Reply::data(&json!({ "auth": {}, "secret": table(mounts(call).await?) })))
+    Ok(Reply::data(&json!({ "auth": {}, "secret": table(instance(call).await?) })))
 }
 
 async fn named<'a>(call: &Call<'a>) -> Result<(&'a MountPath, MountEngine), Error> {
-    let found = mounts(call).await?.find(call.arg(0));
+    let found = instance(call).await?.mounts().find(call.arg(0));
     found.map(|(path, engine, _)| (path, engine)).ok_or_else(|| {
         Error::invalid("No secret engine mount at this path; add it with `twinkeep instance mount`")
     })
@@ -78,20 +90,20 @@ async fn named<'a>(call: &Call<'a>) -> Result<(&'a MountPath, MountEngine), Erro
 
 async fn read(call: &Call<'_>) -> Outcome {
     let (path, engine) = named(call).await?;
-    Ok(Reply::data_twice(&described(path, engine)))
+    Ok(Reply::data_twice(&described(call.namespace(), path, engine)))
 }
 
 async fn tuning(call: &Call<'_>) -> Outcome {
-    let (_, engine) = named(call).await?;
+    let (path, engine) = named(call).await?;
     let mut data = leases();
-    data["description"] = "".into();
+    data["description"] = call.namespace().description(path).into();
     data["options"] = options(engine);
     Ok(Reply::data_twice(&data))
 }
 
 /// Precedes each `vault kv` command, so it must not wait for a leader.
 async fn containing(call: &Call<'_>) -> Outcome {
-    mounts(call).await?;
+    instance(call).await?;
     // A second attempt, after catching up, must see a mount that was just added.
     let (client, instance) = (&call.client, call.instance_id());
     let current =
@@ -102,27 +114,69 @@ async fn containing(call: &Call<'_>) -> Outcome {
         let message = "permission denied: the instance has no mount at this path";
         return Err(Error::new(StatusCode::FORBIDDEN, message));
     };
-    let mut data = described(path, engine);
+    let mut data = described(call.namespace(), path, engine);
     data["path"] = format!("{path}/").into();
     Ok(Reply::data(&data))
 }
 
+fn kv_version(call: &Call<'_>) -> Result<Option<u32>, Error> {
+    call.params.object("options")?.map_or(Ok(None), |options| options.number("version"))
+}
+
 async fn mount(call: &Call<'_>) -> Outcome {
-    if call.arg(0).ends_with("/tune") {
-        return Err(Error::invalid("a mount has no settings to tune"));
-    }
     for name in ["seal_wrap", "external_entropy_access"] {
         call.params.refuse(name, "use a hardware instance to keep keys in an HSM")?;
     }
-    let options = call.params.object("options")?;
-    let version = options.map(|options| options.number("version")).transpose()?.flatten();
-    let engine = match (&*call.params.text("type")?.unwrap_or_default(), version) {
-        ("transit", _) => v1::MountEngine::Transit,
-        ("kv-v2", _) | ("kv", Some(2)) => v1::MountEngine::Kv,
-        _ => return Err(Error::invalid("type must be `transit` or `kv-v2`")),
+    let engine = match (&*call.params.text("type")?.unwrap_or_default(), kv_version(call)?) {
+        ("transit", _) => MountEngine::Transit,
+        ("kv-v2", _) | ("kv", Some(2)) => MountEngine::Kv,
+        ("kv-v1", _) | ("kv" | "generic", None | Some(0 | 1)) => MountEngine::Kv1,
+        _ => return Err(Error::invalid("type must be `transit`, or `kv` with version 1 or 2")),
     };
-    let add_mounts = vec![v1::Mount { path: call.arg(0).to_owned(), engine: engine.into() }];
-    rpc!(call, UpdateInstanceRequest { instance_id: call.instance_id(), add_mounts })?;
+    // An older cluster ignores the description, and this request must keep working during an upgrade.
+    let is_stored =
+        call.client.operations().cluster_version() >= Some(ClusterVersion::VAULT_MIGRATION);
+    let description = call.params.text("description")?.filter(|text| is_stored && !text.is_empty());
+    put(call, engine, description.map(String::from), Vec::new()).await
+}
+
+/// Sets a mount's description, or upgrades it to KV version 2.
+async fn tune(call: &Call<'_>) -> Outcome {
+    // Clients send every setting, with its default.
+    let is_default = |value: &Value| match value {
+        Value::String(text) => matches!(text.as_str(), "" | "0" | "0s" | "system" | "hidden"),
+        Value::Array(items) => items.iter().all(|item| item == ""),
+        other => other.is_null() || *other == false || *other == 0,
+    };
+    let is_known = |name: &str| matches!(name, "description" | "options");
+    if !call.params.0.iter().all(|(name, value)| is_known(name) || is_default(value)) {
+        return Err(Error::invalid(
+            "only a mount's description and KV version can be tuned; omit the other settings",
+        ));
+    }
+    let (engine, replaced) = match (named(call).await?.1, kv_version(call)?) {
+        (MountEngine::Kv1, Some(2)) => (MountEngine::Kv, vec![call.arg(0).to_owned()]),
+        (same, None) | (same @ MountEngine::Kv1, Some(1)) | (same @ MountEngine::Kv, Some(2)) => {
+            (same, Vec::new())
+        }
+        _ => {
+            return Err(Error::invalid(
+                "options.version can only go from 1 to 2; use `twinkeep instance mount --replace`",
+            ));
+        }
+    };
+    put(call, engine, call.params.text("description")?.map(String::from), replaced).await
+}
+
+async fn put(
+    call: &Call<'_>,
+    engine: MountEngine,
+    description: Option<String>,
+    remove_mounts: Vec<String>,
+) -> Outcome {
+    let (instance_id, path) = (call.instance_id(), call.arg(0).to_owned());
+    let add_mounts = vec![v1::Mount { path, engine: engine as i32, description }];
+    rpc!(call, UpdateInstanceRequest { instance_id, add_mounts, remove_mounts })?;
     Ok(Reply::empty())
 }
 

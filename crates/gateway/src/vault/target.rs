@@ -3,6 +3,7 @@
 use http::{Method, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
+use twinkeep_core::policy::{Capability, VaultRequest};
 
 use super::error::Error;
 use super::params::Params;
@@ -40,6 +41,17 @@ pub(super) struct Target {
 }
 
 impl Target {
+    pub(super) fn for_policies(&self) -> VaultRequest {
+        let verb = match self.verb {
+            Verb::Read => Capability::Read,
+            Verb::List => Capability::List,
+            Verb::Write => Capability::Update,
+            Verb::Patch => Capability::Patch,
+            Verb::Delete => Capability::Delete,
+        };
+        VaultRequest::new(verb, self.path.clone())
+    }
+
     pub(super) fn parse(method: &Method, uri: &Uri) -> Result<Self, Error> {
         let mut query = Map::new();
         for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
@@ -72,7 +84,7 @@ impl Target {
 }
 
 /// Returns the arguments of a path that matches a pattern. In a pattern, `:x` is one segment, `:x?`
-/// an optional one, and `*x` any number of them, which only fixed segments may follow.
+/// an optional one, and `*x` any number of them, which no optional one may follow.
 pub(super) fn arguments<'a>(pattern: &str, path: &'a str) -> Option<Vec<&'a str>> {
     fn split(text: &str) -> (&str, &str) {
         text.split_once('/').unwrap_or((text, ""))
@@ -81,8 +93,14 @@ pub(super) fn arguments<'a>(pattern: &str, path: &'a str) -> Option<Vec<&'a str>
     while !pattern.is_empty() {
         let ((expected, pattern_rest), (segment, path_rest)) = (split(pattern), split(path));
         if expected.starts_with('*') {
-            found.push(path.strip_suffix(&pattern[expected.len()..])?);
-            return Some(found);
+            let Some(more) = pattern.matches('/').count().checked_sub(1) else {
+                found.push(path);
+                return Some(found);
+            };
+            let (end, _) = path.rmatch_indices('/').nth(more)?;
+            found.push(&path[..end]);
+            (pattern, path) = (pattern_rest, &path[end + 1..]);
+            continue;
         }
         if expected.starts_with(':') && (!segment.is_empty() || expected.ends_with('?')) {
             found.push(segment);

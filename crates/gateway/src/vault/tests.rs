@@ -28,6 +28,7 @@ fn patterns_capture_whole_segments() {
     assert_eq!(arguments("sign/:name/:hash?", "sign/a").unwrap(), ["a", ""]);
     assert_eq!(arguments("data/*path", "data/a/b/").unwrap(), ["a/b/"]);
     assert_eq!(arguments("*mount/login", "k8s/eu/login").unwrap(), ["k8s/eu"]);
+    assert_eq!(arguments("*mount/role/:role/x", "a/role/role/b/x").unwrap(), ["a/role", "b"]);
     for (pattern, path) in [
         ("keys/:name", "keys/"),
         ("keys/:name", "keys/a/b"),
@@ -93,7 +94,7 @@ proptest! {
                 for name in &names {
                     let native = match engine {
                         MountEngine::Transit => mount.alias(name).map(|alias| alias.to_string()),
-                        MountEngine::Kv => mount.secret_name(name).map(|name| name.to_string()),
+                        MountEngine::Kv | MountEngine::Kv1 => mount.secret_name(name).map(|name| name.to_string()),
                     };
                     if let Ok(native) = native {
                         prop_assert_eq!(*owners.entry(native).or_insert((mount, name)), (mount, name));

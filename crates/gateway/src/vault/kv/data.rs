@@ -39,7 +39,7 @@ impl Metadata {
 }
 
 /// A version as it was read.
-struct Stored {
+pub(super) struct Stored {
     /// Empty if the version is deleted or destroyed.
     value: Bytes,
     is_binary: bool,
@@ -56,9 +56,13 @@ impl Stored {
     }
 
     async fn read(call: &Call<'_>) -> Result<Self, Error> {
-        let (instance_id, name) = source(call)?;
         let version = integer("version", &call.params.text("version")?.unwrap_or_default())?;
-        let number = u64::try_from(version).unwrap_or(0);
+        Self::read_version(call, u64::try_from(version).unwrap_or(0)).await
+    }
+
+    /// Reads a version; 0 is the current one.
+    pub(super) async fn read_version(call: &Call<'_>, number: u64) -> Result<Self, Error> {
+        let (instance_id, name) = source(call)?;
         let request = v1::GetSecretValueRequest {
             instance_id,
             name,
@@ -72,7 +76,7 @@ impl Stored {
         }
     }
 
-    fn data(&self) -> Result<Option<Cow<'_, RawValue>>, Error> {
+    pub(super) fn data(&self) -> Result<Option<Cow<'_, RawValue>>, Error> {
         (!self.value.is_empty())
             .then(|| document::of_value(&self.value, self.is_binary))
             .transpose()

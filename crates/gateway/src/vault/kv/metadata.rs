@@ -36,11 +36,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
             break;
         }
     }
-    if keys.is_empty() {
-        Err(Error::not_found())
-    } else {
-        Ok(Reply::data(&json!({ "keys": keys })))
-    }
+    Reply::keys(keys)
 }
 
 /// Returns how a folder lists a secret: by its name, or by the subfolder that contains it.

@@ -1,9 +1,10 @@
-//! KV version 2, over secrets (ADR 73).
+//! KV, over secrets (ADR 73). Version 1 is in [`unversioned`].
 
 mod data;
 pub(super) mod document;
 mod metadata;
 mod settings;
+pub(super) mod unversioned;
 mod versions;
 
 use std::collections::BTreeMap;

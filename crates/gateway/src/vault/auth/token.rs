@@ -1,0 +1,159 @@
+//! `auth/token/`. A token that cannot be extended is still reported as renewable, like one of
+//! Vault's at its maximum TTL: some clients sign in again only after a renewal.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use twinkeep_proto::v1;
+
+use super::{now_ms, revoked, seconds};
+use crate::vault::call::Call;
+use crate::vault::error::Error;
+use crate::vault::reply::{Outcome, Reply, time};
+
+/// Describes the call's credential. Only a short-lived token has `issued_unix_ms`.
+async fn own(call: &Call<'_>) -> Result<v1::LoginToken, Error> {
+    let v1::GetCallerIdentityResponse {
+        login_token,
+        credential_id: id,
+        caller,
+        expires_unix_ms,
+        ..
+    } = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
+    Ok(login_token.unwrap_or(v1::LoginToken { id, caller, expires_unix_ms, ..Default::default() }))
+}
+
+/// Never returns 0, which clients take for a token that does not expire.
+fn seconds_left(call: &Call<'_>, token: &v1::LoginToken) -> u32 {
+    let left = token.expires_unix_ms.saturating_sub(now_ms(call)) / 1000;
+    u32::try_from(left).unwrap_or(u32::MAX).max(1)
+}
+
+fn with_default(policies: &[String]) -> BTreeSet<&str> {
+    policies.iter().map(String::as_str).chain(["default"]).collect()
+}
+
+fn metadata(token: &v1::LoginToken) -> Value {
+    match &token.role {
+        Some(role) => json!({ "caller": token.caller, "role": role.name, "role_name": role.name }),
+        None => json!({ "caller": token.caller }),
+    }
+}
+
+fn lease(text: &str, token: &v1::LoginToken, ttl_s: u32, is_renewable: bool) -> Reply {
+    let policies = with_default(&token.policy_names);
+    Reply::auth(&json!({
+        "client_token": text, "accessor": token.id, "policies": policies,
+        "token_policies": policies, "metadata": metadata(token), "lease_duration": ttl_s,
+        "renewable": is_renewable, "entity_id": "", "token_type": "service",
+        "orphan": !token.is_child, "mfa_requirement": null, "num_uses": 0,
+    }))
+}
+
+/// Returns a new token.
+pub(super) fn issued(text: &str, token: &v1::LoginToken, is_renewable: bool) -> Reply {
+    lease(text, token, token.ttl_s.max(1), is_renewable)
+}
+
+/// Returns the call's own credential with its remaining time.
+pub(super) async fn unchanged(call: &Call<'_>) -> Outcome {
+    let token = own(call).await?;
+    Ok(lease(call.token, &token, seconds_left(call, &token), true))
+}
+
+pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
+    let token = own(call).await?;
+    let mut data = json!({
+        "id": call.token, "accessor": token.id, "display_name": token.caller,
+        "policies": with_default(&token.policy_names), "meta": metadata(&token),
+        "ttl": seconds_left(call, &token), "expire_time": time(token.expires_unix_ms),
+        "explicit_max_ttl": 0, "renewable": true, "entity_id": "", "type": "service",
+        "orphan": !token.is_child, "num_uses": 0, "path": "auth/token/create",
+    });
+    if token.issued_unix_ms != 0 {
+        data["creation_time"] = (token.issued_unix_ms / 1000).into();
+        data["creation_ttl"] = token.ttl_s.into();
+        data["issue_time"] = time(token.issued_unix_ms).into();
+    }
+    if let Some(role) = token.role.filter(|_| !token.is_child) {
+        data["path"] = format!("auth/{}/login", role.mount).into();
+    }
+    if token.periodic {
+        data["period"] = token.ttl_s.into();
+    }
+    if !token.cidrs.is_empty() {
+        data["bound_cidrs"] = token.cidrs.into();
+    }
+    Ok(Reply::data(&data))
+}
+
+pub(super) async fn renew(call: &Call<'_>) -> Outcome {
+    let mut token = own(call).await?;
+    if token.issued_unix_ms != 0 {
+        let request =
+            v1::RenewOwnTokenRequest { ttl_s: seconds(call, "increment")?, ..Default::default() };
+        token = call.repeatable_rpc(request).await?.details.unwrap_or_default();
+    }
+    Ok(lease(call.token, &token, seconds_left(call, &token), true))
+}
+
+pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
+    let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
+    // A login can return the JWT itself, and clients fail if they cannot end their session.
+    if identity.credential_type() == v1::CredentialType::Jwt {
+        return Ok(Reply::empty());
+    }
+    Ok(revoked(call.rpc(v1::RevokeOwnTokenRequest::default()).await?.effective_everywhere))
+}
+
+pub(super) async fn create(call: &Call<'_>) -> Outcome {
+    let parent = own(call).await?;
+    check_child(call, &parent)?;
+    let limit_s = seconds_left(call, &parent);
+    let ttl_s = match seconds(call, "ttl")? {
+        0 => seconds(call, "lease")?,
+        given => given,
+    };
+    let is_renewable = call.params.flag("renewable")?.unwrap_or(true);
+    let mut max_ttl_s = seconds(call, "explicit_max_ttl")?;
+    if !is_renewable {
+        max_ttl_s =
+            [ttl_s, max_ttl_s].into_iter().filter(|given| *given != 0).fold(limit_s, u32::min);
+    }
+    let child = rpc!(call, CreateChildTokenRequest { ttl_s, max_ttl_s })?;
+    let details = child.details.unwrap_or_default();
+    let reply = issued(&child.token, &details, is_renewable);
+    if details.ttl_s >= ttl_s {
+        return Ok(reply);
+    }
+    Ok(reply.with_warning(format!(
+        "ttl is capped at {} seconds by the parent's expiry or the maximum TTL",
+        details.ttl_s
+    )))
+}
+
+/// Refuses a child that would differ from its parent in more than its lifetime.
+fn check_child(call: &Call<'_>, parent: &v1::LoginToken) -> Result<(), Error> {
+    const SAME_ACCESS: &str = "a child token has all of its parent's access; for other access, use a login role or `twinkeep access create-token`";
+    let params = call.params;
+    params.refuse(
+        "no_parent",
+        "a child token ends with its parent; use `twinkeep access create-token`",
+    )?;
+    params.refuse("num_uses", "a token's uses are not counted; give a short ttl")?;
+    params.refuse("id", "Twinkeep generates every token")?;
+    params.refuse("entity_alias", SAME_ACCESS)?;
+    params.refuse("no_default_policy", SAME_ACCESS)?;
+    if seconds(call, "period")? != 0 {
+        return Err(Error::invalid("period is not supported: use a periodic login role"));
+    }
+    if !matches!(&*params.text("type")?.unwrap_or_default(), "" | "service") {
+        return Err(Error::invalid("type must be `service`"));
+    }
+    // A parent without policy names reports `default`, but has more access than that name says.
+    let (wanted, held) = (params.list("policies")?, with_default(&parent.policy_names));
+    if !wanted.is_empty() && (held.len() == 1 || with_default(&wanted) != held) {
+        return Err(Error::invalid(format!("policies is not supported: {SAME_ACCESS}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! KV version 1: a path is the current version of a secret.
+
+use serde_json::Map;
+use serde_json::value::RawValue;
+use twinkeep_pipeline::parse::secret_json::members;
+use twinkeep_proto::v1;
+
+use super::data::Stored;
+use super::{document, metadata, new_target, upsert};
+use crate::vault::call::{Call, Route};
+use crate::vault::error::Error;
+use crate::vault::params::Params;
+use crate::vault::reply::{Outcome, Reply};
+
+/// Vault's default lease: 32 days.
+const LEASE_S: u64 = 32 * 24 * 3600;
+
+pub(in crate::vault) const ROUTES: &[Route] = &[
+    route!(Read "*path", Use, read, ["GetSecretValue"], ""),
+    route!(Write "*path", Write, write, ["PutSecretValue", "CreateSecret"], "*"),
+    route!(List "*path", Read, metadata::list, ["ListSecrets"], ""),
+    route!(Delete "*path", Write, metadata::delete, ["DeleteSecret"], ""),
+];
+
+async fn read(call: &Call<'_>) -> Outcome {
+    let stored = Stored::read_version(call, 0).await?;
+    let data = stored.data()?.ok_or_else(Error::not_found)?;
+    Ok(Reply::data(&*data).with_lease(own_lease(&data).unwrap_or(LEASE_S)))
+}
+
+/// Returns the refresh interval that a secret's own field asks for.
+fn own_lease(data: &RawValue) -> Option<u64> {
+    let mut fields = members(data).ok()?;
+    let field = fields.remove("ttl").or_else(|| fields.remove("lease"))?;
+    let object = Map::from_iter([("ttl".to_owned(), serde_json::from_str(field.get()).ok()?)]);
+    Params(&object).seconds("ttl").ok()?
+}
+
+async fn write(call: &Call<'_>) -> Outcome {
+    let data = serde_json::from_slice::<&RawValue>(call.body).ok();
+    let data = data.filter(|_| !call.params.0.is_empty());
+    let missing = || Error::invalid("missing data fields: give at least one");
+    let value = &document::to_value(data.ok_or_else(missing)?);
+    let put = || async move {
+        let (instance_id, name) = new_target(call)?;
+        rpc!(call, PutSecretValueRequest { instance_id, name, value: value.clone() })?;
+        Ok(Reply::empty())
+    };
+    let create = || async move {
+        let (instance_id, name) = new_target(call)?;
+        // An overwritten value must not stay readable through other APIs.
+        let settings = Some(v1::SecretSettings { max_versions: Some(1), ..Default::default() });
+        rpc!(call, CreateSecretRequest { instance_id, name, value: value.clone(), settings })?;
+        Ok(Reply::empty())
+    };
+    upsert(put, create).await
+}
