@@ -22,7 +22,7 @@ fn one_zone_may_have_all_voters_but_not_most_of_them() {
     }
     assert!(matches!(refusal(&mut cluster, promote(&[2, 3], 1)), Refusal::Misplaced(_)));
     raise(&mut cluster);
-    applied(&mut cluster, promote(&[2, 3], 1));
+    assert!(matches!(cluster.apply_one(promote(&[2, 3], 1)), Outcome::Applied(_)));
     assert!(matches!(refusal(&mut cluster, promote(&[4], 1)), Refusal::Misplaced(_)));
 }
 

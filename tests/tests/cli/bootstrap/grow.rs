@@ -157,6 +157,9 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
 
     shell.succeeds(r#"sed -i '1a data-config.outbound.allow = ["127.0.0.1:9"]' prod.toml"#)?;
     shell.exits(BOOTSTRAP, 0, &["reloading [outbound]", "is ready"])?;
+    shell.succeeds("sed -i /outbound.allow/d prod.toml")?;
+    shell.exits(BOOTSTRAP, 7, &["take 127.0.0.1:9 off the allow-list of a1"])?;
+    shell.exits(APPLY, 0, &["reloading [outbound]", "is ready"])?;
     shell.succeeds("sed -i '1a data-config.api.threads = 1' prod.toml")?;
     shell.exits(BOOTSTRAP, 7, &["restart a1 to change api.threads"])?;
     // It has no peer that could unseal it.

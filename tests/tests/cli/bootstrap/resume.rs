@@ -166,7 +166,7 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
 
     shell.exits(BOOTSTRAP, 7, &["0 of 2 received; none yet from ann, bob, cai"])?;
     shell.exits(&format!("{BOOTSTRAP} --out other"), 1, &["already belongs to cluster"])?;
-    hosts.refuses("[operators]", "vpc = 'new'\n[operators]", &["the cluster is in vpc-main"])?;
+    hosts.refuses("[operators]", "vpc = 'new'\n[operators]", &["cannot change node.vpc"])?;
     hosts.refuses("shares = 3", "shares = 4", &["was --shares=2/3, now --shares=2/4"])?;
     hosts.refuses("Ann's hosts", "other hosts", &["no data node of this file belongs to it"])?;
 

@@ -67,6 +67,16 @@ impl ConfigChange {
         list(&self.new, key)
     }
 
+    /// Returns the entries that the change takes off the allow-list. Backups or audit delivery may need them.
+    pub(super) fn disallowed(&self) -> Vec<String> {
+        let dropped = |key| &list(&self.old, key) - &list(&self.new, key);
+        ["outbound.allow", "outbound.directories"]
+            .into_iter()
+            .flat_map(dropped)
+            .map(str::to_owned)
+            .collect()
+    }
+
     /// Tells whether SIGHUP applies the change. systemd opens a new directory to the node only at a start.
     pub(super) fn is_reloadable(&self) -> bool {
         let key = "outbound.directories";

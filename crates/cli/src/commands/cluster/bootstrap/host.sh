@@ -99,6 +99,11 @@ install_drop_in() {
     [ "$(id -u)" = 0 ] || return 0
     mkdir -p "${file%/*}"
     printf %s "$1" >"$file.new"
+    # A member that is enrolled with a credential would stay sealed without it.
+    if [ -z "$credential" ] && [ -e "$data/identity.toml" ] && grep -q '^credential *=' "$config" &&
+        kept=$(grep -s -e ^LoadCredentialEncrypted= -e ^DeviceAllow= "$file"); then
+        printf '\n[Service]\n%s\n' "$kept" >>"$file.new"
+    fi
     if [ -e "$file" ] && [ "$(cat "$file")" = "$(cat "$file.new")" ]; then rm "$file.new"; else replace "$file"; fi
     systemctl daemon-reload
 }

@@ -67,7 +67,7 @@ pub(crate) struct Bootstrap {
     #[arg(long, conflicts_with = "check")]
     configure_only: bool,
     /// Restart the nodes whose settings have changed, one at a time, and permanently remove the nodes
-    /// that are not in the file. Refused if a restarted node would stay sealed.
+    /// and allow-list entries that are not in the file. Refused if a restarted node would stay sealed.
     #[arg(long, conflicts_with_all = ["check", "configure_only"])]
     apply_changes: bool,
     /// Time allowed for operator approval of a new order.
@@ -121,7 +121,7 @@ impl Bootstrap {
             setup::check_members(&nodes, &status.members)?;
         }
         let steps = membership::plan(&ops, &nodes, &status).await?;
-        Box::pin(reconfigure::reload(&ops, &mut nodes, wait)).await?;
+        Box::pin(reconfigure::reload(&ops, &mut nodes, self.apply_changes, wait)).await?;
         let mut changes = pending_changes(&nodes, &steps, &status.members);
         if self.apply_changes {
             reconfigure::check_unsealing(&ops, &nodes).await?;
@@ -193,11 +193,18 @@ fn pending_changes(
     let removed = steps.iter().filter_map(|step| removed_by(*step, members));
     let removals = removed
         .map(|member| PendingChange::Remove { node_id: member.node_id, name: member.name.clone() });
-    let restarts = reconfigure::pending(nodes).map(|(node, change)| PendingChange::Restart {
-        name: node.host.node.name.clone(),
-        settings: change.keys().into_iter().map(str::to_owned).collect(),
-    });
-    removals.chain(restarts).collect()
+    let mut changes: Vec<_> = removals.collect();
+    for (node, change) in reconfigure::pending(nodes) {
+        let (name, entries) = (node.host.node.name.clone(), change.disallowed());
+        if !entries.is_empty() {
+            changes.push(PendingChange::Disallow { name: name.clone(), entries });
+        }
+        if !change.is_reloadable() || node.host.cluster.hosts.reload().is_none() {
+            let settings = change.keys().into_iter().map(str::to_owned).collect();
+            changes.push(PendingChange::Restart { name, settings });
+        }
+    }
+    changes
 }
 
 fn endpoint(node: &Prepared<'_>) -> Endpoint {

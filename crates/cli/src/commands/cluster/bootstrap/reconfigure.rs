@@ -17,21 +17,25 @@ use crate::service::status::from_leader;
 /// The leader reports a stopped node as reachable for one second.
 const SILENCE_NOTICED: Duration = Duration::from_millis(1500);
 
-/// Returns the nodes with a change. After [`reload`], all of them need a restart.
+/// Returns the nodes with a change.
 pub(super) fn pending<'n, 'a>(
     nodes: &'n [Prepared<'a>],
 ) -> impl Iterator<Item = (&'n Prepared<'a>, &'n ConfigChange)> {
     nodes.iter().filter_map(|node| Some((node, node.change.as_ref()?)))
 }
 
-/// Applies the changes that need no restart.
+/// Applies the changes that need no restart. Only with `may_disallow` does the allow-list lose entries.
 pub(super) async fn reload(
     ops: &Client,
     nodes: &mut [Prepared<'_>],
+    may_disallow: bool,
     wait: Duration,
 ) -> anyhow::Result<()> {
     for node in nodes.iter_mut().filter(|node| node.host.cluster.hosts.reload().is_some()) {
-        let Some(change) = node.change.take_if(|change| change.is_reloadable()) else { continue };
+        let is_due = |change: &mut ConfigChange| {
+            change.is_reloadable() && (may_disallow || change.disallowed().is_empty())
+        };
+        let Some(change) = node.change.take_if(is_due) else { continue };
         let host = node.host;
         eprintln!("{host}: reloading [outbound]");
         let in_effect = async || match host.node.is_data() {

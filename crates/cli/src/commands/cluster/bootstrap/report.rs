@@ -35,6 +35,7 @@ pub(super) struct Report {
 #[serde(tag = "action", rename_all = "lowercase")]
 pub(super) enum PendingChange {
     Remove { node_id: u64, name: String },
+    Disallow { name: String, entries: Vec<String> },
     Restart { name: String, settings: Vec<String> },
 }
 
@@ -145,6 +146,9 @@ impl Show for Report {
                     "  remove node {} permanently: it is not in the cluster file",
                     label(*node_id, name)
                 )?,
+                PendingChange::Disallow { name, entries } => {
+                    writeln!(out, "  take {} off the allow-list of {name}", entries.join(", "))?
+                }
                 PendingChange::Restart { name, settings } => {
                     writeln!(out, "  restart {name} to change {}", settings.join(", "))?
                 }
