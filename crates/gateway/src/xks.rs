@@ -171,6 +171,7 @@ impl<'a> Target<'a> {
                 principal: Principal::Anonymous,
                 instance: Some(instance),
                 spare: connection.spare.clone(),
+                vault_request: None,
             };
             Some(Self { peer, status: operations.directory().xks_status(instance)?, action, key })
         };

@@ -241,7 +241,7 @@ proptest! {
             };
             let context: Vec<_> = call.context.iter().map(|value| ("tenant".as_bytes(), value.as_bytes())).collect();
             let subject = if call.is_on_secret() { Subject::Secret(&secret) } else { Subject::Key(&key) };
-            let request = Request { permission: call.permission, subject, decrypts: call.decrypts(), destination: None, favors: None, context: &context, source: call.source.map(|text| text.parse().unwrap()) };
+            let request = Request { permission: call.permission, subject, decrypts: call.decrypts(), destination: None, favors: None, vault: None, context: &context, source: call.source.map(|text| text.parse().unwrap()) };
 
             let has = |effect: &str| everywhere.iter().chain(&in_main).chain(&of_resource).any(|statement| statement["Effect"] == effect && call.matches(statement));
             let in_scope = |scope| scope != Scope::Instance(OTHER) && !(scope == Scope::Key(KEY) && call.is_on_secret());

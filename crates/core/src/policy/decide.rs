@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::{
     CallerPolicy, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
-    Test, Values,
+    Test, Values, VaultRequest,
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
@@ -69,7 +69,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    const fn is_transit(self) -> bool {
+    pub(super) const fn is_transit(self) -> bool {
         match self {
             Self::Key(key) => key.lifecycle.transit.is_some(),
             Self::KeyName { is_transit, .. } => is_transit,
@@ -119,6 +119,8 @@ pub struct Request<'a> {
     /// `None` for a real call. Otherwise conditions on the call are assumed to hold in statements
     /// with this effect, and to fail in the others.
     pub favors: Option<Effect>,
+    /// The request to the Vault API that it is a part of.
+    pub vault: Option<&'a VaultRequest>,
 }
 
 /// What a policy is attached to.
@@ -180,6 +182,7 @@ impl<'a> Request<'a> {
             source,
             destination: None,
             favors: None,
+            vault: None,
         }
     }
 
@@ -313,6 +316,7 @@ impl<'a> Request<'a> {
                     is_among(pair.and_then(|(_, value)| std::str::from_utf8(value).ok()), values)
                 }
                 Test::Destination(ids) => self.destination.is_some_and(|id| ids.contains(&id)),
+                Test::Vault(acl) => acl.allows(self),
                 Test::Source(ranges) => self
                     .source
                     .is_some_and(|address| ranges.iter().any(|range| range.contains(address))),
@@ -429,6 +433,12 @@ impl Binding {
                     && is_guarded(*permission, version)
             });
             match (statement.effect, may_match(statement, before), may_match(statement, after)) {
+                (Effect::Allow, true, true) => {
+                    let mut gained =
+                        statement.vault_acls().flat_map(|acl| acl.gained(before, after));
+                    gained.any(|one| permissions.contains(one) && !self.allows(one, resource))
+                        && !is_exempt(resource)
+                }
                 (Effect::Allow, false, true) => {
                     guarded.any(|permission| !self.allows(permission, resource))
                         && !is_exempt(resource)

@@ -11,6 +11,7 @@
 use super::{Policy, PolicyLocation, ResourceKind, Test};
 use crate::clock::now_ms;
 use crate::id::InstanceId;
+use crate::mount::MountEngine;
 use crate::record::Record as _;
 use crate::state::{Fault, Read, Table, Write};
 
@@ -74,6 +75,7 @@ fn depends_on_labels(policy: &Policy) -> bool {
         statement.resources.iter().any(|pattern| {
             matches!(pattern.kind, ResourceKind::Alias(_) | ResourceKind::Transit(_))
         }) || statement.conditions.iter().any(|condition| matches!(condition.test, Test::Tag(..)))
+            || statement.vault_acls().any(|acl| acl.engine == MountEngine::Transit)
     })
 }
 

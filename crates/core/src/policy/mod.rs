@@ -9,13 +9,16 @@ mod decide;
 mod labels;
 mod location;
 mod possible;
+mod vault;
 
 pub use self::change::{PolicyChange, PolicyRefusal};
 pub use self::decide::{Decision, Holder, Matched, Request, Subject};
 pub use self::labels::labels_decide_access;
 pub(crate) use self::labels::{index_all_labels, index_labels};
 pub use self::location::{PolicyLocation, Target, Usage};
+pub use self::vault::{VaultRequest, VaultRoute};
 pub use crate::access::Class;
 pub use crate::pattern::{Glob, ResourceKind, ResourcePattern};
 pub use crate::record::policy::{Condition, Effect, Policy, Statement, Test, Values};
+pub use crate::record::vault_acl::{Capability, VaultAcl, grants};
 pub use crate::record::{Attachments, CallerPolicy};

@@ -45,7 +45,7 @@ impl Request<'_> {
     pub(super) fn assumes(&self, condition: &Condition, effect: Effect) -> Option<bool> {
         let favored = self.favors?;
         let varies = match condition.test {
-            Test::Tag(..) => false,
+            Test::Tag(..) | Test::Vault(_) => false,
             Test::Context(..) => self.permission.takes_context(),
             Test::Source(_) => true,
             Test::Destination(_) => self.permission == Permission::ReEncrypt,

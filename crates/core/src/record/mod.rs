@@ -30,6 +30,7 @@ pub(crate) mod shared_name;
 pub(crate) mod stamp;
 mod token;
 mod usage;
+pub(crate) mod vault_acl;
 
 pub use binding::{Attachments, Binding, CallerPolicy, Defaults};
 pub use cluster::{ClusterRecord, CommandKey, Operator, Roots};

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use super::vault_acl::VaultAcl;
 use crate::access::{Class, Permission, PermissionSet};
 use crate::cidr::Cidr;
 use crate::closed_set::closed_set;
@@ -133,6 +134,14 @@ impl Statement {
         Permission::ALL.iter().copied().filter(|one| applies(one) || is_included(one)).collect()
     }
 
+    /// Returns the path rules among its conditions.
+    pub fn vault_acls(&self) -> impl Iterator<Item = &VaultAcl> {
+        self.conditions.iter().filter_map(|condition| match &condition.test {
+            Test::Vault(acl) => Some(acl),
+            _ => None,
+        })
+    }
+
     /// Tells whether it has an action that nodes before cluster version 22 would ignore.
     pub(crate) fn names_narrow_action(&self) -> bool {
         self.actions.iter().map(Glob::to_lowercase).any(|pattern| {
@@ -173,6 +182,9 @@ pub enum Test {
     /// The instance of ReEncrypt's destination key. Needs cluster version 22.
     #[n(4)]
     Destination(#[n(0)] Vec<InstanceId>),
+    /// Vault's path rules. Needs cluster version 24.
+    #[n(5)]
+    Vault(#[n(0)] VaultAcl),
 }
 
 /// The values that a text is compared with.

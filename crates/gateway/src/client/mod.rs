@@ -77,6 +77,7 @@ pub(crate) fn peer_as(principal: Principal, head: &Parts) -> Peer {
         remote: connection.and_then(|peer| peer.remote),
         instance: connection.and_then(|peer| peer.instance),
         spare: connection.and_then(|peer| peer.spare.clone()),
+        vault_request: head.extensions.get().cloned(),
     }
 }
 

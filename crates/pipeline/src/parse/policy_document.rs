@@ -12,10 +12,12 @@ use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::mount::{MountEngine, MountPath};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Cidr;
 use twinkeep_core::policy::{
-    Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement, Test, Values,
+    Capability, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
+    Test, Values, VaultAcl,
 };
 use twinkeep_core::tag::TagKey;
 use twinkeep_pki::input::without_bom;
@@ -36,6 +38,8 @@ pub(super) const TAG: &str = "kms:tag/";
 pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
 pub(super) const SOURCE: &str = "acs:SourceIp";
 const DESTINATION: &str = "kms:DestinationInstance";
+/// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are capabilities.
+const VAULT: &str = "Vault:";
 /// The template whose resources must be transit keys.
 const TRANSIT_ADMIN: &str = "transit-admin";
 
@@ -341,6 +345,15 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
         if tests.0.is_empty() {
             return Err(format!("Condition.{operator}: the object is empty"));
         }
+        if let Some(mount) = operator.strip_prefix(VAULT) {
+            let acl = match (kind, effect) {
+                (Kind::Caller(_), Effect::Allow) => vault_acl(mount, tests),
+                _ => Err("only an Allow in a caller's policy takes this operator".to_owned()),
+            };
+            let acl = acl.map_err(|problem| format!("Condition.{operator}: {problem}"))?;
+            conditions.push(Condition { test: Test::Vault(acl), negated: false });
+            continue;
+        }
         for (key, values) in tests.0 {
             conditions.push(
                 self::condition(&operator, &key, values.0)
@@ -472,6 +485,35 @@ fn condition(operator: &str, key: &str, texts: Vec<String>) -> Result<Condition,
     Ok(Condition { test, negated: operator.contains("Not") })
 }
 
+fn vault_acl(operand: &str, rules: Pairs<List>) -> Result<VaultAcl, String> {
+    let (engine, mount) = operand
+        .split_once(':')
+        .filter(|(_, mount)| mount.trim_matches('/') == *mount)
+        .ok_or("write Vault:ENGINE:MOUNT, such as Vault:kv:secret")?;
+    let rule = |(path, List(names)): (String, List)| {
+        if path.len() > VALUE_BYTES_MAX
+            || path.starts_with('/')
+            || path.contains("+*")
+            || path.contains("{{")
+        {
+            return Err(format!(
+                "a path has at most {VALUE_BYTES_MAX} bytes, and no leading `/`, `+*` or template"
+            ));
+        }
+        let granted: Result<_, _> = names
+            .iter()
+            .filter(|_| names != ["deny"])
+            .map(|name| name.parse::<Capability>())
+            .collect();
+        Ok((path, granted.map_err(|error| format!("{error}, or only deny"))?))
+    };
+    Ok(VaultAcl {
+        mount: mount.parse::<MountPath>()?,
+        engine: engine.parse::<MountEngine>().map_err(|error| error.to_string())?,
+        rules: rules.0.into_iter().map(rule).collect::<Result<_, String>>()?,
+    })
+}
+
 /// Reads a CIDR, or one address.
 pub fn range(text: &str) -> Result<Cidr, String> {
     match text.trim().parse::<IpAddr>() {
@@ -504,6 +546,11 @@ pub fn render_statement(statement: &Statement) -> Value {
                 DESTINATION.to_owned(),
                 &Values::Equals(ids.iter().map(ToString::to_string).collect()),
             ),
+            Test::Vault(acl) => {
+                let rules = acl.written_rules().collect();
+                conditions.insert(format!("{VAULT}{}:{}", acl.engine, acl.mount), rules);
+                continue;
+            }
             Test::Source(ranges) => (
                 format!("{not}IpAddress"),
                 SOURCE.to_owned(),

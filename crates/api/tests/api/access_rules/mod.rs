@@ -4,6 +4,7 @@ mod names;
 mod re_encrypt;
 mod secrets;
 mod upgrade;
+mod vault_acl;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};

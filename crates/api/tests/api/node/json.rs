@@ -69,7 +69,7 @@ impl Json {
             principal: principal(name),
             remote: Some(self.source),
             instance: self.endpoint,
-            spare: None,
+            ..Peer::default()
         };
         (self.send)(
             request.extension(Arc::new(peer)).body(Full::new(body.to_string().into())).unwrap(),
