@@ -40,9 +40,18 @@ def check_dev_credentials(_):
 
 
 def check_policy_of_the_guide(client):
-    Path("policy.json").write_text(guide_example("json"))
-    admin(f"access put-policy --caller shop --instance {client.name} --file policy.json")
-    shop = sign_in("shop")
+    for language in ["json", "hcl"]:
+        Path("policy").write_text(guide_example(language, "vault-policies"))
+        put = f"access put-policy --caller shop-{language} --instance {client.name} --file"
+        admin(f"{put} policy")
+        assert_access_of_shop(client, sign_in(f"shop-{language}"))
+    assert "in one file" in run(f"twinkeep --as admin {put} policy --name second", code=2).stderr
+    lossy = Path("policy").read_text() + 'path "pki/*" { capabilities = ["read"] }'
+    for flag, code in {"": 2, "--accept-losses": 0}.items():
+        assert 'path "pki/*"' in run(f"twinkeep --as admin {put} - {flag}", code=code, stdin=lossy).stderr
+
+
+def assert_access_of_shop(client, shop):
     client.secrets.transit.create_key("orders")
     ciphertext = shop.secrets.transit.encrypt_data("orders", b64(b"hello"))["data"]["ciphertext"]
     assert send(shop, "PUT", "transit/decrypt/orders", {"ciphertext": ciphertext})[0] == 403

@@ -10,8 +10,10 @@ use serde_json::Value;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_pki::input;
 
-use super::Grant;
 use super::outcome::{Deleted, outcome};
+use super::vault_policy::is_vault_policy;
+use super::{Grant, vault_file};
+use crate::service::instance_names;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, named_file, safe_json, show, shown};
 use crate::ui::parse::not_empty;
@@ -24,7 +26,7 @@ pub(crate) enum Command {
     Put {
         #[command(flatten)]
         target: Target,
-        /// The policy in JSON; `-` for standard input.
+        /// The policy in JSON, or a Vault policy in HCL or JSON; `-` for standard input.
         #[arg(long, group = "content", value_name = "FILE")]
         file: Option<PathBuf>,
         /// A ready-made policy: encrypt-only, decrypt-only, sign-only, verify-only, rewrap-only, transit-admin, secret-reader, secret-writer or secret-admin.
@@ -39,6 +41,9 @@ pub(crate) enum Command {
         /// Only check the policy, and show the actions that each statement applies to.
         #[arg(long)]
         dry_run: bool,
+        /// Accept a Vault policy even if some of its paths cannot be translated.
+        #[arg(long, conflicts_with = "template")]
+        accept_losses: bool,
     },
     /// Print a policy in JSON.
     #[command(name = "get-policy", group = Target::required())]
@@ -135,8 +140,8 @@ impl Target {
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put { target, file, template, resources, principals, dry_run } => {
-                let document = match file.as_deref().map(|path| named_file(Some(path))) {
+            Self::Put { target, file, template, resources, principals, dry_run, accept_losses } => {
+                let mut document = match file.as_deref().map(|path| named_file(Some(path))) {
                     Some(Some(path)) => {
                         input::text(path).with_context(|| format!("cannot read {}", shown(path)))?
                     }
@@ -145,6 +150,10 @@ impl Command {
                     None => String::new(),
                 };
                 let target = Some(target.wire(template.as_deref().unwrap_or("default")));
+                if let Some(target) = target.as_ref().filter(|_| is_vault_policy(&document)) {
+                    document =
+                        vault_file::translate(client, target, &document, accept_losses).await?;
+                }
                 let template = template.unwrap_or_default();
                 if dry_run {
                     let request = v1::ValidatePolicyRequest {
@@ -196,7 +205,14 @@ impl Command {
                 show(format, outcome!(response, Deleted { deleted: Holder::of(target).describe() }))
             }
             Self::ListAll(target) => {
-                show(format, &Listed { policies: all(client, target.wire("")).await? })
+                if !format.is_document() && (target.key.is_some() || target.secret_name.is_some()) {
+                    eprintln!(
+                        "twinkeep: roles and callers' policies also give access; see `twinkeep access who-can`"
+                    );
+                }
+                let policies = all(client, target.wire("")).await?;
+                instance_names::load(client, format).await;
+                show(format, &Listed { policies })
             }
             Self::Explain {
                 caller,
@@ -265,8 +281,11 @@ impl Holder {
 
     pub(super) fn describe(&self) -> String {
         let Self { caller, name, key_id, secret_name, instance_id } = self;
-        let place =
-            if instance_id.is_empty() { String::new() } else { format!(" in {instance_id}") };
+        let place = if instance_id.is_empty() {
+            String::new()
+        } else {
+            format!(" in {}", instance_names::label(instance_id))
+        };
         match (caller.is_empty(), key_id.is_empty()) {
             (false, _) if place.is_empty() => {
                 format!("{name} of caller {caller} in the whole cluster")
@@ -393,7 +412,7 @@ impl Show for Listed {
             [
                 format!("{kind} {caller}{key_id}{secret_name}"),
                 name.clone(),
-                scope.to_owned(),
+                instance_names::label(scope),
                 count("Allow"),
                 count("Deny"),
             ]

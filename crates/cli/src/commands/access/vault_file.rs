@@ -1,0 +1,66 @@
+//! `put-policy` with a file in Vault's policy language.
+
+use anyhow::{bail, ensure};
+use twinkeep_client::{Client, v1};
+use twinkeep_core::mount::MountEngine;
+
+use super::vault_policy::{Mounts, Rules};
+use crate::ui::exit::Usage;
+use crate::ui::output::plain;
+
+/// Returns the native policy, and prints what it does not allow.
+pub(super) async fn translate(
+    client: &Client,
+    target: &v1::PolicyTarget,
+    text: &str,
+    accepts_losses: bool,
+) -> anyhow::Result<String> {
+    let mut rules = Rules::default();
+    rules.add(text).map_err(|problem| Usage(format!("--file: {}", plain(&problem))))?;
+    ensure!(
+        !target.caller.is_empty() && !target.instance_id.is_empty(),
+        Usage("a Vault policy needs --caller and --instance".to_owned())
+    );
+    check_only_vault_policy(client, target).await?;
+    let instance_id = target.instance_id.clone();
+    let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
+    let instance = client.describe_instance(request).await?.instance.unwrap_or_default();
+    let translation = rules.translate(&mounts_of(&instance));
+    for (level, findings) in [("note", &translation.notes), ("warning", &translation.losses)] {
+        for (path, finding) in findings {
+            eprintln!("twinkeep: {level}: {}", plain(&format!("path {path:?}: {finding}")));
+        }
+    }
+    let Some(document) = translation.document else {
+        bail!(Usage("--file: the policy allows nothing in the instance's mounts; check its paths, or add the mount with `twinkeep instance mount`".to_owned()));
+    };
+    ensure!(
+        accepts_losses || translation.losses.is_empty(),
+        Usage("--file: the policy would allow less than in Vault; change the paths above, or pass --accept-losses".to_owned())
+    );
+    Ok(document.to_string())
+}
+
+/// Two policies are evaluated apart, so a `deny` in one would not restrict the other.
+async fn check_only_vault_policy(client: &Client, target: &v1::PolicyTarget) -> anyhow::Result<()> {
+    let filter = Some(v1::PolicyTarget { name: String::new(), ..target.clone() });
+    let request = v1::ListPoliciesRequest { filter, ..Default::default() };
+    for policy in client.list_policies(request).await?.policies {
+        let name = policy.target.unwrap_or_default().name;
+        ensure!(
+            name == target.name || !policy.document.contains("\"Vault:"),
+            Usage(format!(
+                "the caller already has the Vault policy {name}; put all its rules in one file, and pass --name {name}"
+            ))
+        );
+    }
+    Ok(())
+}
+
+pub(crate) fn mounts_of(instance: &v1::Instance) -> Mounts {
+    let known = |mount: &v1::Mount| {
+        let engine = MountEngine::ALL.iter().find(|engine| **engine as i32 == mount.engine)?;
+        Some((mount.path.parse().ok()?, *engine))
+    };
+    instance.mounts.iter().filter_map(known).collect()
+}

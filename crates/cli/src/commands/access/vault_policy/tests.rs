@@ -1,0 +1,97 @@
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use twinkeep_core::policy::{Capability, grants};
+
+use super::*;
+
+const POLICY: &str = r#"# Shop
+path "/secret/data/shop/*" { capabilities = ["read", "list",] } // all
+/* but */ path "secret/data/shop/root" {
+  policy = "deny"
+}"#;
+
+fn parsed(text: &str) -> Result<Rules, String> {
+    let mut rules = Rules::default();
+    rules.add(text).map(|()| rules)
+}
+
+fn mounts() -> Mounts {
+    let defaults = twinkeep_core::mount::Mounts::default();
+    defaults.iter().map(|(path, engine)| (path.clone(), engine)).collect()
+}
+
+/// Returns the rules of the mount `secret`, and the paths with a loss.
+fn translated(text: &str) -> (Value, Vec<String>) {
+    let result = parsed(text).unwrap().translate(&mounts());
+    let rules = result.document.unwrap()["Statement"][0]["Condition"]["Vault:kv:secret"].take();
+    (rules, result.losses.into_keys().collect())
+}
+
+#[test]
+fn hcl_and_json_give_the_same_rules() {
+    let json = r#"{"path": {"secret/data/shop/*": {"capabilities": ["list", "read"]},
+        "secret/data/shop/root": [{"capabilities": ["deny"]}]}}"#;
+    for text in [POLICY, json, &format!("\u{feff}{}", POLICY.replace('\n', "\r\n"))] {
+        let rules =
+            json!({"secret/data/shop/*": ["read", "list"], "secret/data/shop/root": ["deny"]});
+        assert_eq!(translated(text), (rules, Vec::new()));
+        assert!(is_vault_policy(text));
+    }
+    assert!(!is_vault_policy(r#"{"Statement": [{"path": 1}]}"#) && !is_vault_policy("{"));
+}
+
+#[test]
+fn mistakes_are_refused_with_their_line() {
+    let nested = "a = ".to_owned() + &"[".repeat(100_000);
+    let twice = r#"policy = "read" policy = "write""#;
+    for setting in [r#"capabilities = ["reed"]"#, "denied_parameter = {}", "/*", twice, &nested] {
+        let text = format!("path \"a\" {{\n{setting} }}");
+        assert!(parsed(&text).unwrap_err().starts_with("line 2: "), "{setting:.40}");
+        assert!(is_vault_policy(&text));
+    }
+}
+
+#[test]
+fn untranslatable_rule_still_restricts_broader_ones() {
+    let (rules, losses) = translated(
+        r#"path "secret/data/*" { capabilities = ["read", "update"] }
+        path "secret/data/{{identity.entity.id}}/*" { capabilities = ["read"] }
+        path "secret/data/a" { capabilities = ["update"] denied_parameters = { "x" = [] } }
+        path "pki/issue/web" { capabilities = ["update"] }
+        path "transit/export/*" { capabilities = ["read"] }"#,
+    );
+    assert_eq!(rules, json!({"secret/data/*": ["read"], "secret/data/a": ["deny"]}));
+    assert_eq!(losses.len(), 5);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn damaged_policy_is_translated_or_refused_with_a_line(at in 0..POLICY.len(), text in "[a\"\\\\,é\\[{}*+/#]{0,3}") {
+        let mut policy = POLICY.to_owned();
+        policy.replace_range(at..=at, &text);
+        match parsed(&policy) {
+            Ok(rules) => drop(rules.translate(&mounts())),
+            Err(problem) => prop_assert!(problem.starts_with("line ")),
+        }
+    }
+
+    #[test]
+    fn translation_allows_no_more_than_any_value_of_its_templates(
+        written in prop::collection::vec(("[a+T](/[ab+T]){0,2}(/\\*)?", "update|read|deny"), 1..8),
+        value in "a|b|a/b",
+    ) {
+        let with = |value: &str| {
+            let rule = |(path, name): &(String, String)| format!("path {path:?} {{ capabilities = [{name:?}] }}");
+            parsed(&written.iter().map(rule).collect::<String>().replace('T', value)).unwrap()
+        };
+        let (templated, expanded) = (with("{{x}}"), with(&value));
+        let all = expanded.0.iter().map(|(path, rule)| (path.clone(), rule.in_vault())).collect();
+        for path in ["a", "a/a", "a/b", "a/a/b", "a/b/a", "b/a/b/a"] {
+            prop_assert_eq!(expanded.allows_update(path), grants(&all, Capability::Update, path));
+            prop_assert!(expanded.allows_update(path) || !templated.allows_update(path));
+        }
+    }
+}
