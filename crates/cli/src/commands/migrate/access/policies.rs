@@ -1,0 +1,117 @@
+//! Reads Vault's ACL policies, and translates those of one role together.
+
+use std::collections::BTreeMap;
+
+use anyhow::anyhow;
+use serde::Deserialize;
+use serde_json::Value;
+use twinkeep_client::v1;
+
+use crate::commands::access::vault_file::mounts_of;
+use crate::commands::access::vault_policy::{Mounts, Rules};
+use crate::commands::migrate::Migration;
+use crate::commands::migrate::mounts::Listed;
+use crate::commands::migrate::report::{Findings, Report, Status};
+
+const FOLDER: &str = "sys/policies/acl/";
+const BUILT_IN: [&str; 3] = ["root", "default", "default-ceiling"];
+/// `default` opens paths here to every token, so they say nothing about what an application uses.
+const HOUSEKEEPING: [&str; 3] = ["sys/", "identity/", "cubbyhole/"];
+
+pub(super) struct Policies {
+    texts: BTreeMap<String, String>,
+    /// Also those that are not selected, so that a role's policy does not depend on the selection.
+    mounts: Mounts,
+}
+
+/// What a role's tokens may do.
+pub(super) struct Access {
+    pub(super) document: Option<Value>,
+    pub(super) creates_tokens: bool,
+}
+
+impl Policies {
+    pub(super) async fn read(migration: &Migration) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Stored {
+            policy: String,
+        }
+        let mut texts = BTreeMap::new();
+        for name in migration.vault.list(FOLDER).await?.into_iter().filter(|name| name != "root") {
+            let Stored { policy } = migration.vault.read(&format!("{FOLDER}{name}")).await?;
+            texts.insert(name, policy);
+        }
+        let listed: BTreeMap<String, Listed> = migration.vault.read("sys/mounts").await?;
+        let mut mounts: Mounts = listed
+            .iter()
+            .filter_map(|(path, mount)| Some((path.parse().ok()?, mount.engine()?)))
+            .collect();
+        if !migration.options.dry_run {
+            let request = v1::DescribeInstanceRequest {
+                instance_id: migration.instance_id(),
+                ..Default::default()
+            };
+            let own = mounts_of(
+                &migration.client.describe_instance(request).await?.instance.unwrap_or_default(),
+            );
+            // Under another engine, the same paths mean something else.
+            mounts.retain(|path, engine| own.get(path).is_none_or(|own| own == engine));
+        }
+        Ok(Self { texts, mounts })
+    }
+
+    pub(super) fn translate(
+        &self,
+        names: &[String],
+        findings: &mut Findings,
+    ) -> anyhow::Result<Access> {
+        let missing = names.iter().filter(|name| !self.texts.contains_key(*name));
+        findings.notes.extend(missing.map(|name| format!("Vault has no policy {name}")));
+        let rules = self.merged(names.iter())?;
+        let own = self.merged(names.iter().filter(|name| *name != "default"))?;
+        let mut translation = rules.translate(&self.mounts);
+        translation.losses.retain(|path, _| {
+            own.has(path) || !HOUSEKEEPING.iter().any(|start| path.starts_with(start))
+        });
+        let line = |(path, finding): (String, String)| format!("path {path:?}: {finding}");
+        findings.losses.extend(translation.losses.into_iter().map(line));
+        findings.notes.extend(translation.notes.into_iter().map(line));
+        Ok(Access {
+            document: translation.document,
+            creates_tokens: rules.allows_update("auth/token/create"),
+        })
+    }
+
+    fn merged<'a>(&self, names: impl Iterator<Item = &'a String>) -> anyhow::Result<Rules> {
+        let mut rules = Rules::default();
+        for (name, text) in names.filter_map(|name| self.texts.get_key_value(name)) {
+            rules.add(text).map_err(|problem| anyhow!("policy {name}: {problem}"))?;
+        }
+        Ok(rules)
+    }
+
+    pub(super) fn report_used(
+        &self,
+        names: &[String],
+        status: Status,
+        role: &str,
+        report: &mut Report,
+    ) {
+        for name in self.written().filter(|name| names.contains(name)) {
+            report.add(format!("{FOLDER}{name}"), status.because(format!("part of {role}")));
+        }
+    }
+
+    pub(super) fn report_unused(&self, report: &mut Report) {
+        for path in self.written().map(|name| format!("{FOLDER}{name}")) {
+            if report.status(&path).is_none() {
+                let note = "no copied role has it; `twinkeep access put-policy --file` gives it to a caller";
+                report.add(path, Status::OtherEngine.because(note));
+            }
+        }
+    }
+
+    fn written(&self) -> impl Iterator<Item = &String> {
+        self.texts.keys().filter(|name| !BUILT_IN.contains(&name.as_str()))
+    }
+}
