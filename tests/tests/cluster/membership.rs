@@ -158,6 +158,10 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
         admin.remove_node(remove(last)).await.err().context("the last data node was removed")?;
     ensure!(refused.to_string().contains("no other node can take over now"), "{refused}");
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
+
+    // Removing one of two voters needs that voter until the change is complete.
+    admin.remove_node(remove(member_of(&admin, &cluster, "w").await?)).await?;
+    cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
     Ok(())
 }
 

@@ -288,6 +288,12 @@ impl ClusterControl for Cluster {
         }
         removal::check(self.node(), self.me, node).await?;
         self.transfer_leadership_before_removal(node).await?;
+        let voters = self.node().status().members.into_iter().filter(|member| member.is_voter);
+        let voters: Vec<_> = voters.map(|member| member.node).collect();
+        if voters.len() == 2 && voters.contains(&node.get()) {
+            // The change needs both votes, and a removed node may exit before it is complete.
+            self.set_standings(epoch, actor, &[node], Standing::Learner, deadline).await?;
+        }
         self.set_standings(epoch, actor, &[node], Standing::Removed, deadline).await
     }
 
