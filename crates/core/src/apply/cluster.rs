@@ -184,6 +184,11 @@ impl Apply<'_> {
         if cluster.version < ClusterVersion::BOUNDED_STATE && to >= ClusterVersion::BOUNDED_STATE {
             self.index_credentials_and_destroyed_keys()?;
         }
+        if cluster.version < ClusterVersion::SIGNED_MEMBERSHIP
+            && to >= ClusterVersion::SIGNED_MEMBERSHIP
+        {
+            self.await_first_approval();
+        }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);
