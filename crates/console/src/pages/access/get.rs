@@ -116,7 +116,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         return form.titled(t!("get-access")).with([shown]).run(r, action).await;
     }
     let note = match r.query.has("retry") {
-        true if r.may(need.permission, if scope.is_some() { on } else { On::Any }) => {
+        true if r.may(need.permission, on) => {
             return done(&need.next, t!("get-granted", access = need.permission.as_str()));
         }
         true => Block::Note(Tone::Warn, t!("get-not-yet").into(), t!("get-ask").into()),

@@ -17,6 +17,8 @@ fn link(r: &Request<'_>, path: &str) -> String {
 }
 
 pub(super) fn actions(r: &Request<'_>, on: On<'_>) -> Vec<Action> {
+    // Without an instance, the list has the keys that the user's roles name.
+    let on = if matches!(on, On::Instance("")) { On::Any } else { on };
     vec![
         r.action(t!("keys-add-tags"), link(r, "keys/tag-selected"), P::TagKey, on),
         r.action(t!("keys-enable-keys"), link(r, "keys/enable-selected"), P::EnableKey, on),
