@@ -125,6 +125,15 @@ def create_resources(cluster, user):
     resources.access_point_gets_a_client_key(cluster, user)
     user.open("secrets/create?instance=payments")
     user.submit("Create secret", {"Name": "sample", "Value": "text"})
+    user.open("keys/view?key=payments/alias/my-key")
+    user.follow("Add alias")
+    user.submit("Add alias", {"Alias": "alias/spare"})
+    user.follow("Remove", user.row("alias/spare"))
+    user.submit("Remove alias", {"Confirm": "alias/spare"})
+    user.open("access/create-login")
+    user.submit("Create login role", {"Name": "shop", "Caller": "shop"})
+    user.follow("Create secret ID")
+    user.send("Create secret ID")
     User.is_preparing = False
 
 
