@@ -9,8 +9,8 @@ import guards
 import health
 import instances
 import languages
-import logins
 import lists
+import logins
 import overview
 import resources
 from rig import User, started
