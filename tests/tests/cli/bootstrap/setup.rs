@@ -40,6 +40,10 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         setup(flags, 2, &[phrase])?;
     }
 
+    for backup in ["$PWD", "$PWD/'my kms/setup/recovery/backup'"] {
+        setup(&format!("--address 127.0.1.1 --backup {backup}"), 1, &["neither contains"])?;
+    }
+
     setup("--address 127.0.1.1", 0, &["off this host", "does not survive"])?;
     shell.succeeds("echo hello | twinkeep encrypt --key alias/first -o hello.enc")?;
     // A blank name must not leave the file under its old key.
@@ -52,7 +56,10 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.succeeds("twinkeep access revoke admin --role KEY_ADMIN --instance main")?;
 
     shell.succeeds(KILL)?;
-    setup("--address 127.0.1.2", 2, &["has 127.0.1.1"])?;
+    shell.succeeds("cp -a my* copy; ln -s my* link")?;
+    shell.exits(&SETUP.replace("my kms", "copy"), 2, &["was set up at"])?;
+    let linked = SETUP.replace("my kms", "link");
+    shell.exits(&format!("{linked} --address 127.0.1.2"), 2, &["has 127.0.1.1"])?;
     let again = setup("--backup $PWD/other", 0, &["/other"])?;
     ensure!(!again.contains("off this host"), "{again}");
     shell.exits("twinkeep decrypt hello.enc", 0, &["hello"])?;

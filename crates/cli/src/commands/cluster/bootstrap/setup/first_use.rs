@@ -8,6 +8,7 @@ use twinkeep_client::{Client, Error};
 
 use super::super::ADMIN;
 use super::super::output_dir::OutputDir;
+use super::layout::resolved;
 use crate::commands::context::edit::Edit;
 use crate::context::file::{Config, File};
 use crate::context::{CallerFiles, Context, Endpoint};
@@ -73,7 +74,9 @@ fn unless_exists<T>(created: Result<T, Error>) -> Result<(), Error> {
 /// Refuses to replace a context of the same name that belongs to another cluster.
 pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()> {
     let path = context.file_path()?;
-    let is_ours = |config: &Config| config.root.as_ref().is_some_and(|root| root.starts_with(out));
+    let is_ours = |config: &Config| {
+        config.root.as_ref().is_some_and(|root| resolved(root).starts_with(resolved(out)))
+    };
     ensure!(
         File::read_if_there(&path)?.contexts.get(CONTEXT).is_none_or(is_ours),
         "{} already has a context `{CONTEXT}`; rename it, or choose another file with --config",

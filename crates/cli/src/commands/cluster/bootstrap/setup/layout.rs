@@ -14,7 +14,7 @@ use twinkeep_pki::text::is_unsafe;
 use super::super::cluster_file::{ClusterFile, Hosts};
 use super::super::host::quote;
 use super::address::Address;
-use super::{NODE, ZONE, own_node, recovery};
+use super::{CLUSTER_FILE, NODE, ZONE, own_node, recovery};
 use crate::system::programs::beside;
 use crate::system::work_dir::WorkDir;
 use crate::ui::exit::Usage;
@@ -132,6 +132,25 @@ impl Layout {
         Ok(())
     }
 
+    /// Refuses a copied or moved volume, whose files would start the node in the original directory.
+    pub(super) fn check_not_moved(&self) -> anyhow::Result<()> {
+        // A mistake in the cluster file must not keep a container from starting.
+        let saved = || {
+            let text = fs::read_to_string(self.setup.join(CLUSTER_FILE)).ok()?;
+            let cluster = ClusterFile::parse(&text).ok()?;
+            Some(PathBuf::from(own_node(&cluster).ok()?.expand(&cluster.hosts.config_dir)))
+        };
+        let (Mode::Volume { .. }, Some(saved)) = (self.mode, saved()) else { return Ok(()) };
+        ensure!(
+            resolved(&saved) == resolved(&self.config),
+            Usage(format!(
+                "--volume: this volume was set up at {}; move, mount or link it there",
+                shown(&saved)
+            ))
+        );
+        Ok(())
+    }
+
     /// Refuses a host with a node that setup did not create.
     pub(super) fn check_unused(&self) -> anyhow::Result<()> {
         let files = ["identity.toml", "twinkeepd.toml"].map(|name| self.config.join(name));
@@ -163,7 +182,15 @@ impl Layout {
             "the service cannot see {}; choose another directory",
             hidden.join(", ")
         );
-        ensure!(!path.starts_with(&self.data), "choose a directory outside {}", shown(&self.data));
+        // A copy of the backup must not include the keys that decrypt it.
+        for private in [&self.data, &self.setup] {
+            let (backup, private) = (resolved(path), resolved(private));
+            ensure!(
+                !backup.starts_with(&private) && !private.starts_with(&backup),
+                "choose a directory that neither contains nor is inside {}",
+                shown(&private)
+            );
+        }
         let (user, path) = (quote(&self.user), word(path));
         shell(&format!("[ -d {path} ] || install -d -m 0700 -o {user} {path}"))?;
         let tested = shell(&format!("{}test -w {path}", self.as_user())).ok();
@@ -265,6 +292,14 @@ impl Layout {
             _ => format!("setpriv --reuid {0} --regid {0} --init-groups ", self.user),
         }
     }
+}
+
+/// Resolves links and `..` in the part of an absolute path that exists.
+pub(super) fn resolved(path: &Path) -> PathBuf {
+    let resolve = |top: &Path| {
+        Some(top.canonicalize().ok()?.iter().chain(path.strip_prefix(top).ok()?).collect())
+    };
+    path.ancestors().find_map(resolve).unwrap_or_else(|| path.to_owned())
 }
 
 fn word(path: &Path) -> String {

@@ -79,6 +79,7 @@ pub(crate) struct Setup {
 impl Setup {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         let layout = Layout::new(self.volume.as_deref(), self.foreground)?;
+        layout.check_not_moved()?;
         let is_complete = layout.setup.join(COMPLETE).exists();
         if is_complete && self.foreground && layout.has_node() {
             eprintln!("the node is already set up; starting it with its saved settings");
