@@ -49,6 +49,7 @@ def check_app_roles_follow_vault(client):
         report = migrate(mover, client, "--dry-run")
         assert paths(report, "WILL_COPY") >= {SHOP, "sys/policies/acl/reader"}, report
         assert paths(report, "OTHER_ENGINE") >= {"auth/userpass/", "sys/policies/acl/unused"}
+        assert "token_bound_cidrs also restricts the login" in report[SHOP]
         assert SHOP in paths(migrate(mover, client), "COPIED")
         assert SHOP in paths(migrate(mover, client), "UP_TO_DATE")
         (_, expected), (app, auth) = (log_in(server, "shop", "shop-id") for server in [vault, client])
@@ -76,6 +77,43 @@ def check_app_roles_follow_vault(client):
         remedy = migrate(mover, client, code=1)[SHOP].split("`")[1]
         admin(remedy.removeprefix("twinkeep "))
         assert SHOP not in migrate(mover, client)
+
+
+def check_changed_and_recreated_app_roles(client):
+    make_cluster_admin(client)
+    web, other = "auth/approle/role/web", "auth/approle/role/other"
+    pki = "sys/policies/acl/pki"
+    with real_vault() as vault:
+        vault.sys.enable_auth_method("approle")
+        vault.sys.create_or_update_policy("reader", READER)
+        write(vault, pki, policy='path "pki/issue/web" { capabilities = ["update"] }')
+        write(vault, "secret/data/web", data={"a": "b"})
+        write(vault, web, token_policies="pki")
+        write(vault, other, token_ttl=60)
+        assert pki in paths(migrate(vault, client, "auth --dry-run", code=1), "WILL_COPY")
+        migrate(vault, client, "auth secret/web --accept-losses")
+        assert pki not in migrate(vault, client, other)
+
+        secret_id = write(client, f"{web}/secret-id")["secret_id"]
+        app = connect(client.url, "")
+        app.auth.approle.login(vault.read(f"{web}/role-id")["data"]["role_id"], secret_id)
+        assert send(app, "GET", "secret/data/web")[0] == 403
+        write(vault, web, token_policies="reader")
+        report = migrate(vault, client, web)
+        assert "existing tokens" in report[web] and "no copied role" in report[pki]
+        assert send(app, "GET", "secret/data/web")[0] == 200
+
+        vault.delete(web)
+        write(vault, web, token_policies="reader")
+        login = vault.read(f"{web}/role-id")["data"] | {"secret_id": secret_id}
+        refusal = migrate(vault, client, f"{web} --accept-losses", code=1)[web]
+        assert "role id has changed" in refusal
+        admin(refusal.split("`")[1].removeprefix("twinkeep "))
+        assert web in paths(migrate(vault, client, web), "COPIED")
+        assert send(connect(client.url, ""), "POST", "auth/approle/login", login)[0] == 400
+        log_in(client, "web", login["role_id"])
+    for name in ["web", "other"]:
+        admin(f"access login-role delete approle/{name} --instance {client.name}")
 
 
 def check_jwt_roles_accept_the_same_claims(client):
@@ -108,7 +146,10 @@ def check_jwt_roles_accept_the_same_claims(client):
         remedy = migrate(vault, client, "auth --dry-run", code=1)["auth/ci/jobs/role/any"].split("`")[1]
         admin(remedy.removeprefix("twinkeep ").replace("NAME", "ci").replace("FILE", "jwks.json"))
         migrate(vault, client, "auth --jwt-issuer ci/jobs=ci --jwt-issuer kubernetes=ci")
-        assert len(paths(migrate(vault, client, "auth"), "UP_TO_DATE")) == 4
+        report = migrate(vault, client, "auth")
+        assert len(paths(report, "UP_TO_DATE")) == 4
+        noted = {name for name in roles if "compared as text" in report[f"auth/ci/jobs/role/{name}"]}
+        assert noted == {"one", "glob"}
         valid = {"sub": "a", "protected": True, "git": {"ref": "v1"}}
         changes = [{"sub": "b"}, {"sub": None}, {"aud": "x"}, {"protected": False}, {"git": {"ref": "x"}}]
         for role in roles:

@@ -50,6 +50,12 @@ impl Copier<'_> {
         };
         self.complete(&mut role, method, name, &mut findings).await?;
         let role_id = role.app_role.as_ref().map(|login| login.role_id.as_str());
+        let earlier_login = stored.and_then(|role| role.app_role.as_ref());
+        ensure!(
+            earlier_login.zip(role_id).is_none_or(|(earlier, id)| earlier.role_id == id),
+            "its role id has changed, so this may be a new role that must not accept the old \
+             secret ids; delete the copy, migrate again, and create new secret ids"
+        );
         if let Some(Identity { name, .. }) =
             self.identities.iter().find(|one| one.applies_to(method, role_id))
         {
@@ -80,12 +86,18 @@ impl Copier<'_> {
                 stored.filter(|_| is_new).map(|_| format!("replaces the earlier copy's {part}")),
             );
         }
+        if new_policy && stored.is_some() {
+            findings.notes.push("the new policy also applies to existing tokens".to_owned());
+        }
         let status = |is_new| match (is_new, options.dry_run) {
             (false, _) => Status::UpToDate,
             (true, true) => Status::WillCopy,
             (true, false) => Status::Copied,
         };
-        self.policies.report_used(&role.policy_names, status(new_policy), &path, report);
+        // Policies that translate to nothing are still new to the role.
+        let new_names = stored.is_none_or(|old| old.policy_names != role.policy_names);
+        let policy_status = status(new_policy || new_names);
+        self.policies.report_used(&role.policy_names, policy_status, &path, report);
         Ok(findings.outcome(status(new_policy || new_role), options.accept_losses))
     }
 

@@ -123,7 +123,13 @@ impl Logins {
                 }
             }
         }
-        policies.report_unused(report);
+        // A copy that was not selected, or was refused, keeps its policies.
+        let kept = self.existing.iter().filter(|(path, role)| {
+            role.description.starts_with(MARK)
+                && report.status(path).is_none_or(|status| status > Status::Partial)
+        });
+        let in_use = kept.flat_map(|(_, role)| &role.policy_names).collect();
+        policies.report_unused(&in_use, report);
         Ok(())
     }
 }

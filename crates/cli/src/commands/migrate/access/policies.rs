@@ -1,6 +1,6 @@
 //! Reads Vault's ACL policies, and translates those of one role together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use serde::Deserialize;
@@ -102,8 +102,9 @@ impl Policies {
         }
     }
 
-    pub(super) fn report_unused(&self, report: &mut Report) {
-        for path in self.written().map(|name| format!("{FOLDER}{name}")) {
+    pub(super) fn report_unused(&self, in_use: &BTreeSet<&String>, report: &mut Report) {
+        for name in self.written().filter(|name| !in_use.contains(name)) {
+            let path = format!("{FOLDER}{name}");
             if report.status(&path).is_none() {
                 let note = "no copied role has it; `twinkeep access put-policy --file` gives it to a caller";
                 report.add(path, Status::OtherEngine.because(note));

@@ -73,8 +73,8 @@ impl Role {
             ..self.lifetimes(method, findings)
         };
         match method.kind {
-            Kind::AppRole => role.app_role = Some(self.app_role(method)?),
-            Kind::Jwt => role.jwt = Some(self.jwt()?),
+            Kind::AppRole => role.app_role = Some(self.app_role(method, findings)?),
+            Kind::Jwt => role.jwt = Some(self.jwt(findings)?),
             Kind::Kubernetes => role.jwt = Some(self.kubernetes(findings)?),
         }
         if let Some((jwt, issuer)) = role.jwt.as_mut().zip(method.required_issuer()) {
@@ -114,11 +114,18 @@ impl Role {
         }
     }
 
-    fn app_role(&self, method: &Method) -> Result<v1::AppRoleLogin, String> {
+    fn app_role(
+        &self,
+        method: &Method,
+        findings: &mut Findings,
+    ) -> Result<v1::AppRoleLogin, String> {
         if !self.bind_secret_id {
             return Err(
                 "a login always needs a secret id in Twinkeep; set bind_secret_id=true".to_owned()
             );
+        }
+        if !listed(&self.token_bound_cidrs).is_empty() {
+            findings.notes.push("unlike in Vault, token_bound_cidrs also restricts the login; add the address of any host that signs in for the application".to_owned());
         }
         Ok(v1::AppRoleLogin {
             role_id: String::new(),
@@ -128,7 +135,7 @@ impl Role {
         })
     }
 
-    fn jwt(&self) -> Result<v1::JwtLogin, String> {
+    fn jwt(&self, findings: &mut Findings) -> Result<v1::JwtLogin, String> {
         let audiences = listed(&self.bound_audiences);
         if audiences.is_empty() {
             return Err(
@@ -150,6 +157,9 @@ impl Role {
             } else {
                 literal(name, values)?
             });
+        }
+        if self.bound_claims.as_ref().is_some_and(|bound| !bound.is_empty()) {
+            findings.notes.push(r#"unlike in Vault, bound_claims are compared as text: true also accepts "true", and "22" also accepts 22"#.to_owned());
         }
         // Vault refuses a JWT that lacks one of these.
         for name in [&self.user_claim, &self.groups_claim] {
