@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::BACKUP_HISTORY;
+    pub const NEWEST: Self = Self::LOGINS;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -88,6 +88,14 @@ impl ClusterVersion {
     pub const HASHED_SUBJECTS: Self = Self(23);
     /// Records the result of the periodic login check of rotating secrets.
     pub const LOGIN_CHECKS: Self = Self(23);
+    /// Accepts a change of the Raft membership only with a matching signed command.
+    pub const SIGNED_MEMBERSHIP: Self = Self(24);
+    /// Lets an instance start in one zone and gain the second.
+    pub const SIZES: Self = Self(24);
+    /// Adds login roles and short-lived tokens.
+    pub const LOGINS: Self = Self(24);
+    /// Adds KV version 1, and the names, settings and policies that a migration from Vault keeps.
+    pub const VAULT_MIGRATION: Self = Self(24);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

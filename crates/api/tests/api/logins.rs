@@ -246,8 +246,15 @@ async fn jwt_role_checks_its_claims_and_ends_with_its_issuer() {
 
     let by_rule = child(&node, &signer.bearer(json!({}))).await;
     put(&["ann", "bob"]).await;
-    trust().await;
-    assert_eq!([state(&node, &first).await, state(&node, &by_rule).await], ["OK", REVOKED]);
+    for (position, expected) in [(2, "OK"), (0, REVOKED)] {
+        let mut body = with_keys(json!([signer.jwk()]));
+        body["issuer"]["rules"]
+            .as_array_mut()
+            .unwrap()
+            .insert(position, json!({"caller": "x.{sub}"}));
+        node.ok("admin", "PutJwtIssuer", body).await;
+        assert_eq!([state(&node, &first).await, state(&node, &by_rule).await], ["OK", expected]);
+    }
     put(&["ann"]).await;
     assert_eq!(state(&node, &first).await, REVOKED);
 
@@ -344,5 +351,69 @@ async fn bad_roles_name_the_field_and_an_old_cluster_its_version() {
     crate::access_rules::set_version(&node, ClusterVersion::BACKUP_HISTORY);
     for (rpc, body) in [("PutLoginRole", role(json!({}))), ("Login", proof())] {
         node.fails("admin", rpc, body, "CLUSTER_VERSION_TOO_LOW", "24").await;
+    }
+}
+
+#[tokio::test]
+async fn tenant_cannot_widen_a_role_that_takes_logins_without_an_instance() {
+    let node = Json::start().await;
+    node.bind("mallory", &[on_instance(Role::Admin, OTHER)]);
+    node.ok("admin", "PutJwtIssuer", with_keys(json!([Signer::new("one").jwk()]))).await;
+    let body = |subjects: &[&str]| {
+        let jwt = json!({"issuer": "corp", "claims": [{"name": "sub", "patterns": subjects}]});
+        role(json!({"name": name("other"), "appRole": null, "jwt": jwt}))
+    };
+    node.ok("admin", "PutLoginRole", body(&["ann", "bob"])).await;
+    assert_ne!(
+        node.ok("mallory", "PutLoginRole", body(&["ann"])).await["role"]["needsInstance"],
+        true
+    );
+    node.fails("mallory", "PutLoginRole", body(&["*"]), DENIED, "cluster admin").await;
+}
+
+#[tokio::test]
+async fn grant_by_another_tenant_blocks_no_revocation() {
+    let node = start(json!({}), json!({})).await;
+    node.bind("web", &[on_instance(Role::Admin, MAIN), on_instance(Role::Admin, OTHER)]);
+    node.ok(&login(&node).await, "RevokeSecretId", secret(json!({}))).await;
+}
+
+#[tokio::test]
+async fn writes_of_logins_have_the_instances_rate_limit() {
+    let node = start(json!({}), json!({"uses": 1000})).await;
+    let token = login(&node).await;
+    node.ok("admin", "SetRateLimits", json!({"instanceWritesPerS": 1})).await;
+    node.clock.stop();
+    let results =
+        futures::future::join_all([(); 40].map(|()| node.reason("", "Login", proof()))).await;
+    assert!(results.contains(&"RATE_LIMITED".to_owned()));
+    assert_eq!(renew(&node, &token, 500).await, 100);
+    assert_eq!(node.reason(&token, "RevokeOwnToken", json!({})).await, "RATE_LIMITED");
+    node.ok("admin", "RevokeSecretId", secret(json!({}))).await;
+}
+
+#[tokio::test]
+async fn shorter_ttl_frees_later_secret_ids_and_keeps_earlier_tokens() {
+    let node = start(json!({"ttlS": 1_000_000}), json!({"uses": 1})).await;
+    let token = login(&node).await;
+    node.ok("admin", "PutLoginRole", role(json!({}))).await;
+    node.clock.advance(Duration::from_mins(30));
+    node.ok("admin", "CreateSecretId", json!({"role": name("main"), "ttlS": 1})).await;
+    for _ in 0..2 {
+        node.clock.advance(Duration::from_hours(20));
+        node.control.apply(None, Command::Clock { unix_ms: node.clock.unix_ms() });
+    }
+    assert_eq!(LoginUsage::of(&*node.control.view(), MAIN).unwrap().secrets, 1);
+    assert_eq!(state(&node, &token).await, "OK");
+}
+
+#[tokio::test]
+async fn stale_node_does_not_call_a_token_expired_that_may_have_been_renewed() {
+    let node = start(json!({"maxTtlS": 150}), json!({})).await;
+    let token = login(&node).await;
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(9)) });
+    for expected in ["NODE_UNAVAILABLE", EXPIRED] {
+        node.clock.advance(Duration::from_secs(100));
+        assert_eq!(state(&node, &token).await, expected);
     }
 }

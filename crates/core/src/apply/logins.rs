@@ -133,14 +133,14 @@ impl Apply<'_> {
             )
             .into());
         }
-        let longest_ttl_s = settings.ttl_s;
+
         let mut role = LoginRole {
             key,
             id,
             generation: Revision::FIRST,
             settings,
             is_default: false,
-            longest_ttl_s,
+            ttl_lowered_ms: 0,
         };
         let holder =
             |scope| LoginRole::find(&*self.state, scope, &role.key.mount, &role.selector());
@@ -150,11 +150,15 @@ impl Apply<'_> {
         role.is_default =
             holder(InstanceId::CLUSTER)?.map_or(may_be_default, |other| other.key == role.key);
         if let Some(old) = &old {
-            (role.id, role.longest_ttl_s) = (old.id, longest_ttl_s.max(old.longest_ttl_s));
-            role.generation = match role.settings.keeps_tokens_of(&old.settings) {
-                true => old.generation,
-                false => next_revision(old.generation)?,
-            };
+            let (now, before) = (&role.settings, &old.settings);
+            role.id = old.id;
+            role.ttl_lowered_ms =
+                if now.ttl_s < before.ttl_s { self.signed_ms } else { old.ttl_lowered_ms };
+            role.generation =
+                match now.caller == before.caller && now.method.accepts_all_of(&before.method) {
+                    true => old.generation,
+                    false => next_revision(old.generation)?,
+                };
             old.index_rows().for_each(|row| self.state.delete(Table::Cluster, &row));
             if matches!(role.settings.method, Method::Jwt(_)) {
                 self.secret_ids_of(old)?
@@ -310,10 +314,9 @@ impl Apply<'_> {
             from = due;
             if row.starts_with(SecretId::PREFIX) {
                 let Some(secret) = load_row::<SecretId>(&*self.state, &row)? else { continue };
-                let ttl_s = LoginRole::load(self.state, &secret.key.0)?
-                    .map_or(0, |role| role.longest_ttl_s);
-                let needed_ms =
-                    secret.expires_ms.unwrap_or(0).saturating_add(u64::from(ttl_s) * 1000);
+                let ttl_ms = LoginRole::load(self.state, &secret.key.0)?
+                    .map_or(0, |role| role.longest_ttl_ms(secret.created_ms));
+                let needed_ms = secret.expires_ms.unwrap_or(0).saturating_add(ttl_ms);
                 let kept =
                     (needed_ms >= before_ms).then(|| SecretId { needed_ms, ..secret.clone() });
                 self.replace_secret_id(Some(&secret), kept.as_ref())?;

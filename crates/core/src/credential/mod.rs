@@ -270,7 +270,9 @@ impl CredentialChange {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
 pub enum CredentialRefusal {
     /// No such token.
-    #[error("token {0} does not exist; see `twinkeep access list-tokens`")]
+    #[error(
+        "token {0} does not exist; see `twinkeep access list-tokens`. A token from a login is not stored: revoke its secret id or role"
+    )]
     #[n(1)]
     NoToken(#[n(0)] TokenId),
     /// No such issuer.

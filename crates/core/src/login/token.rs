@@ -4,7 +4,7 @@ use super::RoleKey;
 use crate::clock::UnixMs;
 use crate::id::{Accessor, InstanceId, Revision, TokenId};
 use crate::name::{CallerName, IssuerName};
-use crate::record::Record;
+use crate::record::{Digest, Record};
 use crate::state::Table;
 
 /// What a token says. None of it is secret.
@@ -70,9 +70,9 @@ pub enum Source {
     /// A JWT that an issuer's rule accepted.
     #[n(3)]
     Jwt {
-        /// The issuer and its revision.
+        /// The issuer, the position of the rule, and a digest of what decided the JWT's caller.
         #[n(0)]
-        issuer: (IssuerName, Revision),
+        issuer: (IssuerName, usize, Digest),
         /// See [`Claims::tenant`].
         #[n(1)]
         tenant: InstanceId,

@@ -161,7 +161,9 @@ pub struct Unverified<'a> {
 pub struct Claims {
     /// The caller that it maps to.
     pub caller: CallerName,
-    /// The default instance of the rule that it matches.
+    /// The position of the rule that it matches.
+    pub rule: usize,
+    /// The default instance of that rule.
     pub default_instance: Option<InstanceId>,
     /// Its `sub` claim.
     pub subject: String,
@@ -231,14 +233,15 @@ impl<'a> Unverified<'a> {
     ) -> Result<Claims, Unauthenticated> {
         let signed = self.signed_by(issuer, keys)?;
         let (claims, expires_ms) = (&signed.claims, signed.check(&issuer.audiences, now_ms)?);
-        let matches = |rule: &&Rule| {
+        let matches = |(_, rule): &(usize, &Rule)| {
             rule.claims.iter().all(|(name, pattern)| {
                 texts(claim(claims, name)).any(|text| pattern.matches(&text))
             })
         };
-        let rule = issuer
+        let (position, rule) = issuer
             .rules
             .iter()
+            .enumerate()
             .find(matches)
             .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
         let caller = expand(&rule.caller, |name| name_part(claims, name)).ok_or(invalid(
@@ -246,6 +249,7 @@ impl<'a> Unverified<'a> {
         ))?;
         Ok(Claims {
             caller,
+            rule: position,
             default_instance: rule.default_instance,
             subject: signed.subject(),
             expires_ms,

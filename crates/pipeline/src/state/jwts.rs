@@ -46,8 +46,7 @@ pub struct Verified {
     pub claims: Claims,
     /// The issuer whose key verified it.
     pub issuer: IssuerName,
-    /// The issuer's revision.
-    pub revision: Revision,
+    revision: Revision,
     checked_ms: UnixMs,
 }
 

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::TokenId;
 use twinkeep_core::login::{
     Claims, LoginRole, Method, RoleSettings, SecretId, Source, TokenState, Via, mac_key_id,
 };
-use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{Record, RestoreRecord};
-use twinkeep_core::state::{Fault, RowMark};
+use twinkeep_core::name::{CallerName, IssuerName};
+use twinkeep_core::record::{Digest, Record, RestoreRecord};
+use twinkeep_core::state::{Fault, Read, RowMark};
 
 use crate::error::CallError;
 use crate::parse::login_token::MacKey;
@@ -102,10 +103,12 @@ impl Reader<'_> {
                 let token = self.load::<Credential>(&CredentialId::Token(*id))?;
                 return Ok((token.is_some_and(|token| token.revoked_ms.is_none()), None));
             }
-            Source::Jwt { issuer: (name, revision), .. } => {
-                let now =
-                    self.load::<JwtIssuers>(&())?.and_then(|all| Some(all.issuers.get(name)?.1));
-                return Ok((now == Some(*revision), None));
+            Source::Jwt { issuer: (name, rule, digest), .. } => {
+                let Some(all) = self.load::<JwtIssuers>(&())? else { return Ok((false, None)) };
+                return Ok((
+                    rule_digest(&*self.control.view(), &all, name, *rule)? == *digest,
+                    None,
+                ));
             }
         };
         let role =
@@ -126,6 +129,22 @@ impl Reader<'_> {
         };
         Ok((is_valid, role.map(|role| role.settings)))
     }
+}
+
+/// Digests what decides the caller of a JWT that matches an issuer's rule. Later rules do not.
+pub fn rule_digest(
+    state: &dyn Read,
+    all: &JwtIssuers,
+    name: &IssuerName,
+    rule: usize,
+) -> Result<Digest, Fault> {
+    let decisive = all
+        .issuers
+        .get(name)
+        .map(|(one, _)| (&one.issuer, &one.keys, &one.audiences, one.rules.get(..=rule)));
+    let bytes = minicbor::to_vec((decisive, JwtIssuers::keys_changed_ms(state, name)?))
+        .expect("writing to memory cannot fail");
+    Ok(Digest(digest(&SHA256, &bytes).as_ref().try_into().expect("SHA-256 gives 32 bytes")))
 }
 
 /// Opens the MAC key; `None` if there is none yet. It is never cached, so a seal leaves no copy.

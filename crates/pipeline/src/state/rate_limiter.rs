@@ -21,6 +21,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// One table of buckets for each limit.
 pub(crate) struct RateLimiter {
     pub instance_writes: Buckets<InstanceId>,
+    /// Apart from the instance's other writes, so that neither kind blocks the other.
+    pub login_writes: Buckets<InstanceId>,
     pub instance_reads: Buckets<InstanceId>,
     pub caller_writes: Buckets<CallerName>,
     pub caller_reads: Buckets<CallerName>,
@@ -30,6 +32,7 @@ impl Default for RateLimiter {
     fn default() -> Self {
         Self {
             instance_writes: Buckets::new("instance-writes"),
+            login_writes: Buckets::new("instance-writes"),
             instance_reads: Buckets::new("instance-reads"),
             caller_writes: Buckets::new("caller-writes"),
             caller_reads: Buckets::new("caller-reads"),

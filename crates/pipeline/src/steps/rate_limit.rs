@@ -72,6 +72,17 @@ pub(super) fn count_for_caller(
 }
 
 impl AdmittedCall {
+    /// Counts the write of a counted login, a renewal or a logout. The caller's limit is not enough,
+    /// because a tenant can name any number of callers.
+    pub fn count_login_write(&self, tenant: InstanceId) -> Result<(), CallError> {
+        let per_s = self.records().rate_limits()?.instance_writes;
+        self.caches.rate_limiter.login_writes.take(
+            &tenant,
+            per_s,
+            self.audit_record.clock.elapsed(),
+        )
+    }
+
     /// Counts the call, once, against the limit of an instance in which it was authorized.
     pub(super) fn count_for_instance(&self, instance: InstanceId) -> Result<(), CallError> {
         let Some(call) = ControlCall::of(self.operation) else { return Ok(()) };

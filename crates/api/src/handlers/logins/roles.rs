@@ -127,6 +127,19 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
     role
 }
 
+/// Keeps a tenant from attracting the applications of others that name no instance.
+fn check_not_widened(call: &AdmittedCall, old: &LoginRole, new: &Method) -> Result<(), CallError> {
+    let before = &old.settings.method;
+    let is_wider =
+        matches!((before, new), (Method::Jwt(_), Method::Jwt(_))) && !before.accepts_all_of(new);
+    if is_wider && old.is_default && !call.sees(Resource::Cluster) {
+        return Err(CallError::NeedsMoreAccess(
+            "this role takes logins that name no instance, so only a cluster admin can make it accept more JWTs; ask one, or create another role",
+        ));
+    }
+    Ok(())
+}
+
 impl Handle<op::PutLoginRole> for Logins {
     async fn handle(
         &self,
@@ -150,6 +163,7 @@ impl Handle<op::PutLoginRole> for Logins {
                 return Err(Refusal::from(CredentialRefusal::LoginNameTaken).into());
             }
             addition.set(old.is_none());
+            old.iter().try_for_each(|old| check_not_widened(call, old, &valid.method))?;
             let settings = match old.map(|old| old.settings.method) {
                 Some(Method::AppRole(old)) => settings(wire, &old.role_id)?,
                 _ => valid.clone(),

@@ -11,7 +11,7 @@ use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
-use twinkeep_pipeline::state::logins::ShortLived;
+use twinkeep_pipeline::state::logins::{ShortLived, rule_digest};
 use twinkeep_pipeline::{AdmittedCall, Handle, INVALID_SECRET_ID, Proof, operation as op};
 use twinkeep_proto::v1;
 
@@ -71,6 +71,7 @@ impl Handle<op::Login> for Logins {
                 Ok(secret.filter(|secret| secret.id == *id).ok_or(INVALID_SECRET_ID)?.uses_left)
             };
             if uses_left()?.is_some() {
+                call.count_login_write(key.0.instance)?;
                 let command = || {
                     let left = uses_left()?.filter(|left| *left > 0).ok_or(INVALID_SECRET_ID)?;
                     Ok(LoginChange::UseSecret(key.clone(), *id, left).into())
@@ -112,8 +113,12 @@ fn ancestry(call: &AdmittedCall) -> Result<(Source, Vec<Link>, Option<UnixMs>), 
             CredentialId::Token(id) => Some(Source::Token { id, tenant }),
             CredentialId::Certificate(_) => None,
         },
-        Proof::Jwt(jwt, _) => Some(Source::Jwt {
-            issuer: (jwt.issuer.clone(), jwt.revision),
+        Proof::Jwt(jwt, all) => Some(Source::Jwt {
+            issuer: (
+                jwt.issuer.clone(),
+                jwt.claims.rule,
+                rule_digest(&*call.records().control().view(), all, &jwt.issuer, jwt.claims.rule)?,
+            ),
             tenant,
             default_instance: jwt.claims.default_instance,
         }),
@@ -180,7 +185,9 @@ impl Handle<op::RenewOwnToken> for Logins {
                 "only a token from a login, or a child token, can be renewed",
             ));
         };
-        if let Some(until_ms) = extension(token, request.ttl_s, self.ports.clock.unix_ms()) {
+        if let Some(until_ms) = extension(token, request.ttl_s, self.ports.clock.unix_ms())
+            && call.count_login_write(token.claims.tenant()).is_ok()
+        {
             let extend = async {
                 let command = LoginChange::Extend(token.claims.clone(), until_ms).into();
                 let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
@@ -211,7 +218,10 @@ impl Handle<op::RevokeOwnToken> for Logins {
     ) -> Result<v1::RevokeOwnTokenResponse, CallError> {
         self.changes.cluster_from(ClusterVersion::LOGINS)?;
         let command = match call.credential().0 {
-            Proof::ShortLived(token) => LoginChange::Revoke(token.claims.clone()).into(),
+            Proof::ShortLived(token) => {
+                call.count_login_write(token.claims.tenant())?;
+                LoginChange::Revoke(token.claims.clone()).into()
+            }
             Proof::Token(_) if call.binding().is_cluster_admin() => {
                 return Err(CallError::OwnLockout(
                     "it revokes a cluster admin's token; run `twinkeep access revoke-token` with another credential",
