@@ -92,7 +92,7 @@ enum Command {
     Whoami,
     /// Sign in with an AppRole or a JWT, and store the token in the context.
     Login(access::login::Login),
-    /// Revoke the token that you call with, and its child tokens.
+    /// Revoke the token of your login, and its child tokens.
     Logout,
     /// Create and manage keys.
     #[command(subcommand)]

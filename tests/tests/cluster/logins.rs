@@ -19,6 +19,17 @@ async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::
         "{own} context set own --endpoint {a1} --root callers/endpoint-root.pem"
     ))?;
 
+    cluster.succeeds(&admin("login-role describe auth/approle/role/billing"))?;
+    cluster.fails(&format!("{login} secret-id -o ./secret-id"), 2, "another --out")?;
+    cluster.fails(
+        &format!(
+            "{}; twinkeep --token-file stored logout",
+            admin("create-token billing -o stored")
+        ),
+        2,
+        "revoke-token",
+    )?;
+
     for revocation in [
         format!("{own} logout"),
         admin("secret-id revoke approle/billing $(jq -r .accessor secret.json)"),

@@ -142,7 +142,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              access grant` or `access put-policy`; in a development cluster add `--as admin`"
         }
         (Some(Error::Unauthenticated(_)), _) => {
-            "`twinkeep context show` shows the credential in use; an admin can replace it with `twinkeep access issue-certificate` or `access create-token`, or check a JWT with `access list-jwt-issuers`"
+            "`twinkeep context show` shows the credential in use; sign in again with `twinkeep login`, or an admin can replace it with `twinkeep access issue-certificate` or `access create-token`, or check a JWT with `access list-jwt-issuers`"
         }
         (Some(Error::CertificateRefused { .. }), _) => {
             "`twinkeep context show` shows which certificate, private key and root are used"

@@ -57,6 +57,18 @@ impl Login {
         };
         let out = named_file(Some(&path));
         out.map(check_writable).transpose()?;
+        let proof = self
+            .secret_id_file
+            .as_ref()
+            .or(self.jwt_file.as_ref())
+            .and_then(|file| file.canonicalize().ok());
+        if proof.is_some() && proof == path.canonicalize().ok() {
+            return Err(Usage(
+                "the token would replace the file that you sign in with; pass another --out"
+                    .to_owned(),
+            )
+            .into());
+        }
         let request = v1::LoginRequest {
             instance_id: self.instance.filter(|_| !self.cluster_wide).unwrap_or_default(),
             mount: self.mount.unwrap_or_default(),
@@ -91,7 +103,10 @@ fn token_context(context: &Context) -> anyhow::Result<String> {
 /// Revokes the token of the call.
 pub(crate) async fn logout(context: &Context) -> anyhow::Result<()> {
     let client = context.client()?;
-    let revoked = client.get_caller_identity(Default::default()).await?.credential_id;
+    // A stored token may be shared with applications.
+    let token = client.get_caller_identity(Default::default()).await?.login_token;
+    let problem = "only a token from a login can sign out; an admin revokes a stored one with `twinkeep access revoke-token`";
+    let revoked = token.ok_or_else(|| Usage(problem.to_owned()))?.id;
     let response = client.revoke_own_token(Default::default()).await?;
     show(context.format(), outcome!(response, Revoked { revoked }))
 }

@@ -100,6 +100,10 @@ fn mount_and_name(text: &str) -> Result<(String, String), &'static str> {
     let parts =
         text.trim().rsplit_once('/').filter(|(mount, name)| !mount.is_empty() && !name.is_empty());
     let (mount, name) = parts.ok_or("write MOUNT/NAME, as in approle/billing or jwt/ci")?;
+    // Vault's path of a role, which `migrate vault` prints.
+    let mount = mount
+        .strip_prefix("auth/")
+        .map_or(mount, |rest| rest.strip_suffix("/role").unwrap_or(rest));
     Ok((mount.to_owned(), name.to_owned()))
 }
 
