@@ -144,7 +144,7 @@ def check_bad_input(client):
         ("data/bad", {"data": "canary"}, "JSON object"),
         ("data/bad", {"data": {"a": "canary" * 11_000}}, "65536"),
         ("data/bad", {"data": {}, "options": {"cas": "x"}}, "cas"),
-        ("data/a b", {"data": {}}, "letters"),
+        ("data/a;b", {"data": {}}, "letters"),
         ("data/bad/", {"data": {}}, "end in"),
         ("metadata/bad", {"max_versions": 257}, "256"),
         ("metadata/bad", {"custom_metadata": {"a": "\n"}}, "control"),
