@@ -118,7 +118,8 @@ impl Bucket {
                 if !directory.is_dir() {
                     return Err(missing(&directory));
                 }
-                list.check_path(&path).map_err(text)
+                // The directory comes first, so that the error asks for it and not for one file.
+                list.check_path(&directory).and_then(|_| list.check_path(&path)).map_err(text)
             };
             tokio::task::spawn_blocking(check).await.map_err(text)??;
         }

@@ -18,8 +18,7 @@ fn name(cluster: u8, incarnation: u64, index: u64, saved_s: u64) -> Name {
     }
 }
 
-async fn directory() -> (TempDir, Writer, Bucket) {
-    let folder = tempfile::tempdir().unwrap();
+fn allowed(folder: &TempDir) -> (Access, Arc<Guard>) {
     let access = Access {
         url: BucketUrl::Directory(folder.path().to_owned()),
         access_key_id: String::new(),
@@ -31,8 +30,24 @@ async fn directory() -> (TempDir, Writer, Bucket) {
         directories: vec![folder.path().to_owned()],
         ..AllowList::default()
     });
+    (access, Arc::new(guard))
+}
+
+async fn directory() -> (TempDir, Writer, Bucket) {
+    let folder = tempfile::tempdir().unwrap();
+    let (access, guard) = allowed(&folder);
     let bucket = Bucket::open(&access).unwrap();
-    (folder, Writer::open(access, Arc::new(guard)).await.unwrap(), bucket)
+    (folder, Writer::open(access, guard).await.unwrap(), bucket)
+}
+
+#[tokio::test]
+async fn directory_that_left_the_allow_list_is_named_in_the_remedy() {
+    let folder = tempfile::tempdir().unwrap();
+    let (access, guard) = allowed(&folder);
+    let bucket = Bucket::with_guard(&access, Some(Arc::clone(&guard))).unwrap();
+    guard.set(AllowList::default());
+    let error = bucket.checked("log/1").await.unwrap_err().to_string();
+    assert!(error.contains(&format!("[{:?}]", folder.path())), "{error}");
 }
 
 fn pieces(bytes: &[u8]) -> impl Stream<Item = Result<Bytes, BucketError>> + Send {
