@@ -49,7 +49,7 @@ fn zone_down(facts: &Facts, zone: &str, nodes: &[&Node]) -> Finding {
             Remedy::from(action).see("incidents.md", "loss of a zone and the witness"),
         );
     }
-    text += &format!(". {up} of {all} voters are up, and writes need {majority}");
+    text += &format!(". Only {up} of {all} voters are up, and writes need {majority}");
     if matches!(&facts.mode, Mode::Degraded(missing) if missing == zone) {
         text += ". New writes are stored in only one zone";
     }

@@ -157,6 +157,12 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
 
     shell.succeeds(r#"sed -i '1a data-config.outbound.allow = ["127.0.0.1:9"]' prod.toml"#)?;
     shell.exits(BOOTSTRAP, 0, &["reloading [outbound]", "is ready"])?;
+    shell.succeeds("sed /outbound.directories/d prod.toml >edited.toml")?;
+    shell.exits(
+        "twinkeep cluster bootstrap edited.toml --out prod --apply-changes",
+        1,
+        &["could no longer back up"],
+    )?;
     shell.succeeds("sed -i /outbound.allow/d prod.toml")?;
     shell.exits(BOOTSTRAP, 7, &["take 127.0.0.1:9 off the allow-list of a1"])?;
     shell.exits(APPLY, 0, &["reloading [outbound]", "is ready"])?;

@@ -17,6 +17,7 @@ use super::prepare::Prepared;
 use crate::commands::audit::flush_before_removal;
 use crate::commands::cluster::admission::admit;
 use crate::commands::cluster::{problem, removal_advice};
+use crate::context::shell_word;
 use crate::service::deadline::SLOW_CALL;
 use crate::service::idempotent;
 use crate::service::status::from_leader;
@@ -231,7 +232,7 @@ pub(super) async fn wait_until_serving(
             !status.sealed,
             "it is sealed; {} share holders must each run `twinkeep unseal --socket {}/admin.sock` on it",
             host.cluster.unseal.threshold,
-            host.node.expand(&host.cluster.hosts.data_dir)
+            shell_word(&host.node.expand(&host.cluster.hosts.data_dir))
         );
         ensure!(status.leader_node_id != 0, "it has no leader");
         Ok(())

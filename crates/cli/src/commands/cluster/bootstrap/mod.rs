@@ -121,6 +121,7 @@ impl Bootstrap {
             setup::check_members(&nodes, &status.members)?;
         }
         let steps = membership::plan(&ops, &nodes, &status).await?;
+        reconfigure::check_backup(&nodes, &status)?;
         Box::pin(reconfigure::reload(&ops, &mut nodes, self.apply_changes, wait)).await?;
         let mut changes = pending_changes(&nodes, &steps, &status.members);
         if self.apply_changes {
