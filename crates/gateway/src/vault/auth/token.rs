@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1;
 
 use super::{now_ms, revoked, seconds};
@@ -98,10 +99,12 @@ pub(super) async fn renew(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
-    let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
-    // A login can return the JWT itself, and clients fail if they cannot end their session.
-    if identity.credential_type() == v1::CredentialType::Jwt {
-        return Ok(Reply::empty());
+    // An older cluster's login returns the JWT itself, and clients fail if they cannot end their session.
+    if call.client.operations().cluster_version() < Some(ClusterVersion::LOGINS) {
+        let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
+        if identity.credential_type() == v1::CredentialType::Jwt {
+            return Ok(Reply::empty());
+        }
     }
     Ok(revoked(call.rpc(v1::RevokeOwnTokenRequest::default()).await?.effective_everywhere))
 }
