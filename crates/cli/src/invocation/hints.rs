@@ -4,6 +4,10 @@ use twinkeep_client::Error;
 
 use super::Invocation;
 
+const NODES_DOWN: &str = "check the endpoints with `twinkeep context show`, and the nodes' logs on their \
+    hosts. Start a stopped node with `systemctl start twinkeepd`, its container, or your `twinkeep \
+    setup` command; start a development cluster with `twinkeep dev up`";
+
 impl Invocation {
     /// Returns a hint for a failed call.
     pub(crate) fn hint(&self, error: &Error) -> Option<String> {
@@ -17,6 +21,12 @@ impl Invocation {
                      `twinkeep{} context set {name} --instance INSTANCE`",
                     self.context.config_option()
                 ))
+            }
+            // The general hint recommends these commands.
+            Error::Unavailable { .. } | Error::DeadlineExceeded { .. }
+                if matches!(&*self.path.join(" "), "status" | "cluster status" | "doctor") =>
+            {
+                Some(NODES_DOWN.to_owned())
             }
             _ => None,
         }

@@ -35,6 +35,8 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         ("", "--address: give one of"),
         ("--address 192.0.2.1", "--address: give one of"),
         ("--address 127.0.1.1 --cidr 127.0.2.0/24", "--cidr: give a range"),
+        ("--address 127.0.1.1 --cidr 0.0.0.0/0", "another zone"),
+        ("--address 127.0.1.1 --context prod", "remove `--context prod`"),
         ("--address 127.0.1.1 --backup here", "--backup: give an absolute path"),
     ] {
         setup(flags, 2, &[phrase])?;
@@ -55,7 +57,19 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.exits("grep -rlIE 'tkshare1|AGE-SECRET-KEY' my*", 1, &[])?;
     shell.succeeds("twinkeep access revoke admin --role KEY_ADMIN --instance main")?;
 
+    shell.exits("twinkeep whoami", 0, &["main: the context's default"])?;
+    shell.succeeds("printf %064d 8 >twinkeep-unseal")?;
+    setup("", 1, &["restore the previous credential"])?;
+    shell.succeeds("printf %064d 7 >twinkeep-unseal; mkdir lost; mv my*/backup/* lost")?;
+    setup("", 1, &["is missing or incomplete"])?;
+    shell.succeeds("twinkeep backup schedule disable")?;
+    setup("--context admin --backup $PWD/'my kms/backup'", 0, &["is ready"])?;
+    setup("", 0, &["is ready"])?;
+
     shell.succeeds(KILL)?;
+    for command in ["status", "doctor"] {
+        shell.exits(&format!("twinkeep {command} --timeout 1s"), 5, &["Start a stopped node"])?;
+    }
     shell.succeeds("cp -a my* copy; ln -s my* link")?;
     shell.exits(&SETUP.replace("my kms", "copy"), 2, &["was set up at"])?;
     let linked = SETUP.replace("my kms", "link");

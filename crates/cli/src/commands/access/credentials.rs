@@ -106,7 +106,7 @@ impl Command {
                 let caller =
                     client.get_caller_identity(v1::GetCallerIdentityRequest::default()).await?;
                 instance_names::load(client, format).await;
-                show(format, &Identity::of(caller))
+                show(format, &Identity::of(caller, context.instance()))
             }
             Self::ListCertificates(filter) => {
                 show(format, &filter.list(client, v1::CredentialType::Certificate).await?)
@@ -386,12 +386,14 @@ struct Identity {
     source_address: String,
     grants: Vec<Grant>,
     policies: Vec<Holder>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context_instance: Option<String>,
     #[serde(flatten)]
     defaults: Defaults,
 }
 
 impl Identity {
-    fn of(response: v1::GetCallerIdentityResponse) -> Self {
+    fn of(response: v1::GetCallerIdentityResponse, context_instance: Option<String>) -> Self {
         Self {
             caller: response.caller,
             credential_type: v1::CredentialType::name(response.credential_type),
@@ -400,6 +402,7 @@ impl Identity {
             source_address: response.source_address,
             grants: response.grants.iter().map(Grant::of).collect(),
             policies: response.policies.into_iter().map(Holder::of).collect(),
+            context_instance,
             defaults: Defaults::of(response.default_instance_ids),
         }
     }
@@ -417,6 +420,9 @@ impl Show for Identity {
         self.policies
             .iter()
             .try_for_each(|policy| writeln!(out, "policy       {}", policy.describe()))?;
+        if let Some(name) = &self.context_instance {
+            writeln!(out, "instance     {name}: the context's default")?;
+        }
         self.defaults.table(out)
     }
 }

@@ -53,7 +53,7 @@ pub(super) struct Unseal {
     pub(super) shares: u32,
     pub(super) threshold: u32,
     from_peers: bool,
-    credential: Option<String>,
+    pub(super) credential: Option<String>,
     pub(super) create_credential: bool,
 }
 

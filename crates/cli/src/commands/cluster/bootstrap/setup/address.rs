@@ -53,6 +53,12 @@ impl Address {
         );
         let cidr = cidr.unwrap_or(subnet).trunc();
         ensure!(cidr.contains(&ip), Usage(format!("--cidr: give a range that contains {ip}")));
+        ensure!(
+            cidr.prefix_len() > 0,
+            Usage(format!(
+                "--cidr: {cidr} leaves no addresses for another zone; give the subnet's range"
+            ))
+        );
         for port in PORTS {
             TcpListener::bind((ip, port))
                 .with_context(|| format!("the node needs port {port} of {ip}"))?;

@@ -13,6 +13,7 @@ use super::{WAIT_MAX, ask};
 use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::snapshot::schedule::{TEST_CALL, test_and_set};
 use crate::ui::exit::Usage;
+use crate::ui::output::shown;
 
 pub(super) fn choose(
     given: Option<String>,
@@ -83,7 +84,11 @@ async fn rules(endpoint: &http::Uri) -> anyhow::Result<Vec<String>> {
 }
 
 /// Sets the schedule if a location is given. Returns the schedule's URL once the backup works.
-pub(super) async fn enable(ops: &Client, access: Option<Access>) -> anyhow::Result<String> {
+pub(super) async fn enable(
+    ops: &Client,
+    cluster_id: &str,
+    access: Option<Access>,
+) -> anyhow::Result<String> {
     if let Some(access) = access {
         eprintln!("enabling the backup");
         let request = v1::SetSnapshotScheduleRequest {
@@ -101,7 +106,19 @@ pub(super) async fn enable(ops: &Client, access: Option<Access>) -> anyhow::Resu
         let active = schedule.filter(|schedule| !schedule.paused);
         active.context("the backup is disabled or paused; run setup again with --backup")
     };
-    current().await?;
+    let schedule = current().await?;
+    // The node reports its last upload, even if the file has since been deleted.
+    if let (Ok(BucketUrl::Directory(path)), Some(last)) =
+        (schedule.bucket.parse(), schedule.last_success)
+    {
+        let path = path.join("snapshots").join(cluster_id).join(last.name);
+        ensure!(
+            path.metadata().is_ok_and(|file| file.len() == last.bytes),
+            "the newest snapshot, {}, is missing or incomplete; mount its disk, or start a new \
+             backup: run `twinkeep backup schedule disable`, then setup with --backup",
+            shown(&path)
+        );
+    }
     let works = async || {
         let schedule = current().await?;
         let awaits_snapshot = schedule.last_success.is_none()

@@ -13,6 +13,7 @@ use crate::commands::context::edit::Edit;
 use crate::context::file::{Config, File};
 use crate::context::{CallerFiles, Context, Endpoint};
 use crate::service::lookup;
+use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 pub(super) const INSTANCE: &str = "main";
@@ -71,8 +72,17 @@ fn unless_exists<T>(created: Result<T, Error>) -> Result<(), Error> {
     }
 }
 
-/// Refuses to replace a context of the same name that belongs to another cluster.
+/// Refuses options that select another cluster or caller, and a context of the same name that
+/// belongs to another cluster.
 pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()> {
+    let unused = context.options().replacen(&context.config_option(), "", 1);
+    ensure!(
+        unused.is_empty() || unused == format!(" --context {CONTEXT}"),
+        Usage(format!(
+            "setup always uses its own context, `{CONTEXT}`; remove `{}`, and unset $TWINKEEP_CONTEXT",
+            unused.trim()
+        ))
+    );
     let path = context.file_path()?;
     let is_ours = |config: &Config| {
         config.root.as_ref().is_some_and(|root| resolved(root).starts_with(resolved(out)))

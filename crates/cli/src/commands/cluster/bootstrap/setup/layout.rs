@@ -1,12 +1,13 @@
 //! Where this host keeps its files, and how its node runs: under systemd, or as a plain process.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use ring::digest::{SHA256, digest};
 use toml::Value;
 use twinkeep_pki::input;
 use twinkeep_pki::text::is_unsafe;
@@ -21,6 +22,7 @@ use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 const CREDENTIAL: &str = "twinkeep-unseal";
+const CREDENTIAL_DIGEST: &str = "credential.sha256";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -130,6 +132,34 @@ impl Layout {
             "the file must be outside the volume, whose keys it protects"
         );
         Ok(())
+    }
+
+    /// Fails if the credential was replaced after the node enrolled, which a running node does not
+    /// notice. The digest from the previous run identifies a credential that was only put back.
+    pub(super) fn check_enrolled(
+        &self,
+        cluster: &ClusterFile,
+        dir: &WorkDir,
+    ) -> anyhow::Result<()> {
+        let Some(name) = &cluster.unseal.credential else { return Ok(()) };
+        let path = match self.mode {
+            _ if cluster.unseal.create_credential => self.config.join(format!("{name}.cred")),
+            Mode::Systemd => return Ok(()),
+            _ => self.credentials.join(name),
+        };
+        let text = input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))?;
+        let current = hex::encode(digest(&SHA256, input::without_bom(&text).trim().as_bytes()));
+        let file = path.metadata()?;
+        let enrolled =
+            self.data.join("unseal-root-key").metadata().context("it is not enrolled")?;
+        ensure!(
+            (file.ctime(), file.ctime_nsec()) <= (enrolled.mtime(), enrolled.mtime_nsec())
+                || dir.read(CREDENTIAL_DIGEST)?.as_ref() == Some(&current),
+            "{} has changed; restore the previous credential, or restart the node and unseal it \
+             once with the shares",
+            shown(&path)
+        );
+        dir.write(&dir.path(CREDENTIAL_DIGEST), &current)
     }
 
     /// Refuses a copied or moved volume, whose files would start the node in the original directory.

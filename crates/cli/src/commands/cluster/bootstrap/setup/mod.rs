@@ -110,13 +110,16 @@ impl Setup {
 
         let ops = out.caller(OPS).client(endpoints(&cluster))?;
         let cluster_id = check_auto_unseal(&ops, own_node(&cluster)?).await?;
+        layout
+            .check_enrolled(&cluster, &dir)
+            .context("the node may stay sealed after a restart")?;
         let mut key = None;
         if !is_complete {
             let admin = out.caller(ADMIN).client(endpoints(&cluster))?;
             key = Some(first_use::create_key(&admin).await?);
             recovery::collect(&dir, &out, &admin).await?;
         }
-        let backup = backup::enable(&ops, access).await?;
+        let backup = backup::enable(&ops, &cluster_id, access).await?;
         let context_file =
             first_use::save_context(context, &out, endpoints(&cluster), is_complete)?;
         dir.write(&dir.path(COMPLETE), "")?;
