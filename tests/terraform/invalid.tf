@@ -45,7 +45,7 @@ resource "twinkeep_key" "from_a_file" {
 
 resource "twinkeep_secret" "name" {
   instance_id = "kst-00000000000000000000000000000000"
-  name        = "two words" # error: 1 to 192 letters
+  name        = "what?" # error: 1 to 192 bytes
   value       = "text"
 }
 

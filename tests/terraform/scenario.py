@@ -91,7 +91,8 @@ def changes_are_made_in_place(workspace):
     workspace.set(changed=True)
     workspace.plans(
         update="vpc.partner instance.software instance.hardware instance.external key.software key.spare "
-        f"key.transit alias.orders secret.text secret.binary default_instances.reports {POLICIES}"
+        f"key.transit alias.orders secret.text secret.binary default_instances.reports {POLICIES} "
+        "login_role.reports"
     )
     assert ids(workspace.apply("plan")) == before
     shell(f"{ADMIN} --output json instance describe shop", "2000", "apps-b", "partner", "2061-01-31")

@@ -29,6 +29,7 @@ const FILES: &str = r#"
 mkdir photos; echo cat >photos/cat.jpg; echo report >report.pdf; printf hunter2 >password.txt
 echo '{"username": "shop"}' >login.json
 echo '{"Version": "1", "Statement": [{"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"}]}' >policy.json
+echo 'path "secret/data/web/*" { capabilities = ["read"] }' >web.hcl
 printf '#!/bin/sh\necho "$DB_PASSWORD" >seen\n' >server; chmod +x server
 "#;
 

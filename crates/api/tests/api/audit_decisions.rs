@@ -63,6 +63,8 @@ async fn no_malformed_call_for_another_instance_is_recorded_as_allowed() {
     );
     assert_eq!(search, "INVALID_FIELD");
     called.insert("SearchAudit");
+    // A login ignores the credential of its call.
+    called.remove("Login");
 
     let mut records = node.recorded();
     records.retain(|record| record.principal.name.as_str() == "mallory");

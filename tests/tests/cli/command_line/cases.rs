@@ -146,7 +146,7 @@ pub(crate) const CASES: &[Case] = &[
     one("access login-role list", "--instance {instance} --as admin").refuses("--instance none --as admin", 4, "twinkeep instance list"),
     one("access secret-id create", "approle/{n} -o {folder}/sid-{n} --instance {instance} --as admin").refuses("approle/json --uses 0", 2, "--help"),
     one("access secret-id list", "approle/{n} --instance {instance} --as admin").refuses("approle/none --instance {instance} --as admin", 4, "login-role list"),
-    other("access secret-id revoke").refuses("approle/json x --instance {instance} --as admin", 2, "sid-"),
+    other("access secret-id revoke").refuses("approle/none x --instance {instance} --as admin", 4, "login-role list"),
     one("login", "--role-id {n} --secret-id-file {folder}/sid-{n} -o {folder}/login-{n}").refuses("--role-id json --secret-id-file {folder}/sid-json", 2, "--out"),
     one("access renew-token", "--token-file {folder}/login-{n}").refuses("--as admin", 2, "from a login"),
     one("access create-child-token", "--token-file {folder}/login-{n}").refuses("--as admin", 2, "only a token"),
