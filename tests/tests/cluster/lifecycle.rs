@@ -123,11 +123,13 @@ async fn deleted_material_leaves_every_file_of_every_node_including_those_that_w
     restart_with_clocks(&cluster, cluster.zone("a"))?;
     for node in cluster.nodes() {
         eventually(|| {
-            ensure!(
-                cluster.messages(node).contains("deleted key material was removed"),
-                "{} is not done",
-                node.name
-            );
+            let is_done = cluster.messages(node).contains("deleted key material was removed");
+            // In an idle cluster, the scrubbed snapshot can end at the same entry as the witness's own.
+            // The witness then fetches it only after three minutes.
+            if node.witness && !is_done {
+                cluster.succeeds("sleep 1; twinkeep key tag $KEY n=$RANDOM")?;
+            }
+            ensure!(is_done, "{} is not done", node.name);
             Ok(())
         })?;
         let found = files_with(&cluster.path(&node.name), &deleted);

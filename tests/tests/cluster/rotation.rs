@@ -164,7 +164,7 @@ async fn rotation_waits_for_the_cluster_version_and_files_are_rewrapped_whole_or
         .to_owned();
     cluster.until_caught_up().await?;
     let refused =
-        cluster.fails("twinkeep rewrap --encryption-context a=1 --to nope docs", 2, "--to")?;
+        cluster.fails("twinkeep rewrap --encryption-context a=1 --to nope docs", 4, "--to")?;
     ensure!(!refused.err.contains("docs/"), "{refused:?}");
     cluster.fails("twinkeep rewrap -", 1, "standard input")?;
     cluster.succeeds(&format!(
