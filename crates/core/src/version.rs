@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::LOGINS;
+    pub const NEWEST: Self = Self::APPROVALS;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -96,6 +96,10 @@ impl ClusterVersion {
     pub const LOGINS: Self = Self(24);
     /// Adds KV version 1, and the names, settings and policies that a migration from Vault keeps.
     pub const VAULT_MIGRATION: Self = Self(24);
+    /// Adds an AWS region for each instance, STS, and more forms of key policies and imports.
+    pub const AWS_APPLICATIONS: Self = Self(25);
+    /// Adds approval rules.
+    pub const APPROVALS: Self = Self(25);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
