@@ -3,8 +3,8 @@
 //! TLS handshakes, peer messages and membership entries are all checked against the roster, so it
 //! is kept in memory and reloaded whenever an applied entry changes a node record. A node that has
 //! applied nothing yet knows only the *pinned* nodes: those that its join response named over a
-//! trusted channel. A restarted node learns from other data nodes which nodes joined while it was
-//! down ([`Roster::pin`]).
+//! trusted channel. A node learns from other data nodes which nodes joined while it was down or
+//! unreachable ([`Roster::pin`]), because one of those may be the leader.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -571,9 +571,11 @@ impl Peer {
         let links = self.links.upgrade().ok_or(NoChannel::Stopping)?;
         let sent = Instant::now();
         let addresses = links.roster.addresses().announcement();
-        let call = client.hello(pb::HelloRequest { header: Some(header), addresses });
+        let node_records = Some(links.roster.records().len() as u64);
+        let call = client.hello(pb::HelloRequest { header: Some(header), addresses, node_records });
         let response = timeout(links.timing.connect, call).await??.into_inner();
         let (at, now_ms) = (Instant::now(), links.clock.unix_ms());
+        links.roster.pin(self.node, &wire::pins_in(response.pins)?);
         let travelled = u64::try_from((at - sent).as_millis() / 2).unwrap_or(u64::MAX);
         let theirs = response.unix_ms.saturating_add(travelled);
         let round_trip = self.round_trips.lock().add(at - sent);

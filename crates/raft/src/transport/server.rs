@@ -54,7 +54,11 @@ impl PeerServer {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    fn hello_response(&self) -> pb::HelloResponse {
+    fn hello_response(&self, request: &pb::HelloRequest) -> pb::HelloResponse {
+        let roster = &self.shared.roster;
+        let has_missed_a_join =
+            request.node_records.is_some_and(|count| count < roster.records().len() as u64);
+        let pins = if has_missed_a_join { roster.as_pins() } else { Vec::new() };
         let sealed = self.shared.signer.is_sealed();
         let machine = self.shared.machine.lock().map(wire::machine_out);
         let report = self.shared.report.lock().clone();
@@ -68,6 +72,7 @@ impl PeerServer {
             cluster_version_max: ClusterVersion::NEWEST.0,
             timing_profile: self.shared.config.timing.profile.to_string(),
             machine,
+            pins: pins.iter().map(wire::pin_out).collect(),
         })
     }
 }
@@ -119,7 +124,7 @@ impl PeerService for PeerServer {
         }
         // A learner also sends `Hello` to request a flush when a caller is waiting there.
         self.shared.links.flush(from);
-        Ok(Response::new(self.hello_response()))
+        Ok(Response::new(self.hello_response(&message)))
     }
 
     async fn request_vote(

@@ -75,14 +75,17 @@ async fn a_message_that_does_not_fit_its_certificate_is_refused() {
         (pb::Header { cluster_id: vec![1; 16].into(), ..header(5, to) }, Code::FailedPrecondition),
     ];
     for (header, code) in wrong {
-        let hello = pb::HelloRequest { header: Some(header.clone()), addresses: None };
+        let hello = pb::HelloRequest { header: Some(header.clone()), ..Default::default() };
         assert_eq!(client.hello(hello).await.unwrap_err().code(), code, "{header:?}");
         let request = pb::ProposeRequest { header: Some(header), batch: Bytes::new() };
         assert_eq!(client.propose(request).await.unwrap_err().code(), code);
     }
-    let nobody = pb::HelloRequest { header: None, addresses: None };
+    let nobody = pb::HelloRequest::default();
     assert_eq!(client.hello(nobody).await.unwrap_err().code(), Code::InvalidArgument);
-    client.hello(pb::HelloRequest { header: Some(header(5, to)), addresses: None }).await.unwrap();
+    client
+        .hello(pb::HelloRequest { header: Some(header(5, to)), ..Default::default() })
+        .await
+        .unwrap();
 }
 
 /// The port's TLS accepts a key that was admitted but has not joined, so that it can join.
@@ -95,7 +98,7 @@ async fn a_certificate_without_a_record_is_refused() {
     cluster.kill(to);
     cluster.start(to).await;
     let mut client = cluster.client(9, to);
-    let hello = pb::HelloRequest { header: Some(header(9, to)), addresses: None };
+    let hello = pb::HelloRequest { header: Some(header(9, to)), ..Default::default() };
     assert_eq!(client.hello(hello).await.unwrap_err().code(), Code::PermissionDenied);
     let request = pb::FetchSnapshotRequest { header: Some(header(9, to)), ..Default::default() };
     assert_eq!(client.fetch_snapshot(request).await.unwrap_err().code(), Code::PermissionDenied);

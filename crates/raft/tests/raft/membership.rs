@@ -99,6 +99,25 @@ async fn a_node_comes_back_to_voters_that_joined_while_it_was_away() {
     cluster.all_applied(index).await;
 }
 
+/// It has not restarted, so no boot handshake tells it the new leader's key.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_follows_a_leader_that_joined_during_a_partition() {
+    let mut cluster = Cluster::new(config());
+    cluster.bootstrap().await;
+    cluster.join(2, "a", NodeRole::Data).await;
+    cluster.wait_reconciled().await;
+    cluster.all_applied(cluster.tick(1).await).await;
+    cluster.wait_participating(2).await;
+    cluster.partitions.between(&[2], &[1, 3]);
+    cluster.join(3, "a", NodeRole::Data).await;
+    cluster.change_standings(&[(1, Standing::Learner), (3, Standing::Voter)]).await;
+    cluster.leader_among(&[3]).await;
+    let index = cluster.tick(3).await;
+    cluster.node(1).wait_applied(index, soon()).await.unwrap();
+    cluster.partitions.heal();
+    cluster.all_applied(index).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_replaced_in_one_change() {
     let mut cluster = Cluster::five(config()).await;
