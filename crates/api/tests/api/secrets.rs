@@ -405,3 +405,15 @@ async fn password_has_every_class_that_is_left_and_nothing_excluded() {
     let none = json!({"excludeLowercase": true, "excludeUppercase": true, "excludePunctuation": true, "excludeCharacters": "1"});
     node.fails("app", "GetRandomPassword", none, "INVALID_FIELD", "exclude less").await;
 }
+
+#[tokio::test]
+async fn linearizable_list_is_confirmed_and_needs_a_leader() {
+    let node = start().await;
+    let linearizable = json!({"linearizable": true});
+    let page = node.ok("app", "ListSecrets", linearizable.clone()).await;
+    assert_eq!(page["linearizable"], true);
+    assert_eq!(page["stateIndex"], node.control.applied_index().to_string());
+    node.control.lose_leader();
+    node.fails("app", "ListSecrets", linearizable, "NO_LEADER", "leader").await;
+    assert_eq!(node.ok("app", "ListSecrets", json!({})).await["secrets"][0]["name"], "db");
+}

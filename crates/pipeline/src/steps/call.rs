@@ -455,7 +455,7 @@ impl AdmittedCall {
 
     /// Tells whether the roles and policies that authorized the call still do, and its credential
     /// is not revoked.
-    pub(crate) fn roles_unchanged(&self) -> Result<bool, CallError> {
+    pub fn roles_unchanged(&self) -> Result<bool, CallError> {
         let records = self.records();
         if !self.authenticated.holds(records)? {
             return Ok(false);

@@ -45,6 +45,17 @@ impl Secrets {
         drop(call.wait_for_state(caught_up).await?);
         named.authorize(call)
     }
+
+    /// Waits until this node has every acknowledged write, and returns an index that covers them.
+    async fn catch_up(&self, call: &AdmittedCall) -> Result<u64, CallError> {
+        let control = self.changes.control();
+        control.catch_up(call.deadline()).await?;
+        // The caller's policies decide which secrets a list shows.
+        if !call.roles_unchanged()? {
+            return Err(CallError::ConcurrentChange);
+        }
+        Ok(control.applied_index())
+    }
 }
 
 impl Handle<op::GetSecretValue> for Secrets {
@@ -157,10 +168,14 @@ impl Handle<op::ListSecrets> for Secrets {
             request.name_prefix.as_str(),
         );
         check("name_prefix", prefix.len(), SecretName::LEN_MAX, "no name is longer")?;
-        if request.one_per_folder && request.order != 0 {
-            let hint = "give one of them";
-            return Err(Invalid::Both { one: "one_per_folder", other: "order", hint }.into());
+        for (one, is_set) in
+            [("one_per_folder", request.one_per_folder), ("linearizable", request.linearizable)]
+        {
+            if is_set && request.order != 0 {
+                return Err(Invalid::Both { one, other: "order", hint: "give one of them" }.into());
+            }
         }
+        let state_index = if request.linearizable { self.catch_up(call).await? } else { 0 };
         let instance =
             call.instance_for_secrets(field::optional("instance_id", &request.instance_id)?)?.id;
         let key: Option<KeyId> = field::optional("key_id", &request.key_id)?;
@@ -226,7 +241,8 @@ impl Handle<op::ListSecrets> for Secrets {
             secrets: page.shown,
             next_page_token: page.next_token,
             sorted,
-            state_index: 0,
+            linearizable: request.linearizable,
+            state_index,
         })
     }
 }
