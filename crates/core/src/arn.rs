@@ -1,15 +1,55 @@
 //! The names of instances and keys in the AWS KMS API (ADR 71).
 //!
-//! They are derived from ids and never stored here. Clients store them beside their ciphertexts, so
-//! the derivation must never change.
+//! They are derived from ids and the instance's region. Clients store them beside their ciphertexts,
+//! so the derivation must never change.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use crate::checked_text::checked_text;
 use crate::id::{InstanceId, KeyId, KeyVersionId};
+use crate::name::CallerName;
 
-/// The region of every ARN.
-pub const REGION: &str = "us-east-1";
+/// The region of an instance that was created without one.
+pub const DEFAULT_REGION: &str = "us-east-1";
+
+checked_text! {
+    /// The region in an instance's ARNs.
+    Region, region
+}
+
+impl Default for Region {
+    fn default() -> Self {
+        Self(DEFAULT_REGION.to_owned())
+    }
+}
+
+/// Tells whether a text has the form of a region in the partition `aws`. The check is strict
+/// because a typo in an instance's region cannot be corrected.
+#[must_use]
+pub fn is_region(text: &str) -> bool {
+    const DIRECTIONS: &str =
+        "east west central north south northeast northwest southeast southwest";
+    let Some((area, rest)) = text.split_once('-') else { return false };
+    let Some((direction, number)) = rest.split_once('-') else { return false };
+    matches!(area.as_bytes(), [b'a'..=b'z', b'a'..=b'z'])
+        && area != "cn"
+        && DIRECTIONS.split(' ').any(|known| known == direction)
+        && matches!(number.as_bytes(), [b'1'..=b'9'] | [b'1'..=b'9', b'0'..=b'9'])
+}
+
+fn region(text: &str) -> Result<String, &'static str> {
+    Some(text.to_ascii_lowercase()).filter(|text| is_region(text)).ok_or(
+        "give an AWS region such as us-east-1 or eu-west-1; those of other partitions, such as China and GovCloud, are not supported",
+    )
+}
+
+/// Returns the caller that the `PATH/NAME` of an IAM role stands for. As at AWS, the name alone
+/// identifies a role, whatever its case.
+#[must_use]
+pub fn role_name(path_and_name: &str) -> Option<CallerName> {
+    CallerName::parse(&path_and_name.rsplit('/').next()?.to_ascii_lowercase()).ok()
+}
 
 /// An instance's account number: 10^11 plus the first 39 bits of its id, which gives 12 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +82,8 @@ impl Account {
 
     /// Returns the ARN of a key.
     #[must_use]
-    pub fn key_arn(self, key: KeyId) -> String {
-        format!("arn:aws:kms:{REGION}:{self}:key/{}", KeyUuid::of(key))
+    pub fn key_arn(self, region: &str, key: KeyId) -> String {
+        format!("arn:aws:kms:{region}:{self}:key/{}", KeyUuid::of(key))
     }
 }
 
@@ -103,9 +143,19 @@ mod tests {
         ] {
             let instance = InstanceId::from_bytes([byte; 16]);
             let account = Account::of(instance);
-            assert_eq!(account.key_arn(KeyId::from_bytes([byte; 16])), arn);
+            assert_eq!(account.key_arn(DEFAULT_REGION, KeyId::from_bytes([byte; 16])), arn);
             assert_eq!(Account::parse(&account.to_string()), Some(account));
             assert!(account.instances().contains(&instance));
+        }
+    }
+
+    #[test]
+    fn mistyped_region_is_refused() {
+        assert_eq!(" AP-Southeast-2\r\n".parse::<Region>().unwrap().as_str(), "ap-southeast-2");
+        for text in
+            ["", "eu-west1", "eu-wset-1", "eu-west-1a", "eu-west-01", "cn-north-1", "us-gov-west-1"]
+        {
+            assert!(text.parse::<Region>().is_err(), "{text}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! New instances and keys, as several commands carry them.
 
+use crate::arn::Region;
 use crate::clock::UnixMs;
 use crate::freshness::WhenStale;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
@@ -27,6 +28,9 @@ pub struct CreateInstance {
     /// Whether its keys are used on a node whose state may be old, unless they say otherwise.
     #[n(4)]
     pub when_stale: Option<WhenStale>,
+    /// The region in its AWS ARNs. Needs cluster version 25.
+    #[n(5)]
+    pub aws_region: Option<Region>,
 }
 
 /// A new key.

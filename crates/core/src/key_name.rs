@@ -1,6 +1,6 @@
 //! The ways in which people name a key: by id, alias, ARN or the AWS KMS API's UUID.
 
-use crate::arn::{Account, KeyUuid, REGION};
+use crate::arn::{Account, KeyUuid, is_region};
 use crate::id::{InstanceId, KeyId};
 use crate::lifecycle::AliasName;
 
@@ -36,7 +36,7 @@ impl KeyName {
 
     fn parse_arn(text: &str) -> Option<Self> {
         match text.split(':').collect::<Vec<_>>()[..] {
-            ["arn", "aws", "kms", REGION, account, resource] => {
+            ["arn", "aws", "kms", region, account, resource] if is_region(region) => {
                 let account = Account::parse(account)?;
                 Some(match resource.strip_prefix("key/") {
                     Some(uuid) => Self::AwsKey(Some(account), KeyUuid::parse(uuid)?),

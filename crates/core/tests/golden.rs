@@ -581,7 +581,11 @@ fn cluster_and_access_commands_keep_their_encoding() {
         kind: InstanceKind::Software,
         sealed: sealed(),
         when_stale: Some(WhenStale::Grace { seconds: 60 }),
+        aws_region: None,
     };
+    let in_region =
+        CreateInstance { aws_region: Some("eu-west-1".parse().unwrap()), ..new_instance.clone() };
+    check("create-instance-in-region", &Command::CreateInstance(Box::new(in_region)));
     check("create-instance", &Command::CreateInstance(Box::new(new_instance)));
     let (public_key, when_stale) = (Some(vec![0x30]), Some(WhenStale::FailClosed));
     let key_pair = CreateKey { spec: KeySpec::EcP256, public_key, when_stale, ..new_key() };
@@ -859,6 +863,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         kind: InstanceKind::Software,
         sealed: sealed(),
         when_stale: None,
+        aws_region: None,
     };
     let changes = edits
         .map(|edit| InstanceChange::Edit { instance, edit, expected })
@@ -897,6 +902,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         release: Some(Release::Pending(8)),
         connection_revision: Some(expected),
         proxy: None,
+        aws_region: None,
         serves_xks: false,
         hsm_assignment: None,
     };

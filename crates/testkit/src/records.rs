@@ -98,6 +98,7 @@ pub fn create_instance(name: &str, id: InstanceId) -> Command {
         kind: InstanceKind::Software,
         sealed: sealed(RecordKind::InstanceKey, InstanceId::CLUSTER, record_key),
         when_stale: None,
+        aws_region: None,
     }))
 }
 

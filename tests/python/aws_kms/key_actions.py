@@ -59,7 +59,8 @@ def check_a_key_has_one_arn():
     for name in [KEY, KEY[-36:], alias, f"{prefix}:{alias}", os.environ["KEY"]]:
         has(metadata(name), Arn=KEY, KeyId=KEY[-36:])
         has(KMS.Encrypt(KeyId=name, Plaintext=b"x"), KeyId=KEY)
-    has(Kms(region_name="eu-central").Encrypt(KeyId=alias, Plaintext=b"x"), KeyId=KEY)
+    has(KMS.Encrypt(KeyId=alias, Plaintext=b"x"), KeyId=KEY)
+    fails("InvalidSignature", Kms(region_name="eu-central").Encrypt, KeyId=alias, Plaintext=b"x")
     missing = "1234abcd-12ab-44cd-86ef-1234567890ab"
     for name in [missing, f"{prefix}:key/{missing}", "alias/missing", "junk", KEY.replace("east", "west")]:
         fails("NotFound", KMS.DescribeKey, KeyId=name)

@@ -7,7 +7,7 @@ use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::arn::{Account, KeyUuid};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{KeyRecord, Origin, Record as _};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin, Record as _};
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::{Peer, home_instance};
 
@@ -45,6 +45,29 @@ impl Directory<'_> {
     #[must_use]
     pub fn instance_of_account(&self, account: Account) -> Option<InstanceId> {
         self.caches.records.instances().ok()?.with_account(account)
+    }
+
+    /// Returns the region in an instance's ARNs.
+    #[must_use]
+    pub fn aws_region(&self, instance: InstanceId) -> Option<String> {
+        Some(self.caches.records.instance(instance).ok()??.aws_region().to_owned())
+    }
+
+    /// Tells whether an instance, or with `None` any instance, serves clients that sign for a region.
+    /// Instances from before cluster version 25 have always accepted the cluster's region too.
+    pub fn serves_region(
+        &self,
+        instance: Option<InstanceId>,
+        region: &str,
+        is_cluster_region: impl Fn() -> bool,
+    ) -> Option<bool> {
+        let serves = |one: &InstanceRecord| {
+            one.aws_region() == region || one.settings.aws_region.is_none() && is_cluster_region()
+        };
+        Some(match instance {
+            Some(id) => serves(&*self.caches.records.instance(id).ok()??),
+            None => self.caches.records.instances().ok()?.iter().any(serves),
+        })
     }
 
     /// Finds the key with a UUID.

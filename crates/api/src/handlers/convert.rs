@@ -1,7 +1,6 @@
 //! Records as callers see them.
 
 use twinkeep_core::access as core_access;
-use twinkeep_core::arn::Account;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::instance::{Release, Settings};
 use twinkeep_core::lifecycle::{AliasName, Due, Task};
@@ -31,12 +30,16 @@ pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {
 }
 
 /// Returns a key as callers see it.
-pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
+pub(crate) fn key(
+    key: &KeyRecord,
+    primary: &KeyVersionRecord,
+    instance: &InstanceRecord,
+) -> v1::Key {
     let transit = key.lifecycle.transit;
     v1::Key {
         key_id: key.id.to_string(),
         instance_id: key.instance.to_string(),
-        aws_arn: Account::of(key.instance).key_arn(key.id),
+        aws_arn: instance.key_arn(key.id),
         spec: key.spec.to_wire(),
         usage: key.usage.to_wire(),
         state: key.state.to_wire(),
@@ -122,6 +125,7 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
     v1::Instance {
         instance_id: instance.id.to_string(),
         name: instance.name.to_string(),
+        aws_region: instance.aws_region().to_owned(),
         r#type: instance.kind.to_wire(),
         created_unix_ms: instance.created_ms,
         revision: instance.revision.get(),

@@ -76,7 +76,7 @@ async fn key_of_an_earlier_release_keeps_one_valid_arn_when_the_region_is_rename
     }
     let native = site.node.ok("app", "DescribeKey", json!({"keyId": id.to_string()})).await;
     assert_eq!(native["key"]["awsArn"], arn);
-    let search = json!({"instanceId": "main", "search": ACCOUNT.key_arn(new)});
+    let search = json!({"instanceId": "main", "search": ACCOUNT.key_arn("us-east-1", new)});
     assert_eq!(
         site.node.ok("admin", "ListKeys", search).await["keys"][0]["keyId"],
         new.to_string()
@@ -155,6 +155,8 @@ async fn additions_wait_for_cluster_version_19() {
         let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
         ClusterRecord { version: ClusterVersion::CONTINUOUS_BACKUP, ..cluster }.store(state);
     });
+    // Any entry makes the node read the version again.
+    site.node.bind("eve", &[on_instance(Role::KeyUser, MAIN)]);
     assert_eq!(site.aws("ListKeys", json!({})).await["__type"], "UnsupportedOperationException");
     assert_eq!(site.node.reason("app", "TagKey", tag).await, "QUOTA_EXCEEDED");
     for (rpc, request) in [

@@ -118,7 +118,7 @@ mod tests {
             let (key, instance) = (KeyId::from_bytes(key), InstanceId::from_bytes(instance));
             let account = Account::of(instance);
             for (arn, expected) in [
-                (account.key_arn(key), KeyName::AwsKey(Some(account), KeyUuid::of(key))),
+                (account.key_arn("eu-west-1", key), KeyName::AwsKey(Some(account), KeyUuid::of(key))),
                 (format!("acs:kms:eu:{instance}:key/{key}"), KeyName::Native(key.to_string())),
             ] {
                 prop_assert_eq!(KeyName::parse(&arn), Ok(expected));

@@ -64,7 +64,7 @@ impl Apply<'_> {
             when_stale: new.when_stale,
             hsm: None,
             reason: None,
-            settings,
+            settings: Settings { aws_region: new.aws_region, ..settings },
         };
         if cluster.version >= ClusterVersion::INSTANCES {
             KeyCount { instance: new.id, keys: 0 }.store(self.state);

@@ -82,8 +82,11 @@ impl Apply<'_> {
             .map_err(|_| Fault::new("an instance's id is not a valid name"))?;
         (instance.status, instance.hsm, instance.reason) =
             (InstanceStatus::Disconnected, None, None);
-        instance.settings =
-            Settings { release: Some(Release::Done(now_ms(self.state)?)), ..Settings::default() };
+        instance.settings = Settings {
+            release: Some(Release::Done(now_ms(self.state)?)),
+            aws_region: instance.settings.aws_region.take(),
+            ..Settings::default()
+        };
         Ok(())
     }
 }

@@ -186,8 +186,8 @@ impl<A: MinVersion, B: MinVersion> MinVersion for (A, B) {
 
 impl MinVersion for CreateInstance {
     fn min_version(&self) -> V {
-        let Self { id: _, name: _, kind, sealed, when_stale } = self;
-        highest!(kind, sealed, when_stale)
+        let Self { id: _, name: _, kind, sealed, when_stale, aws_region } = self;
+        highest!(kind, sealed, when_stale, aws_region.as_ref().map(|_| V::AWS_APPLICATIONS))
     }
 }
 

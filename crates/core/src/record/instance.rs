@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use crate::arn::{Account, DEFAULT_REGION, Region};
 use crate::clock::UnixMs;
 use crate::closed_set::closed_set;
 use crate::freshness::WhenStale;
-use crate::id::{InstanceId, InstanceKeyVersion, Revision};
+use crate::id::{InstanceId, InstanceKeyVersion, KeyId, Revision};
 use crate::name::{CallerName, InstanceName};
 use crate::record::Record;
 use crate::record::hsm::HsmCluster;
@@ -159,6 +160,18 @@ impl InstanceRecord {
     #[must_use]
     pub fn connected_proxy(&self) -> Option<&Proxy> {
         self.settings.proxy.as_deref().filter(|_| self.status == InstanceStatus::Connected)
+    }
+
+    /// Returns the region in its AWS ARNs.
+    #[must_use]
+    pub fn aws_region(&self) -> &str {
+        self.settings.aws_region.as_ref().map_or(DEFAULT_REGION, Region::as_str)
+    }
+
+    /// Returns the AWS ARN of one of its keys.
+    #[must_use]
+    pub fn key_arn(&self, key: KeyId) -> String {
+        Account::of(self.id).key_arn(self.aws_region(), key)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::arn::Region;
 use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::name::{VpcName, VswitchName, ZoneName};
@@ -44,6 +45,9 @@ pub struct Settings {
     /// as assigned.
     #[n(8)]
     pub hsm_assignment: Option<Box<Assignment>>,
+    /// The region in its AWS ARNs, which never changes; `None` if it predates cluster version 25.
+    #[n(9)]
+    pub aws_region: Option<Region>,
 }
 
 impl Settings {

@@ -9,7 +9,7 @@ use http::request::Parts;
 use ring::digest;
 use serde_json::Value;
 use twinkeep_api::{EncodedRpc, Operations, Rpc};
-use twinkeep_core::arn::{Account, REGION};
+use twinkeep_core::arn::Account;
 
 use super::error::{Code, Error, JSON, Reply, response};
 use super::key_name::{KeyName, Target};
@@ -20,6 +20,7 @@ use crate::client::{ActionCalls, CatchUp, Kind, Retries, decode, rpc_of};
 /// SDKs send the same random value with every attempt of a call.
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
 const KEY_NAME_BYTES_MAX: usize = 2048;
+const KEY_PARAMS: [&str; 4] = ["KeyId", "TargetKeyId", "SourceKeyId", "DestinationKeyId"];
 
 /// A supported action.
 #[derive(Debug)]
@@ -75,6 +76,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) async fn run(mut self) -> Result<Response, Error> {
+        self.check_region()?;
         let is_dry_run = self.params.flag("DryRun")?;
         self.signer.client =
             self.signer.client.with_details(is_dry_run.then(|| ("dry-run", "true".to_owned())));
@@ -94,6 +96,31 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// Refuses a client that is configured for another region than its account. It could encrypt, but
+    /// would later reject the ARNs in its own messages.
+    fn check_region(&self) -> Result<(), Error> {
+        let (directory, signed) = (self.operations().directory(), self.signer.region);
+        let key = KEY_PARAMS.iter().find_map(|param| self.params.text(param).ok()?);
+        // Clients call the region of an ARN, which may be another account's.
+        if key.and_then(|text| KeyName::parse(text)?.region) == Some(signed) {
+            return Ok(());
+        }
+        let serves = |instance| {
+            let is_cluster_region = || self.operations().region().as_deref() == Some(signed);
+            directory.serves_region(instance, signed, is_cluster_region) != Some(false)
+        };
+        let home = self.signer.home().map(|home| home.instance);
+        // A ciphertext may be another account's too.
+        if serves(home) || key.is_none() && self.action.name == "Decrypt" && serves(None) {
+            return Ok(());
+        }
+        let region = home.and_then(|home| directory.aws_region(home));
+        Err(Code::SIGNATURE.with(format!(
+"Credential should be scoped to a valid region: set AWS_REGION and AWS_DEFAULT_REGION, or the client's region, to {}",
+region.as_deref().unwrap_or("the region in the key's ARN")
+)))
+    }
+
     async fn on_current_state(&self) -> Reply {
         let attempt = || (self.action.run)(self, &self.params);
         let may_be_stale = |error: &Error| {
@@ -110,7 +137,7 @@ impl<'a> Session<'a> {
             return error;
         }
         let home = self.signer.home().filter(|home| home.describes_keys).map(|home| home.instance);
-        let is_missing = |name: &KeyName| {
+        let is_missing = |name: &KeyName<'_>| {
             let found =
                 self.operations().directory().locate_key(&name.to_native(self.operations()), home);
             if error.code == Code::NOT_FOUND {
@@ -123,7 +150,7 @@ impl<'a> Session<'a> {
         };
         let params: &[&str] = match self.action.name {
             "DeleteAlias" => &["AliasName"],
-            _ => &["KeyId", "TargetKeyId", "SourceKeyId", "DestinationKeyId"],
+            _ => &KEY_PARAMS,
         };
         let mut texts = params.iter().filter_map(|param| self.params.text(param).ok()?);
         match texts.find(|text| KeyName::parse(text).as_ref().is_some_and(is_missing)) {
@@ -131,7 +158,15 @@ impl<'a> Session<'a> {
             Some(text) if !self.operations().is_fresh() => Code::UNAVAILABLE.with(format!(
                 "this node has lost contact with the leader and does not know {text}; call another node"
             )),
-            Some(text) => Code::NOT_FOUND.with(format!("{text} does not exist in this account")),
+            Some(text) => {
+                let named = KeyName::parse(text).and_then(|name| name.region);
+                let own = home.and_then(|home| self.operations().directory().aws_region(home));
+                let hint = own
+                    .filter(|own| named.is_some_and(|named| named != own))
+                    .map(|own| format!(", whose ARNs have the region {own}"))
+                    .unwrap_or_default();
+                Code::NOT_FOUND.with(format!("{text} does not exist in this account{hint}"))
+            }
             None => error,
         }
     }
@@ -156,23 +191,32 @@ impl<'a> Session<'a> {
         Ok(name.to_native(self.operations()))
     }
 
-    fn key_name(&self, param: &str) -> Result<KeyName, Error> {
+    fn key_name(&self, param: &str) -> Result<KeyName<'_>, Error> {
         let text = self.params.required(param)?;
         if !(1..=KEY_NAME_BYTES_MAX).contains(&text.len()) {
             return Err(invalid(param, format!("1 to {KEY_NAME_BYTES_MAX} bytes long")));
         }
         KeyName::parse(text).ok_or_else(|| {
             Code::NOT_FOUND.with(format!(
-                "{param} names no key; give a UUID, alias/NAME, or an ARN in {REGION} as DescribeKey returns it"
+                "{param} names no key; give a UUID, alias/NAME, or an ARN as DescribeKey returns it"
             ))
         })
     }
 
     /// Returns the ARN of a key id in an RPC's response.
     pub(super) fn arn(&self, key_id: &str) -> Result<String, Error> {
-        let found = self.operations().directory().locate_key(key_id, None);
-        let (instance, key) = found.ok_or_else(|| Code::INTERNAL.with("the key cannot be read"))?;
-        Ok(Account::of(instance).key_arn(key))
+        let directory = self.operations().directory();
+        let arn = directory.locate_key(key_id, None).and_then(|(instance, key)| {
+            Some(Account::of(instance).key_arn(&directory.aws_region(instance)?, key))
+        });
+        arn.ok_or_else(|| Code::INTERNAL.with("the key cannot be read"))
+    }
+
+    /// Returns the region of an instance id in an RPC's response.
+    pub(super) fn region_of(&self, instance_id: &str) -> Result<String, Error> {
+        let region =
+            instance_id.parse().ok().and_then(|id| self.operations().directory().aws_region(id));
+        region.ok_or_else(|| Code::INTERNAL.with("the instance cannot be read"))
     }
 
     pub(super) async fn rpc<R: Rpc<Response: Default>>(

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use twinkeep_api::{Home, Operations};
-use twinkeep_core::arn::REGION;
 use twinkeep_core::name::CallerName;
 use twinkeep_pipeline::Principal;
 use twinkeep_pki::ConnectInfo;
@@ -27,6 +26,8 @@ const UNKNOWN: Refusal = (Code::UNKNOWN_CLIENT, "the AccessKey does not exist or
 pub(super) struct Signer<'a> {
     pub(super) client: LocalClient<'a>,
     pub(super) name: CallerName,
+    /// The region that the client is configured for. It can be any text.
+    pub(super) region: &'a str,
 }
 
 impl Signer<'_> {
@@ -39,7 +40,7 @@ impl Signer<'_> {
 /// Verifies a request for an action. A refusal is audited as a call of `rpc`.
 pub(super) async fn verify<'a>(
     operations: &'a Operations,
-    head: &Parts,
+    head: &'a Parts,
     body: &[u8],
     service: &str,
     (action, rpc): (&str, &str),
@@ -52,11 +53,11 @@ pub(super) async fn verify<'a>(
             .with_details([("aws-action", action.to_owned())])
     };
     match authenticate(operations, head, body, service) {
-        Ok((name, principal)) => {
+        Ok((name, principal, region)) => {
             if let Some(connection) = head.extensions.get::<ConnectInfo>() {
                 connection.keep_for(KEEP_SIGNED_CONNECTION);
             }
-            Ok(Signer { client: client(principal), name })
+            Ok(Signer { client: client(principal), name, region })
         }
         Err((Code::UNAVAILABLE, why)) => Err(Code::UNAVAILABLE.with(why)),
         Err((code, why)) => {
@@ -74,7 +75,7 @@ pub(super) async fn verify<'a>(
 pub(super) fn note_unsupported(operations: &Operations, head: &Parts, body: &[u8], service: &str) {
     audit::note(head, |notes| notes.is_unsupported = true);
     note_key(operations, head, body);
-    if let Ok((_, principal)) = authenticate(operations, head, body, service) {
+    if let Ok((_, principal, _)) = authenticate(operations, head, body, service) {
         signer_as(principal, head);
     }
 }
@@ -97,12 +98,12 @@ pub(super) fn note_key(operations: &Operations, head: &Parts, body: &[u8]) {
     });
 }
 
-fn authenticate(
+fn authenticate<'a>(
     operations: &Operations,
-    head: &Parts,
+    head: &'a Parts,
     body: &[u8],
     service: &str,
-) -> Result<(CallerName, Principal), Refusal> {
+) -> Result<(CallerName, Principal, &'a str), Refusal> {
     if !head.headers.contains_key(AUTHORIZATION) {
         return Err((Code::UNSIGNED, "sign the request with an AccessKey"));
     }
@@ -111,12 +112,6 @@ fn authenticate(
     if head.headers.contains_key(TARGET) && !claim.covers(TARGET) {
         return Err((Code::INCOMPLETE_SIGNATURE, "the signature must cover x-amz-target"));
     }
-    if claim.region != REGION && operations.region().as_deref() != Some(claim.region) {
-        return Err((
-            Code::SIGNATURE,
-            "Credential should be scoped to a valid region: us-east-1, or the cluster's region",
-        ));
-    }
     let mut exists = false;
     let principal = operations.directory().authenticate(&claim.access_key_id, |secret| {
         exists = true;
@@ -124,7 +119,7 @@ fn authenticate(
     });
     match principal {
         Some(Principal::AccessKey(signed)) => {
-            Ok((signed.caller().clone(), Principal::AccessKey(signed)))
+            Ok((signed.caller().clone(), Principal::AccessKey(signed), claim.region))
         }
         Some(_) if exists => Err((
             Code::SIGNATURE,

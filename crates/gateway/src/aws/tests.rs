@@ -40,8 +40,8 @@ proptest! {
     #[test]
     fn key_has_one_arn(instance: [u8; 16], key: [u8; 16], at in 0..75_usize, text in "[0-9a-fA-F:/+-]{0,2}") {
         let (account, key) = (Account::of(InstanceId::from_bytes(instance)), KeyId::from_bytes(key));
-        let name = Some(KeyName { account: Some(account), target: Target::Uuid(KeyUuid::of(key)) });
-        let arn = account.key_arn(key);
+        let name = Some(KeyName { account: Some(account), region: Some("eu-west-1"), target: Target::Uuid(KeyUuid::of(key)) });
+        let arn = account.key_arn("eu-west-1", key);
         prop_assert_eq!(&KeyName::parse(&arn), &name);
         let changed = [&arn[..at], &text, &arn[at + 1..]].concat();
         prop_assert_eq!(KeyName::parse(&changed) == name, changed == arn);

@@ -5,7 +5,6 @@
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_core::arn::Account;
-use twinkeep_core::id::KeyId;
 use twinkeep_core::policy::{Glob, Policy};
 use twinkeep_pki::input::without_bom;
 use twinkeep_pki::json::check_unique_keys;
@@ -85,17 +84,17 @@ pub fn default_document(account: Account) -> Value {
     })
 }
 
-/// Parses a key's policy, in AWS's format or in Twinkeep's. `key` is `None` for a key that does not
+/// Parses a key's policy, in AWS's format or in Twinkeep's. `arn` is `None` for a key that does not
 /// exist yet.
 ///
 /// # Errors
 /// The place and kind of the first mistake, safe to print.
-pub fn parse(text: &str, account: Account, key: Option<KeyId>) -> Result<Policy, String> {
+pub fn parse(text: &str, account: Account, arn: Option<&str>) -> Result<Policy, String> {
     let text = without_bom(text);
     let json = (text.len() <= BYTES_MAX).then(|| serde_json::from_str::<Value>(text).ok());
     match json.flatten() {
         Some(json) if VERSIONS.iter().any(|version| json["Version"] == *version) => {
-            translate(text, json, account, key).map_err(policy_document::printable)
+            translate(text, json, account, arn).map_err(policy_document::printable)
         }
         _ => policy_document::parse(text, Kind::Key),
     }
@@ -105,7 +104,7 @@ fn translate(
     text: &str,
     mut json: Value,
     account: Account,
-    key: Option<KeyId>,
+    arn: Option<&str>,
 ) -> Result<Policy, String> {
     check_unique_keys(text.as_bytes(), str::to_owned).map_err(|error| error.to_string())?;
     if let Some(single @ Value::Object(_)) = json.get_mut("Statement") {
@@ -118,7 +117,7 @@ fn translate(
     }
     let (mut statements, mut defers_to_roles) = (Vec::new(), false);
     for (index, statement) in document.statement.into_iter().enumerate() {
-        let (written, allows_account) = self::statement(statement, account, key)
+        let (written, allows_account) = self::statement(statement, account, arn)
             .map_err(|problem| format!("Statement[{index}].{problem}"))?;
         statements.push(written);
         defers_to_roles |= allows_account;
@@ -137,10 +136,9 @@ fn translate(
 fn statement(
     Statement { sid, effect, principal, action, resource, condition }: Statement,
     account: Account,
-    key: Option<KeyId>,
+    arn: Option<&str>,
 ) -> Result<(Written, bool), String> {
-    let arn = key.map(|key| account.key_arn(key));
-    if !resource.0.iter().all(|text| text == "*" || Some(text) == arn.as_ref()) {
+    if !resource.0.iter().all(|text| text == "*" || Some(text.as_str()) == arn) {
         return Err("Resource: write \"*\" or this key's ARN".to_owned());
     }
     let (mut callers, has_account) = principals(&principal, account)?;

@@ -10,6 +10,7 @@ mod warnings;
 
 use std::sync::Arc;
 
+use twinkeep_core::arn::Region;
 use twinkeep_core::command::{Command, CreateInstance};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::InstanceId;
@@ -81,6 +82,8 @@ impl Handle<op::CreateInstance> for Instances {
         let name = new_name(&request.name)?;
         let kind = InstanceKind::required("type", request.r#type)?;
         let when_stale = field::when_stale(request.when_stale.as_ref())?;
+        let region =
+            field::optional::<Region>("aws_region", &request.aws_region)?.unwrap_or_default();
         call.on_cluster()?;
         if kind == InstanceKind::Hardware {
             self.changes.cluster_from(ClusterVersion::HARDWARE)?;
@@ -96,7 +99,7 @@ impl Handle<op::CreateInstance> for Instances {
                     subscription,
                     self.ports.clock.unix_ms(),
                 )?;
-                let new = self.new_instance(name, kind, when_stale)?;
+                let new = self.new_instance(name, kind, when_stale, region)?;
                 let command = match request.no_enable || terms != Terms::default() {
                     true => InstanceChange::Create { new, awaits_enable: request.no_enable, terms }
                         .into(),
@@ -162,11 +165,17 @@ impl Instances {
         name: InstanceName,
         kind: InstanceKind,
         when_stale: Option<WhenStale>,
+        region: Region,
     ) -> Result<CreateInstance, CallError> {
+        let aws_region = match self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS) {
+            Ok(_) => Some(region),
+            Err(_) if region == Region::default() => None,
+            Err(error) => return Err(error),
+        };
         let mut bytes = [0; 16];
         random::fill(&mut bytes)?;
         let id = InstanceId::from_bytes(bytes);
         let sealed = self.changes.vault().seal_instance_key(&*self.changes.control().view(), id)?;
-        Ok(CreateInstance { id, name, kind, sealed, when_stale })
+        Ok(CreateInstance { id, name, kind, sealed, when_stale, aws_region })
     }
 }

@@ -187,7 +187,7 @@ impl Keys {
             return Ok((shown(call, &key)?, reached));
         }
         let version = KeyVersionRecord { created_ms: key.created_ms, ..version };
-        Ok((convert::key(&key, &version), reached))
+        Ok((convert::key(&key, &version, &*call.records().instance_of(&key)?), reached))
     }
 
     fn new_key(

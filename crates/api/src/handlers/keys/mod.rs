@@ -70,5 +70,5 @@ impl Handle<op::DescribeKey> for Keys {
 
 /// Returns a key that this node has applied, as callers see it.
 fn shown(call: &AdmittedCall, key: &KeyRecord) -> Result<v1::Key, CallError> {
-    Ok(convert::key(key, &*call.records().primary(key)?))
+    Ok(convert::key(key, &*call.records().primary(key)?, &*call.records().instance_of(key)?))
 }

@@ -153,9 +153,16 @@ fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     v1::Policy { target: Some(shown_target(place)), document }
 }
 
+/// Returns the AWS ARN of a policy's key.
+fn key_arn(call: &AdmittedCall, place: &PolicyLocation) -> Result<Option<String>, CallError> {
+    let Target::Key(key) = place.target else { return Ok(None) };
+    Ok(call.records().instance(place.scope)?.map(|instance| instance.key_arn(key)))
+}
+
 /// Parses a document, or expands a template.
 fn content(
     place: &PolicyLocation,
+    arn: Option<&str>,
     document: &str,
     template: &str,
     resources: &[String],
@@ -172,7 +179,7 @@ fn content(
             template.is_empty() && resources.is_empty() && principals.is_empty(),
         ) {
             (false, true) => field::parse_with("document", document, |text| match place.target {
-                Target::Key(key) => aws_policy::parse(text, Account::of(place.scope), Some(key)),
+                Target::Key(_) => aws_policy::parse(text, Account::of(place.scope), arn),
                 _ => policy_document::parse(text, kind),
             })?,
             (true, false) => field::parse_with("template", template, |name| {
@@ -203,7 +210,8 @@ impl Handle<op::PutPolicy> for Policies {
     ) -> Result<v1::PutPolicyResponse, CallError> {
         let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
-        let policy = content(&place, document, template, resources, principals)?;
+        let arn = key_arn(call, &place)?;
+        let policy = content(&place, arn.as_deref(), document, template, resources, principals)?;
         let token = self.changes.token(call, request)?;
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;

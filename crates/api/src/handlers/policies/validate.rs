@@ -63,7 +63,8 @@ impl Handle<op::ValidatePolicy> for Policies {
         let v1::ValidatePolicyRequest { document, template, resources, principals, .. } = request;
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
         let mut response = v1::ValidatePolicyResponse::default();
-        match content(&place, document, template, resources, principals) {
+        let arn = super::key_arn(call, &place)?;
+        match content(&place, arn.as_deref(), document, template, resources, principals) {
             Ok(policy) => {
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();

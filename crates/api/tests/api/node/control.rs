@@ -141,6 +141,7 @@ impl MemoryControl {
             kind: InstanceKind::Software,
             sealed: vault.seal_instance_key(&*self.view(), id).unwrap(),
             when_stale: None,
+            aws_region: None,
         };
         let done = self.apply(Some("admin"), Command::CreateInstance(Box::new(command)));
         assert!(matches!(done.outcome, Outcome::Applied(_)), "{done:?}");

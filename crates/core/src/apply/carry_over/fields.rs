@@ -121,6 +121,7 @@ compared! {
         // Compared in `review.rs`, because `None` stands for the record's revision.
         connection_revision: ignored,
         terms: other "quotas or term",
+        aws_region: other "AWS region",
         placement: optional,
         properties: nested,
     }

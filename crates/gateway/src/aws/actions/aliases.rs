@@ -1,7 +1,6 @@
 //! Aliases.
 
 use serde_json::json;
-use twinkeep_core::arn::REGION;
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_proto::v1;
 
@@ -47,13 +46,15 @@ pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
     let out = rpc!(session, ListAliasesRequest { key_id, page_size, page_token })?;
     let entry = |alias: &v1::Alias| {
         let (account, name) = (account(&alias.instance_id), &alias.alias);
-        json!({
+        let region = session.region_of(&alias.instance_id)?;
+        Ok(json!({
             "AliasName": name,
-            "AliasArn": format!("arn:aws:kms:{REGION}:{account}:{name}"),
+            "AliasArn": format!("arn:aws:kms:{region}:{account}:{name}"),
             "TargetKeyId": uuid(&alias.key_id),
             "CreationDate": time(alias.created_unix_ms),
             "LastUpdatedDate": time(alias.updated_unix_ms),
-        })
+        }))
     };
-    Ok(page("Aliases", out.aliases.iter().map(entry), &out.next_page_token))
+    let entries = out.aliases.iter().map(entry).collect::<Result<Vec<_>, Error>>()?;
+    Ok(page("Aliases", entries.into_iter(), &out.next_page_token))
 }

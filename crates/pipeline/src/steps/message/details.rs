@@ -190,6 +190,7 @@ impl AuditFields {
             self.detail("name", name);
         }
         self.choice("type", request.r#type().as_str_name(), "INSTANCE_TYPE_");
+        self.parsed::<twinkeep_core::arn::Region>("aws-region", &request.aws_region);
         if request.no_enable {
             self.detail("action", "no-enable");
         }
