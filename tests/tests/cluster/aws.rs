@@ -16,12 +16,17 @@ struct Clients {
 impl Clients {
     /// Returns `None` outside the private network. The programs are paths in the tools' directory.
     async fn start(programs: &[&str]) -> anyhow::Result<Option<Self>> {
+        Self::start_in("us-east-1", programs).await
+    }
+
+    /// As [`Self::start`], with the instance and the clients in a region.
+    async fn start_in(region: &str, programs: &[&str]) -> anyhow::Result<Option<Self>> {
         let tools = tools()?.display().to_string();
         let paths: Vec<_> = programs.iter().map(|path| format!("'{tools}'/{path}")).collect();
         if !in_private_network(&paths.iter().map(String::as_str).collect::<Vec<_>>())? {
             return Ok(None);
         }
-        let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
+        let cluster = Cluster::small_with(&["--sdk-credentials", "--aws-region", region]).await?;
         cluster.until_caught_up().await?;
         let arn =
             cluster.succeeds("ln -s . .dev; twinkeep key describe $KEY | grep -o 'arn:aws:.*'")?;

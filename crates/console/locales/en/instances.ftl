@@ -13,6 +13,8 @@ INSTANCE_STATE_RELEASED = Deleted
 
 ## List
 
+instances-aws-region = AWS region
+instances-aws-region-hint = The region that your AWS KMS clients are configured for. It is part of each key's ARN, and cannot be changed later.
 instances-summary = Each instance has its own keys, secrets, quotas and network rules.
 instances-software = Software Key Management
 instances-hardware = Hardware Key Management

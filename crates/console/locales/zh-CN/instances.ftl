@@ -15,6 +15,8 @@ INSTANCE_STATE_RELEASED = 已删除
 
 ## List
 
+instances-aws-region = AWS 区域
+instances-aws-region-hint = AWS KMS 客户端所配置的区域。它是每个密钥 ARN 的一部分，创建后无法更改。
 instances-summary = 每个实例都有独立的密钥、凭据、配额和网络规则。
 instances-software = 软件密钥管理
 instances-hardware = 硬件密钥管理

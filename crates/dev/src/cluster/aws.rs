@@ -10,7 +10,6 @@ use crate::layout::Layout;
 pub(super) const ENV_FILE: &str = "aws/env";
 /// The first caller's roles are cluster-wide, but an AWS caller belongs to one account.
 const CALLER: &str = "aws-app";
-const REGION: &str = "us-east-1";
 
 /// Writes the credentials unless they exist.
 pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
@@ -31,8 +30,8 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
     let variables = [
         ("ENDPOINT_URL", format!("https://{endpoint}")),
         ("CA_BUNDLE", layout.path("callers/endpoint-root.pem").display().to_string()),
-        ("REGION", REGION.to_owned()),
-        ("DEFAULT_REGION", REGION.to_owned()),
+        ("REGION", layout.aws_region()),
+        ("DEFAULT_REGION", layout.aws_region()),
         ("ACCESS_KEY_ID", created.access_key.unwrap_or_default().access_key_id),
         ("SECRET_ACCESS_KEY", created.secret_access_key),
         // Clients would send along the token of a real AWS login in the same shell.

@@ -34,6 +34,7 @@ pub(super) fn reload(layout: &Layout) -> anyhow::Result<()> {
 }
 
 async fn find_or_create(
+    layout: &Layout,
     admin: &Client,
     name: &str,
     kind: v1::InstanceType,
@@ -45,6 +46,7 @@ async fn find_or_create(
         .create_instance(v1::CreateInstanceRequest {
             name: name.to_owned(),
             r#type: kind.into(),
+            aws_region: layout.aws_region(),
             ..Default::default()
         })
         .await?;
@@ -54,8 +56,8 @@ async fn find_or_create(
 /// Creates both instances and connects them. Returns the external instance's id and that of a new key at its proxy.
 pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<(String, String)> {
     progress("enabling the XKS proxy and connecting an external instance");
-    let manager = find_or_create(admin, KEY_MANAGER, v1::InstanceType::Software).await?;
-    let instance_id = find_or_create(admin, INSTANCE, v1::InstanceType::External).await?;
+    let manager = find_or_create(layout, admin, KEY_MANAGER, v1::InstanceType::Software).await?;
+    let instance_id = find_or_create(layout, admin, INSTANCE, v1::InstanceType::External).await?;
     let app = setup_client(layout, CALLER)?;
     app.require_state_index(admin.state_index());
     let key = app

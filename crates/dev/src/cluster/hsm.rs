@@ -42,7 +42,12 @@ pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<
     if instance.is_none() {
         let (name, r#type) = (INSTANCE.to_owned(), v1::InstanceType::Hardware.into());
         instance = admin
-            .create_instance(v1::CreateInstanceRequest { name, r#type, ..Default::default() })
+            .create_instance(v1::CreateInstanceRequest {
+                name,
+                r#type,
+                aws_region: layout.aws_region(),
+                ..Default::default()
+            })
             .await?
             .instance;
     }

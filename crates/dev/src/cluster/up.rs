@@ -34,6 +34,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     let backend = settings.backend;
     if let Some(mut layout) = Layout::load(home)?.filter(|layout| layout.path("ready").exists()) {
         layout.check_topology(&settings)?;
+        layout.check_aws_region(&settings)?;
         let adds_external = backend == Backend::External && !layout.has_external();
         if adds_external {
             layout.zone("b").context("--backend external needs two zones")?;
@@ -266,11 +267,12 @@ struct Seeded {
     state_index: u64,
 }
 
-async fn software_instance(admin: &Client) -> anyhow::Result<String> {
+async fn software_instance(layout: &Layout, admin: &Client) -> anyhow::Result<String> {
     let instance = admin
         .create_instance(v1::CreateInstanceRequest {
             name: "main".to_owned(),
             r#type: v1::InstanceType::Software.into(),
+            aws_region: layout.aws_region(),
             ..v1::CreateInstanceRequest::default()
         })
         .await
@@ -281,7 +283,7 @@ async fn software_instance(admin: &Client) -> anyhow::Result<String> {
 /// Creates the first instance and the first key.
 async fn seed(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::Result<Seeded> {
     let (instance_id, external_key_id) = match backend {
-        Backend::Software => (software_instance(admin).await?, String::new()),
+        Backend::Software => (software_instance(layout, admin).await?, String::new()),
         Backend::Hsm => (hsm::instance(layout, admin).await?, String::new()),
         Backend::External => external::instance(layout, admin).await?,
     };

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use twinkeep_cli_base::system::backup::keep_copy;
 use twinkeep_cli_base::ui::duration;
 use twinkeep_cli_base::ui::output::replace;
+use twinkeep_core::arn::{DEFAULT_REGION, Region};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::text::from_toml;
 
@@ -83,6 +84,11 @@ pub(crate) struct Settings {
     #[arg(value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_lifetime_days: Option<u32>,
+    /// The AWS region of the first instance. Default: us-east-1. New clusters only.
+    #[arg(long, value_name = "REGION")]
+    #[arg(value_parser = |text: &str| text.parse::<Region>().map(|region| region.to_string()))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    aws_region: Option<String>,
     /// Cluster version, as in `init`. New clusters only.
     #[arg(long, hide = true, default_value_t = 0)]
     #[serde(default)]
@@ -124,6 +130,7 @@ impl Default for Settings {
             freshness_lease_ms: 5_000,
             timing_profile: None,
             ca_lifetime_days: None,
+            aws_region: None,
             cluster_version: 0,
             fail_back_after_ms: 30_000,
             namespaces: None,
@@ -367,6 +374,22 @@ impl Layout {
     /// Returns the length of the cluster's freshness leases, in milliseconds.
     pub(crate) fn freshness_lease_ms(&self) -> u32 {
         self.settings.freshness_lease_ms
+    }
+
+    /// Returns the AWS region of the instances that `dev up` creates.
+    pub(crate) fn aws_region(&self) -> String {
+        self.settings.aws_region.as_deref().unwrap_or(DEFAULT_REGION).to_owned()
+    }
+
+    /// Refuses a flag that asks for another region than an existing cluster has.
+    pub(crate) fn check_aws_region(&self, asked: &Settings) -> anyhow::Result<()> {
+        let has = self.aws_region();
+        anyhow::ensure!(
+            asked.aws_region.as_ref().is_none_or(|asked| *asked == has),
+            "--aws-region: this cluster's first instance is in {has}; omit the flag, or create a \
+             cluster in another directory (--home)"
+        );
+        Ok(())
     }
 
     /// Returns the lifetime of the first CAs; 0 for the default.

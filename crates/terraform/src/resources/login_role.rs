@@ -17,7 +17,9 @@ use crate::model::value::{Value, object};
 pub(super) struct LoginRole;
 
 /// Accepts only the spelling that the cluster returns.
-fn exact<T: std::str::FromStr<Err: ToString> + ToString>(text: &str) -> Result<(), String> {
+pub(super) fn exact<T: std::str::FromStr<Err: ToString> + ToString>(
+    text: &str,
+) -> Result<(), String> {
     let stored = text.parse::<T>().map_err(|error| error.to_string())?.to_string();
     if stored == text { Ok(()) } else { Err(format!("write it as `{stored}`")) }
 }

@@ -9,6 +9,7 @@ mod view;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::v1;
+use twinkeep_core::arn::{DEFAULT_REGION, Region};
 
 use self::terms::Terms;
 use self::view::{Described, Instances, NO_INSTANCE};
@@ -28,6 +29,9 @@ pub(crate) enum Instance {
         /// Key storage: SOFTWARE, HARDWARE (see `instance hsm connect`) or EXTERNAL (see `instance external connect`).
         #[arg(long = "type", value_parser = v1::InstanceType::parse, default_value = "SOFTWARE")]
         kind: v1::InstanceType,
+        /// The region of its AWS clients, which is part of its ARNs. It cannot be changed later.
+        #[arg(long, value_name = "REGION", default_value = DEFAULT_REGION)]
+        aws_region: Region,
         #[command(flatten)]
         when_stale: WhenStale,
         /// Do not serve until `instance enable` places the instance in a VPC.
@@ -64,10 +68,11 @@ impl Instance {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, format) = (context.client()?, context.format());
         match self {
-            Self::Create { name, kind, when_stale, no_enable, terms } => {
+            Self::Create { name, kind, aws_region, when_stale, no_enable, terms } => {
                 let request = v1::CreateInstanceRequest {
                     name,
                     r#type: kind.into(),
+                    aws_region: aws_region.to_string(),
                     when_stale: when_stale.chosen(),
                     no_enable,
                     specification: terms.specification(),
@@ -81,6 +86,11 @@ impl Instance {
                     instance.state() != v1::InstanceState::Unspecified
                         || !(no_enable || terms.is_given()),
                     "a node with older software created {} without these settings; finish the upgrade, then use `instance upgrade`",
+                    instance.instance_id
+                );
+                ensure!(
+                    !instance.aws_region.is_empty() || aws_region == Region::default(),
+                    "a node with older software created {} in {DEFAULT_REGION}; release it, finish the upgrade, and create another",
                     instance.instance_id
                 );
                 show(format, &Instances::of(&[instance], Some(response.durability)))

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::arn::{Account, Region};
 
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named as _;
@@ -47,6 +48,8 @@ struct View {
     release: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     xks_proxy_path: Option<String>,
+    aws_region: String,
+    aws_account: Option<String>,
 }
 
 /// `None` is no limit, or a usage that is not measured.
@@ -99,6 +102,8 @@ impl View {
             deletion_protection: instance.deletion_protection,
             xks_proxy_path: Some(instance.xks_proxy_path.clone()).filter(|path| !path.is_empty()),
             release: optional_time(instance.release_unix_ms),
+            aws_region: instance.aws_region.parse::<Region>().unwrap_or_default().to_string(),
+            aws_account: instance.instance_id.parse().ok().map(|id| Account::of(id).to_string()),
         }
     }
 
@@ -251,6 +256,8 @@ impl Show for Described {
             None => {}
         }
         line("region", region)?;
+        line("AWS region", &view.aws_region)?;
+        view.aws_account.iter().try_for_each(|account| line("AWS account", account))?;
         for Zone { zone, vswitch, addresses, nodes, healthy_nodes } in zones {
             let reserved =
                 if addresses.is_empty() { "no address".to_owned() } else { addresses.join(" ") };

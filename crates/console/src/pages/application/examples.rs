@@ -34,6 +34,12 @@ struct Example<'a> {
     https: &'a str,
 }
 
+impl Example<'_> {
+    fn aws_region(&self) -> &str {
+        self.key.aws_arn.split(':').nth(3).unwrap_or_default()
+    }
+}
+
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let caller: CallerName = r.query.raw("caller").parse().map_err(|_| Problem::no_page())?;
     let (clients, access_key_id) = match r.query.raw("credential") {

@@ -88,6 +88,7 @@ fn basics(
         (t!("endpoint"), endpoint),
         (t!("status"), status(instance)),
         (t!("instances-region"), &described.region),
+        (t!("instances-aws-region"), &instance.aws_region),
         (t!("created"), time(instance.created_unix_ms)),
         (t!("instances-subscription-left"), remaining(instance)),
         (t!("instances-end"), date(instance.expires_unix_ms)),

@@ -64,6 +64,9 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 .required()
                 .reasons(&[ErrorReason::AlreadyExists]),
             Field::radios("type", t!("instances-storage"), &types).value(type_name(kind)),
+            Field::text("aws_region", t!("instances-aws-region"))
+                .hint(t!("instances-aws-region-hint"))
+                .value(twinkeep_core::arn::DEFAULT_REGION),
             Field::check("restrict", t!("instances-restrict"), false)
                 .hint(t!("instances-restrict-hint")),
         ]);
@@ -71,6 +74,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
         let request = v1::CreateInstanceRequest {
             name: r.form.text("name"),
             r#type: type_named(r.form.raw("type")).into(),
+            aws_region: r.form.text("aws_region"),
             no_enable: r.form.has("restrict"),
             specification: Some(specification(&r.form, Default::default())?),
             expires_unix_ms: r.form.unix_ms("expires_unix_ms")?,

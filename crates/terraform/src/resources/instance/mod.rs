@@ -8,6 +8,7 @@ mod settings;
 use anyhow::{Context as _, Result, ensure};
 use twinkeep_client::Error;
 use twinkeep_client::v1::{self, InstanceState, InstanceStatus, InstanceType};
+use twinkeep_core::arn::Region;
 
 use super::fields::{self, COUNT_MAX, Named as _};
 use super::{Resource, checks, created, found};
@@ -30,6 +31,13 @@ impl Resource for Instance {
                 .default("SOFTWARE")
                 .check(InstanceType::check)
                 .forces_replacement(),
+            optional(
+                "aws_region",
+                Text,
+                "The region in its AWS ARNs; `us-east-1` by default. It cannot be changed.",
+            )
+            .check(super::login_role::exact::<Region>)
+            .mode(Mode::Inherited),
             optional("vpc", Text, "The VPC to enable it in. Without one, it serves every network.")
                 .check(checks::name),
             optional("vswitches", Set, "One vSwitch of `vpc` in each data zone.")
@@ -103,6 +111,14 @@ impl Resource for Instance {
             change.old["vpc"].is_empty() || !change.new["vpc"].is_null(),
             "an enabled instance can move to another VPC but cannot leave it; set vpc and vswitches"
         );
+        // A replacement would release every key.
+        let [old, new] =
+            [change.old, change.new].map(|side| side["aws_region"].as_str().parse::<Region>());
+        let old = old.unwrap_or_default();
+        ensure!(
+            new.ok().is_none_or(|new| new == old),
+            "aws_region is part of every ARN and stays {old}; create another instance for another region"
+        );
         fields::keep_stale_grace(change)
     }
 
@@ -114,6 +130,7 @@ impl Resource for Instance {
         let request = v1::CreateInstanceRequest {
             name: wanted["name"].string(),
             r#type: InstanceType::number(wanted["type"].as_str()),
+            aws_region: wanted["aws_region"].string(),
             no_enable: wanted["vpc"].is_set(),
             specification: Some(settings::specification(wanted)),
             expires_unix_ms: time::parse(wanted["expires_at"].as_str()).unwrap_or_default(),
@@ -228,6 +245,7 @@ pub(crate) fn attributes(response: v1::DescribeInstanceResponse) -> Value {
         associated_vpcs: settings::other_vpcs(&instance),
         id: instance.instance_id,
         name: instance.name,
+        aws_region: instance.aws_region.parse::<Region>().unwrap_or_default().to_string(),
         vpc: instance.vpc,
         qps: quotas.qps,
         max_keys: quotas.keys,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use twinkeep_client::v1::{self, Role};
 use twinkeep_client::{Client, Error};
+use twinkeep_core::arn::{DEFAULT_REGION, Region};
 
 use super::super::ADMIN;
 use super::super::output_dir::OutputDir;
@@ -13,19 +14,57 @@ use crate::commands::context::edit::Edit;
 use crate::context::file::{Config, File};
 use crate::context::{CallerFiles, Context, Endpoint};
 use crate::service::lookup;
+use crate::system::work_dir::WorkDir;
 use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 pub(super) const INSTANCE: &str = "main";
 pub(super) const CONTEXT: &str = "admin";
 const KEY: &str = "alias/first";
+/// Holds the chosen region, for a run that continues after an error.
+const REGION_FILE: &str = "aws-region";
+
+/// Returns the instance's AWS region: that of an earlier run, of the flag, or from the terminal.
+pub(super) fn choose_region(
+    given: Option<Region>,
+    dir: &WorkDir,
+    is_complete: bool,
+) -> anyhow::Result<Region> {
+    let saved = dir.read(REGION_FILE)?.and_then(|text| text.parse::<Region>().ok());
+    if let Some(saved) = saved.or_else(|| is_complete.then(Region::default)) {
+        ensure!(
+            given.is_none_or(|given| given == saved),
+            Usage(format!(
+                "--aws-region: the instance {INSTANCE} has the region {saved}; omit the flag, and add an instance with `twinkeep instance create --aws-region`"
+            ))
+        );
+        return Ok(saved);
+    }
+    let region = given.map_or_else(ask_region, Ok)?;
+    dir.write(&dir.path(REGION_FILE), region.as_str())?;
+    Ok(region)
+}
+
+fn ask_region() -> anyhow::Result<Region> {
+    let question = "AWS region of your applications, if they use AWS KMS (permanent)";
+    loop {
+        match super::ask(question, Some(DEFAULT_REGION.to_owned()))?
+            .unwrap_or_default()
+            .parse::<Region>()
+        {
+            Ok(region) => return Ok(region),
+            Err(remedy) => eprintln!("{remedy}"),
+        }
+    }
+}
 
 /// Creates the instance and the key unless they exist, gives the admin access, and returns the key's alias.
-pub(super) async fn create_key(admin: &Client) -> anyhow::Result<&'static str> {
+pub(super) async fn create_key(admin: &Client, region: &Region) -> anyhow::Result<&'static str> {
     eprintln!("creating the instance {INSTANCE} and the key {KEY}");
     let request = v1::CreateInstanceRequest {
         name: INSTANCE.to_owned(),
         r#type: v1::InstanceType::Software.into(),
+        aws_region: region.to_string(),
         ..Default::default()
     };
     unless_exists(admin.create_instance(request).await).context("cannot create the instance")?;

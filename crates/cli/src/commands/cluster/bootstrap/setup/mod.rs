@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::arn::Region;
 use twinkeep_delivery::Access;
 
 use self::address::Address;
@@ -47,8 +48,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Set up this host as a production cluster of one node, with a backup and a first key.
 ///
-/// On a terminal, asks for the address and the backup's location. Run it again to continue after an
-/// error, or to change the backup. To add nodes later, edit the cluster file that it writes.
+/// On a terminal, asks for the address, the backup's location and the AWS region. Run it again to
+/// continue after an error, or to change the backup. To add nodes later, edit the cluster file that
+/// it writes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Setup {
     /// The IP address or host name that callers connect to. Default: this host's private IPv4
@@ -64,6 +66,10 @@ pub(crate) struct Setup {
     bucket: Option<String>,
     #[command(flatten)]
     credential: Credential,
+    /// The region that applications written for AWS KMS are configured for. It is part of the first
+    /// instance's ARNs, and cannot be changed later. Default: us-east-1.
+    #[arg(long, value_name = "REGION")]
+    aws_region: Option<Region>,
     /// Keep all files in this directory, and run the node as the current user, without systemd. The
     /// unseal credential is then `twinkeep-unseal` in $CREDENTIALS_DIRECTORY or /run/secrets.
     #[arg(long, value_name = "FOLDER")]
@@ -89,6 +95,7 @@ impl Setup {
         first_use::check_context(context, &layout.setup.join(OUTPUT))?;
         let dir = layout.open()?;
         let (cluster, access) = self.write_cluster_file(&layout, &dir).await?;
+        let region = first_use::choose_region(self.aws_region.clone(), &dir, is_complete)?;
 
         if layout.has_node() {
             layout.start(&cluster)?;
@@ -116,7 +123,7 @@ impl Setup {
         let mut key = None;
         if !is_complete {
             let admin = out.caller(ADMIN).client(endpoints(&cluster))?;
-            key = Some(first_use::create_key(&admin).await?);
+            key = Some(first_use::create_key(&admin, &region).await?);
             recovery::collect(&dir, &out, &admin).await?;
         }
         let backup = backup::enable(&ops, &cluster_id, access).await?;
