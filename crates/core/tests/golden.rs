@@ -1965,6 +1965,18 @@ fn secret_rotation_keeps_its_encoding() {
 }
 
 #[test]
+fn aws_conditions() {
+    use twinkeep_core::policy::{Glob, Test, Values};
+
+    let (other, unlike) =
+        (Values::OtherThan(vec!["a".into()]), Values::Unlike(vec![Glob::new("b")]));
+    check(
+        "aws-conditions",
+        &(Test::ContextKeys(Values::Any), Test::Caller(vec![Glob::new("c")]), other, unlike),
+    );
+}
+
+#[test]
 fn vault_acl() {
     use twinkeep_core::policy::{Capability, Test, VaultAcl};
 

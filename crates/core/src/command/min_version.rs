@@ -127,7 +127,7 @@ by_variant! {
     Scope { Cluster | Instance | Key => FIRST, }
     Effect { Allow | Deny => SECRETS, }
     Target { Caller | Key | Secret => SECRETS, }
-    Values { Equals | Like => SECRETS, }
+    Values { Equals | Like => SECRETS, OtherThan | Unlike | Any => AWS_APPLICATIONS, }
     ResourceKind { All | Keys | Key | Alias | Secret => SECRETS,
         Transit => ACCESS_RULES, }
     CredentialId { Certificate | Token => SECRETS, }
@@ -487,6 +487,8 @@ impl MinVersion for Condition {
             Test::Source(_) => V::SECRETS,
             Test::Destination(_) => V::ACCESS_RULES,
             Test::Vault(_) => V::VAULT_MIGRATION,
+            Test::ContextKeys(values) => highest!(V::AWS_APPLICATIONS, values),
+            Test::Caller(_) => V::AWS_APPLICATIONS,
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use super::condition::Names;
 use super::{
     CallerPolicy, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
-    Test, Values, VaultRequest,
+    Test, VaultRequest,
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
@@ -90,14 +91,13 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn tag(self, name: &str) -> Option<&'a str> {
-        let tags = match self {
-            Self::Key(key) => &key.lifecycle.tags,
-            Self::Secret(secret) => &secret.tags,
-            Self::NewSecret(.., tags) => tags,
-            Self::Cluster | Self::Instance(_) | Self::KeyName { .. } => return None,
-        };
-        tags.get(name).map(|value| value.as_str())
+    pub(super) const fn tags(self) -> Option<&'a Tags> {
+        match self {
+            Self::Key(key) => Some(&key.lifecycle.tags),
+            Self::Secret(secret) => Some(&secret.tags),
+            Self::NewSecret(.., tags) => Some(tags),
+            Self::Cluster | Self::Instance(_) | Self::KeyName { .. } => None,
+        }
     }
 }
 
@@ -238,10 +238,8 @@ impl<'a> Request<'a> {
             }
         }
         if let Some((holder, policy)) = subject.policy().filter(|_| has_resource) {
-            let names_caller = |statement: &Statement| {
-                counts(statement)
-                    && statement.principals.iter().any(|name| name.matches(binding.caller.as_str()))
-            };
+            let names_caller =
+                |statement: &Statement| counts(statement) && statement.names(&binding.caller);
             request.apply(holder, policy, names_caller, &mut decision);
         }
         decision
@@ -267,7 +265,8 @@ impl<'a> Request<'a> {
                 && statement.resources.iter().any(|resource| self.is_on(resource, statement.effect))
                 && names_caller(statement)
                 && statement.conditions.iter().all(|one| {
-                    self.assumes(one, statement.effect).unwrap_or_else(|| self.meets(one))
+                    self.assumes(one, statement.effect)
+                        .unwrap_or_else(|| self.meets(one, statement.effect, Names::of(policy)))
                 })
             {
                 *first = Some(Matched { holder, number: index + 1, statement });
@@ -299,28 +298,6 @@ impl<'a> Request<'a> {
             _ => false,
         };
         is_kind && (pattern.instance.is_none() || pattern.instance == self.subject.instance())
-    }
-
-    fn meets(&self, condition: &Condition) -> bool {
-        let is_among = |text: Option<&str>, values: &Values| {
-            text.is_some_and(|text| match values {
-                Values::Equals(texts) => texts.iter().any(|value| value == text),
-                Values::Like(globs) => globs.iter().any(|glob| glob.matches(text)),
-            })
-        };
-        condition.negated
-            != match &condition.test {
-                Test::Tag(name, values) => is_among(self.subject.tag(name), values),
-                Test::Context(name, values) => {
-                    let pair = self.context.iter().find(|(key, _)| *key == name.as_bytes());
-                    is_among(pair.and_then(|(_, value)| std::str::from_utf8(value).ok()), values)
-                }
-                Test::Destination(ids) => self.destination.is_some_and(|id| ids.contains(&id)),
-                Test::Vault(acl) => acl.allows(self),
-                Test::Source(ranges) => self
-                    .source
-                    .is_some_and(|address| ranges.iter().any(|range| range.contains(address))),
-            }
     }
 }
 
@@ -396,13 +373,13 @@ fn is_guarded(permission: Permission, version: ClusterVersion) -> bool {
 
 /// Tells whether a statement's resources and tag conditions match. Conditions on the call are
 /// assumed to hold.
-pub(super) fn may_match(statement: &Statement, subject: Subject<'_>) -> bool {
+pub(super) fn may_match(statement: &Statement, subject: Subject<'_>, names: Names) -> bool {
     let request = Request::new(Permission::Decrypt, subject, None);
     statement.resources.iter().any(|pattern| request.is_on(pattern, statement.effect))
-        && statement
-            .conditions
-            .iter()
-            .all(|condition| !matches!(condition.test, Test::Tag(..)) || request.meets(condition))
+        && statement.conditions.iter().all(|condition| {
+            !matches!(condition.test, Test::Tag(..))
+                || request.meets(condition, statement.effect, names)
+        })
 }
 
 impl Binding {
@@ -419,7 +396,7 @@ impl Binding {
         let resource = before.resource();
         let class = if matches!(before, Subject::Key(_)) { Class::Key } else { Class::Secret };
         // `scope` is what a caller must administer to replace the statement's policy.
-        let gains = |scope: Resource, statement: &Statement, permissions: &PermissionSet| {
+        let gains = |scope: Resource, statement: &Statement, permissions: &PermissionSet, names| {
             let is_exempt = |on: Resource| {
                 if version < ClusterVersion::TENANTS {
                     self.allows(Permission::PutPolicy, resource)
@@ -432,7 +409,9 @@ impl Binding {
                     && permission.class() == class
                     && is_guarded(*permission, version)
             });
-            match (statement.effect, may_match(statement, before), may_match(statement, after)) {
+            let (matched, matches) =
+                (may_match(statement, before, names), may_match(statement, after, names));
+            match (statement.effect, matched, matches) {
                 (Effect::Allow, true, true) => {
                     let mut gained =
                         statement.vault_acls().flat_map(|acl| acl.gained(before, after));
@@ -453,13 +432,21 @@ impl Binding {
                 id if Some(id) == before.instance() => Resource::Instance(id),
                 _ => return false,
             };
-            attached.policy.compiled().any(|(statement, set)| gains(scope, statement, set))
+            attached
+                .policy
+                .compiled()
+                .any(|(statement, set)| gains(scope, statement, set, Names::Exact))
         });
         by_own_policy
             || before.policy().is_some_and(|(_, policy)| {
+                // Nodes of an older release apply the same command, and must agree.
+                let names = if version < ClusterVersion::AWS_APPLICATIONS {
+                    Names::Exact
+                } else {
+                    Names::of(policy)
+                };
                 policy.compiled().any(|(statement, set)| {
-                    statement.principals.iter().any(|name| name.matches(self.caller.as_str()))
-                        && gains(resource, statement, set)
+                    statement.names(&self.caller) && gains(resource, statement, set, names)
                 })
             })
     }
@@ -502,7 +489,7 @@ impl Binding {
             .any(|(statement, permissions)| {
                 statement.effect == Effect::Deny
                     && permissions.contains(Permission::PutPolicy)
-                    && may_match(statement, Subject::Cluster)
+                    && may_match(statement, Subject::Cluster, Names::Exact)
             });
         self.allows(Permission::PutPolicy, resource) && !is_denied
     }

@@ -5,6 +5,7 @@
 //! is a new revision of that record.
 
 mod change;
+mod condition;
 mod decide;
 mod labels;
 mod location;

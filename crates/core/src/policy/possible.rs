@@ -1,5 +1,6 @@
 //! Evaluates policies for a call whose address, encryption context and destination are unknown.
 
+use super::condition::Names;
 use super::decide::may_match;
 use super::{Condition, Effect, Request, Subject, Test};
 use crate::access::Permission;
@@ -45,8 +46,8 @@ impl Request<'_> {
     pub(super) fn assumes(&self, condition: &Condition, effect: Effect) -> Option<bool> {
         let favored = self.favors?;
         let varies = match condition.test {
-            Test::Tag(..) | Test::Vault(_) => false,
-            Test::Context(..) => self.permission.takes_context(),
+            Test::Tag(..) | Test::Vault(_) | Test::Caller(_) => false,
+            Test::Context(..) | Test::ContextKeys(_) => self.permission.takes_context(),
             Test::Source(_) => true,
             Test::Destination(_) => self.permission == Permission::ReEncrypt,
         };
@@ -64,6 +65,8 @@ impl Binding {
             .iter()
             .filter(|one| one.scope == InstanceId::CLUSTER || Some(one.scope) == subject.instance())
             .flat_map(|one| one.policy.statements())
-            .any(|statement| statement.effect == Effect::Allow && may_match(statement, subject))
+            .any(|statement| {
+                statement.effect == Effect::Allow && may_match(statement, subject, Names::Exact)
+            })
     }
 }

@@ -134,6 +134,17 @@ impl Statement {
         Permission::ALL.iter().copied().filter(|one| applies(one) || is_included(one)).collect()
     }
 
+    /// Tells whether its principals, and its conditions on the caller, match a caller.
+    #[must_use]
+    pub fn names(&self, caller: &CallerName) -> bool {
+        let is_among = |names: &[Glob]| names.iter().any(|name| name.matches(caller.as_str()));
+        is_among(&self.principals)
+            && self.conditions.iter().all(|condition| match &condition.test {
+                Test::Caller(names) => is_among(names) != condition.negated,
+                _ => true,
+            })
+    }
+
     /// Returns the path rules among its conditions.
     pub fn vault_acls(&self) -> impl Iterator<Item = &VaultAcl> {
         self.conditions.iter().filter_map(|condition| match &condition.test {
@@ -185,6 +196,12 @@ pub enum Test {
     /// Vault's path rules. Needs cluster version 24.
     #[n(5)]
     Vault(#[n(0)] VaultAcl),
+    /// Each key of the encryption context. Needs cluster version 25.
+    #[n(6)]
+    ContextKeys(#[n(0)] Values),
+    /// The caller's name, in a key's policy. Needs cluster version 25.
+    #[n(7)]
+    Caller(#[n(0)] Vec<Glob>),
 }
 
 /// The values that a text is compared with.
@@ -196,4 +213,13 @@ pub enum Values {
     /// Patterns.
     #[n(2)]
     Like(#[n(0)] Vec<Glob>),
+    /// All texts but these. Needs cluster version 25.
+    #[n(3)]
+    OtherThan(#[n(0)] Vec<String>),
+    /// The texts that match none of these patterns. Needs cluster version 25.
+    #[n(4)]
+    Unlike(#[n(0)] Vec<Glob>),
+    /// All texts. Needs cluster version 25.
+    #[n(5)]
+    Any,
 }

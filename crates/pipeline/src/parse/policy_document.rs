@@ -36,6 +36,7 @@ const VALUE_BYTES_MAX: usize = 300;
 
 pub(super) const TAG: &str = "kms:tag/";
 pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
+pub(super) const CONTEXT_KEYS: &str = "kms:EncryptionContextKeys";
 pub(super) const SOURCE: &str = "acs:SourceIp";
 const DESTINATION: &str = "kms:DestinationInstance";
 /// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are capabilities.
@@ -533,15 +534,15 @@ pub fn render_statement(statement: &Statement) -> Value {
     let mut conditions = Map::new();
     for Condition { test, negated } in &statement.conditions {
         let not = if *negated { "Not" } else { "" };
-        let of = |key: String, values: &Values| match values {
-            Values::Equals(texts) => (format!("String{not}Equals"), key, json!(texts)),
-            Values::Like(globs) => {
-                (format!("String{not}Like"), key, globs.iter().map(Glob::as_str).collect())
-            }
+        let of = |key: String, values: &Values| {
+            let (operator, values) = render_values(values, *negated, key == CONTEXT_KEYS);
+            (operator, key, values)
         };
         let (operator, key, values) = match test {
             Test::Tag(name, values) => of(format!("{TAG}{name}"), values),
             Test::Context(name, values) => of(format!("{CONTEXT}{name}"), values),
+            Test::ContextKeys(values) => of(CONTEXT_KEYS.to_owned(), values),
+            Test::Caller(names) => of("caller".to_owned(), &Values::Like(names.clone())),
             Test::Destination(ids) => of(
                 DESTINATION.to_owned(),
                 &Values::Equals(ids.iter().map(ToString::to_string).collect()),
@@ -577,4 +578,25 @@ pub fn render_statement(statement: &Statement) -> Value {
         ("Condition", (!conditions.is_empty()).then_some(Value::Object(conditions))),
     ];
     members.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+/// Returns the operator and the values of a comparison. Null, IfExists and the operators on sets
+/// come only from AWS key policies.
+fn render_values(values: &Values, negated: bool, is_set: bool) -> (String, Value) {
+    let (comparison, list) = match values {
+        Values::Any => return ("Null".to_owned(), json!([negated.to_string()])),
+        Values::Equals(texts) | Values::OtherThan(texts) => ("Equals", json!(texts)),
+        Values::Like(globs) | Values::Unlike(globs) => {
+            ("Like", globs.iter().map(Glob::as_str).collect())
+        }
+    };
+    let is_complement = matches!(values, Values::OtherThan(_) | Values::Unlike(_));
+    let not = if negated == is_complement { "" } else { "Not" };
+    let operator = match (is_set, is_complement, negated) {
+        (false, false, _) => format!("String{not}{comparison}"),
+        (false, true, true) => format!("String{comparison}IfExists"),
+        (_, _, true) => format!("ForAllValues:String{not}{comparison}"),
+        (_, _, false) => format!("ForAnyValue:String{not}{comparison}"),
+    };
+    (operator, list)
 }
