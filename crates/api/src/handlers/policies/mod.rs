@@ -150,7 +150,7 @@ pub(super) fn shown_target(place: &PolicyLocation) -> v1::PolicyTarget {
 
 fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     let document = policy.source().map_or_else(|| policy_document::render(policy), str::to_owned);
-    v1::Policy { target: Some(shown_target(place)), document }
+    v1::Policy { target: Some(shown_target(place)), document, warnings: Vec::new() }
 }
 
 /// Returns the AWS ARN of a policy's key.
