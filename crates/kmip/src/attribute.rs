@@ -1,0 +1,137 @@
+//! Attributes (specification 1.4, section 3). Only those of KMIP 1.0 are supported, so every client
+//! can read every object. An attribute that would need enforcing, such as Extractable, is refused.
+
+use crate::spec::{Reason, Tag};
+use crate::ttlv::{Fields, Item, Value};
+use crate::{Result, require};
+
+/// A name that is unique among a client's objects.
+pub const NAME: &str = "Name";
+/// Symmetric Key or Secret Data.
+pub const OBJECT_TYPE: &str = "Object Type";
+/// The one group of an object.
+pub const OBJECT_GROUP: &str = "Object Group";
+pub(crate) const ID: &str = "Unique Identifier";
+pub(crate) const STATE: &str = "State";
+pub(crate) const ALGORITHM: &str = "Cryptographic Algorithm";
+pub(crate) const LENGTH: &str = "Cryptographic Length";
+pub(crate) const PARAMETERS: &str = "Cryptographic Parameters";
+pub(crate) const USAGE_MASK: &str = "Cryptographic Usage Mask";
+pub(crate) const INITIAL_DATE: &str = "Initial Date";
+pub(crate) const LAST_CHANGE_DATE: &str = "Last Change Date";
+pub(crate) const ACTIVATION_DATE: &str = "Activation Date";
+pub(crate) const DEACTIVATION_DATE: &str = "Deactivation Date";
+pub(crate) const COMPROMISE_DATE: &str = "Compromise Date";
+pub(crate) const COMPROMISE_OCCURRENCE_DATE: &str = "Compromise Occurrence Date";
+pub(crate) const REVOCATION_REASON: &str = "Revocation Reason";
+
+/// One instance of an attribute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attribute {
+    /// The attribute's name.
+    pub name: String,
+    /// Tells the instances of one attribute apart, and never changes.
+    pub index: i32,
+    /// The value.
+    pub value: Value,
+}
+
+/// How a client may set an attribute.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// One instance, when the object is created.
+    Fixed,
+    Single,
+    Multiple,
+}
+
+impl Attribute {
+    /// Returns the first instance of an attribute.
+    pub fn new(name: &str, value: impl Into<Value>) -> Self {
+        Self { name: name.to_owned(), index: 0, value: value.into() }
+    }
+
+    /// Reads an Attribute structure.
+    pub fn parse(fields: Fields<'_>) -> Result<Self> {
+        let value: &Value = fields.one(Tag::AttributeValue)?;
+        let index = fields.optional(Tag::AttributeIndex)?.unwrap_or(0);
+        Ok(Self { index, ..Self::new(fields.one(Tag::AttributeName)?, value.clone()) })
+    }
+
+    /// Reads all attributes among the fields of a structure.
+    pub fn all(fields: Fields<'_>) -> Result<Vec<Self>> {
+        fields.all(Tag::Attribute)?.into_iter().map(Self::parse).collect()
+    }
+
+    /// Returns the Attribute structure.
+    #[must_use]
+    pub fn item(&self) -> Item {
+        let mut fields = vec![Tag::AttributeName.is(self.name.as_str())];
+        fields.extend((self.index != 0).then(|| Tag::AttributeIndex.is(self.index)));
+        fields.push(Tag::AttributeValue.is(self.value.clone()));
+        Tag::Attribute.with(fields)
+    }
+
+    /// Returns the text of a Name attribute.
+    #[must_use]
+    pub fn as_name(&self) -> Option<&str> {
+        self.value.get::<Fields<'_>>().filter(|_| self.name == NAME)?.one(Tag::NameValue).ok()
+    }
+
+    /// Checks that a client may set this attribute, and that the value has the right type.
+    pub(crate) fn rule(&self) -> Result<Rule> {
+        let (name, value) = (self.name.as_str(), &self.value);
+        let (rule, is_valid) = match name {
+            ALGORITHM | OBJECT_TYPE => (Rule::Fixed, matches!(value, Value::Enumeration(_))),
+            LENGTH | USAGE_MASK => (Rule::Fixed, matches!(value, Value::Integer(_))),
+            OBJECT_GROUP | "Operation Policy Name" => {
+                (Rule::Fixed, matches!(value, Value::Text(_)))
+            }
+            ACTIVATION_DATE | DEACTIVATION_DATE => {
+                (Rule::Single, matches!(value, Value::DateTime(_)))
+            }
+            "Contact Information" => (Rule::Single, matches!(value, Value::Text(_))),
+            NAME => (Rule::Multiple, self.as_name().is_some()),
+            PARAMETERS | "Application Specific Information" | "Link" => {
+                (Rule::Multiple, matches!(value, Value::Structure(_)))
+            }
+            ID
+            | STATE
+            | INITIAL_DATE
+            | LAST_CHANGE_DATE
+            | COMPROMISE_DATE
+            | COMPROMISE_OCCURRENCE_DATE
+            | REVOCATION_REASON => {
+                return Err(Reason::PermissionDenied.error(format!("only the server sets {name}")));
+            }
+            _ => {
+                require!(name.starts_with("x-"), InvalidField, "unsupported attribute {name:?}");
+                (Rule::Multiple, true)
+            }
+        };
+        require!(is_valid, InvalidField, "the value of {name} has the wrong type");
+        Ok(rule)
+    }
+
+    /// Compares this attribute with `filter`, which is one of Locate's `filters`.
+    pub(crate) fn matches(&self, filter: &Self, filters: &[Self]) -> bool {
+        if self.name != filter.name {
+            return false;
+        }
+        match (&self.value, &filter.value) {
+            (Value::Integer(own), Value::Integer(bits)) if self.name == USAGE_MASK => {
+                own & bits == *bits
+            }
+            (Value::Structure(own), Value::Structure(wanted)) => {
+                wanted.iter().all(|field| own.contains(field))
+            }
+            // Two dates for one attribute are a range.
+            (Value::DateTime(own), Value::DateTime(_)) => {
+                let same = filters.iter().filter(|other| other.name == self.name);
+                let mut dates = same.filter_map(|other| other.value.get::<i64>());
+                dates.clone().any(|date| date <= *own) && dates.any(|date| date >= *own)
+            }
+            (own, wanted) => own == wanted,
+        }
+    }
+}
