@@ -35,13 +35,14 @@ const DRIFT_PERCENT: u32 = 1;
 
 /// A reading of both clocks of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub struct Moment {
     steady: Duration,
     unix_ms: UnixMs,
 }
 
 impl Moment {
-    pub(crate) fn now(clock: &dyn Clock) -> Self {
+    /// Reads both clocks.
+    pub fn now(clock: &dyn Clock) -> Self {
         Self { steady: clock.elapsed(), unix_ms: clock.unix_ms() }
     }
 
@@ -109,7 +110,7 @@ pub enum Freshness {
 }
 
 /// The freshness lease of this node.
-pub(crate) struct Lease {
+pub struct Lease {
     boot_id: [u8; 16],
     /// When the state was last known to be current, and whether a lease can run from then. A time
     /// persisted by an earlier start gives no lease, only the age of the state.
@@ -119,7 +120,8 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub(crate) fn new(boot_id: [u8; 16], stored: Option<&[u8]>, clock: &dyn Clock) -> Self {
+    /// Starts without a lease. `stored` is the stamp that an earlier start persisted.
+    pub fn new(boot_id: [u8; 16], stored: Option<&[u8]>, clock: &dyn Clock) -> Self {
         let stamp = stored.and_then(Stamp::decode);
         let known = stamp.and_then(|stamp| stamp.moment(boot_id, Moment::now(clock)));
         let known = known.map(|moment| (moment, false));
@@ -128,13 +130,13 @@ impl Lease {
 
     /// Renews the lease: the state covers everything acknowledged before the request that was sent
     /// at `sent`.
-    pub(crate) fn extend(&self, sent: Moment) {
+    pub fn extend(&self, sent: Moment) {
         *self.known.write() = Some((sent, true));
     }
 
     /// Ends the lease until the next start, even if a renewal is in progress. The age of the state
     /// stays known, so grace periods count as after a crash.
-    pub(crate) fn give_up(&self) {
+    pub fn give_up(&self) {
         self.is_given_up.store(true, Ordering::SeqCst);
     }
 
@@ -143,7 +145,7 @@ impl Lease {
     }
 
     /// Returns the freshness of the state now, for a lease of the given length.
-    pub(crate) fn freshness(&self, length: Duration, clock: &dyn Clock) -> Freshness {
+    pub fn freshness(&self, length: Duration, clock: &dyn Clock) -> Freshness {
         let Some((known, can_hold)) = *self.known.read() else {
             return Freshness::Stale { age: None };
         };
@@ -178,13 +180,17 @@ impl Granted {
     /// `led_since`. A previous leader may have given the node a read index up to that election, but
     /// not later.
     pub(crate) fn expiry(&self, node: u64, length: Duration, led_since: Instant) -> Instant {
-        let last = self.last.lock().get(&node).copied();
-        let longest = length + length * DRIFT_PERCENT / 100;
-        if is_off(Guarantee::NewLeadersWait) {
-            return last.map_or(led_since, |last| last + longest);
-        }
-        last.unwrap_or(led_since).max(led_since) + longest
+        latest_expiry(self.last.lock().get(&node).copied(), length, led_since)
     }
+}
+
+/// Computes [`Granted::expiry`] for a node whose last request to this leader arrived at `last`.
+pub fn latest_expiry(last: Option<Instant>, length: Duration, led_since: Instant) -> Instant {
+    let longest = length + length * DRIFT_PERCENT / 100;
+    if is_off(Guarantee::NewLeadersWait) {
+        return last.map_or(led_since, |last| last + longest);
+    }
+    last.unwrap_or(led_since).max(led_since) + longest
 }
 
 #[cfg(test)]

@@ -37,26 +37,26 @@ const HOLDER_PERCENT: u32 = 99;
 
 /// A peer's last response, as the leader received it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LastResponse {
+pub struct LastResponse {
     /// The peer's own clock when it responded.
-    pub(crate) clock: Duration,
+    pub clock: Duration,
     /// When the response arrived.
-    pub(crate) at: Instant,
+    pub at: Instant,
 }
 
 /// A lease as the leader sends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub struct Grant {
     /// The reading of the holder's clock from which the lease runs.
-    pub(crate) from: Duration,
+    pub from: Duration,
     /// How long the lease lasts from that reading.
-    pub(crate) remaining: Duration,
+    pub remaining: Duration,
 }
 
 impl Grant {
     /// Grants a peer the rest of a lease that expires at `end`. Returns `None` if the lease has
     /// expired or the peer's last response is too old.
-    pub(crate) fn until(end: Instant, response: &LastResponse, now: Instant) -> Option<Self> {
+    pub fn until(end: Instant, response: &LastResponse, now: Instant) -> Option<Self> {
         if is_off(Guarantee::SyncLease) {
             return Some(Self { from: response.clock, remaining: 2 * SYNC_LEASE });
         }
@@ -173,7 +173,7 @@ const PROPOSAL_LIFETIME: Duration = Duration::from_millis(Batch::TTL_MS);
 
 /// What a leader has granted to a zone.
 #[derive(Clone, Copy, Debug, Default)]
-struct Granted {
+pub struct ZoneGrants {
     /// The latest expiry of any grant.
     until: Option<Instant>,
     /// The revision of the replication mode under which the zone is being marked unavailable, and
@@ -181,12 +181,32 @@ struct Granted {
     refused: Option<(Option<Revision>, Instant)>,
 }
 
+impl ZoneGrants {
+    /// Records a grant, and returns whether it is allowed. See [`Leases::note_granted`].
+    pub fn grant(&mut self, end: Instant, mode_revision: Option<Revision>, now: Instant) -> bool {
+        if self.refused.is_some_and(|(under, until)| under == mode_revision && until > now) {
+            return false;
+        }
+        self.until = self.until.max(Some(end));
+        true
+    }
+
+    /// Stops granting, and returns `false` if a lease is still valid. See [`Leases::refuse`].
+    pub fn refuse(&mut self, under: Option<Revision>, now: Instant) -> bool {
+        if self.until.is_some_and(|until| until > now) {
+            return false;
+        }
+        self.refused = Some((under, now + PROPOSAL_LIFETIME));
+        true
+    }
+}
+
 /// The sync leases of one node: the lease that it holds, and those that it grants as leader.
 pub(crate) struct Leases {
     pub(crate) holder: Holder,
     awake: Mutex<Awake>,
     /// What each zone was granted by this node as leader.
-    granted: Mutex<BTreeMap<ZoneName, Granted>>,
+    granted: Mutex<BTreeMap<ZoneName, ZoneGrants>>,
     /// When this node last started a leadership transfer.
     transfer_started: Mutex<Option<Instant>>,
     /// When this node last received a leadership transfer request.
@@ -216,13 +236,7 @@ impl Leases {
         mode_revision: Option<Revision>,
         now: Instant,
     ) -> bool {
-        let mut granted = self.granted.lock();
-        let granted = granted.entry(zone).or_default();
-        if granted.refused.is_some_and(|(under, until)| under == mode_revision && until > now) {
-            return false;
-        }
-        granted.until = granted.until.max(Some(end));
-        true
+        self.granted.lock().entry(zone).or_default().grant(end, mode_revision, now)
     }
 
     /// Stops granting to a zone for as long as a mode change at revision `under` can mark it
@@ -230,13 +244,7 @@ impl Leases {
     /// succeed before the mode change is proposed: a lease promises that no write is acknowledged
     /// without the zone.
     pub(crate) fn refuse(&self, zone: &ZoneName, under: Option<Revision>, now: Instant) -> bool {
-        let mut granted = self.granted.lock();
-        let granted = granted.entry(zone.clone()).or_default();
-        if granted.until.is_some_and(|until| until > now) {
-            return false;
-        }
-        granted.refused = Some((under, now + PROPOSAL_LIFETIME));
-        true
+        self.granted.lock().entry(zone.clone()).or_default().refuse(under, now)
     }
 
     /// Stops granting, because the successor of a transfer does not wait for granted leases to

@@ -17,6 +17,7 @@ mod changes;
 pub mod codec;
 pub mod config;
 mod confirmations;
+pub mod decisions;
 mod epoch_purge;
 mod eraser;
 mod freshness;

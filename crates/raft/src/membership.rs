@@ -15,7 +15,7 @@ use twinkeep_core::membership::Target;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::Standing;
 
-pub(crate) use self::approval::{Rule, target_of, toward};
+pub use self::approval::{Rule, target_of, toward};
 use crate::types::{Contact, Membership};
 
 /// Entries that a node may lack and still be promoted.
@@ -23,7 +23,7 @@ const PROMOTION_LAG_MAX: u64 = 1_000;
 
 /// The next step from a membership toward the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Replicate to a node that has joined.
     AddLearner(u64, Contact),
     /// Let exactly these nodes vote. Additions and removals that the records ask for together are
@@ -37,7 +37,7 @@ pub(crate) enum Step {
 
 impl Step {
     /// Returns the membership that the step leads to; `None` while a node has to catch up.
-    pub(crate) fn target(self, current: &Membership) -> Option<Target> {
+    pub fn target(self, current: &Membership) -> Option<Target> {
         let mut target = target_of(current);
         match self {
             Self::AddLearner(node, contact) => target.nodes.extend([(node, contact.address)]),
@@ -53,7 +53,7 @@ impl Step {
 /// Returns the next step, or `None` when the membership matches the records.
 ///
 /// `matched` returns each node's match index, and `last_index` is the end of the leader's log.
-pub(crate) fn next_step(
+pub fn next_step(
     records: &BTreeMap<u64, NodeRecord>,
     membership: &Membership,
     matched: impl Fn(u64) -> Option<u64>,

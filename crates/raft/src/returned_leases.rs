@@ -16,113 +16,124 @@ use tokio::sync::watch;
 use twinkeep_proto::peer::v1::LeaseTicket;
 
 /// The nodes that have returned their lease, in the newest term that this node leads or may lead.
-pub(crate) struct ReturnedLeases(watch::Sender<Term>);
+pub(crate) struct ReturnedLeases(watch::Sender<ReturnList>);
 
-#[derive(Default)]
-struct Term {
-    number: u64,
+/// The state of [`ReturnedLeases`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ReturnList {
+    term: u64,
     returned: BTreeSet<u64>,
     /// How many leases each node has requested.
     requests: BTreeMap<u64, u64>,
     is_handed_over: bool,
 }
 
-impl Term {
-    fn lists(&self, term: u64, node: u64) -> bool {
-        self.number == term && self.returned.contains(&node)
-    }
-}
-
 /// The result of an attempt to return a lease.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Receipt {
+pub enum Receipt {
     /// The node is listed.
     Returned,
     /// The node must repeat the request with this ticket.
     Ticket(LeaseTicket),
 }
 
-impl ReturnedLeases {
-    pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(Term::default()))
-    }
-
+impl ReturnList {
     /// Records a lease request to the leader of `term`, and returns whether it may be granted.
-    pub(crate) fn note_request(&self, term: u64, node: u64) -> bool {
-        let noted = self.change(term, |term| {
-            if term.is_handed_over && term.returned.contains(&node) {
-                return None;
-            }
-            term.returned.remove(&node);
-            *term.requests.entry(node).or_default() += 1;
-            Some(())
-        });
-        noted.is_some()
+    pub fn note_request(&mut self, term: u64, node: u64) -> bool {
+        if !self.enter(term) || (self.is_handed_over && self.returned.contains(&node)) {
+            return false;
+        }
+        self.returned.remove(&node);
+        *self.requests.entry(node).or_default() += 1;
+        true
     }
 
     /// Lists a node if its ticket is current. Returns `None` if it must ask the next leader.
+    pub fn accept(&mut self, term: u64, node: u64, ticket: Option<LeaseTicket>) -> Option<Receipt> {
+        if !self.enter(term) || self.is_handed_over {
+            return None;
+        }
+        let requests = self.requests.get(&node).copied().unwrap_or(0);
+        let current = LeaseTicket { term, requests };
+        if ticket != Some(current) {
+            return Some(Receipt::Ticket(current));
+        }
+        self.returned.insert(node);
+        Some(Receipt::Returned)
+    }
+
+    /// Freezes the list of `term`, and returns it for the next leader.
+    pub fn hand_over(&mut self, term: u64) -> Vec<u64> {
+        if !self.enter(term) {
+            return Vec::new();
+        }
+        self.is_handed_over = true;
+        self.returned.iter().copied().collect()
+    }
+
+    /// Takes over the list that the leader of `term` handed over, unless the next term has begun
+    /// here.
+    pub fn inherit(&mut self, term: u64, returned: BTreeSet<u64>) {
+        if self.term <= term && !returned.is_empty() {
+            *self = Self { term: term.saturating_add(1), returned, ..Self::default() };
+        }
+    }
+
+    /// Returns whether a node is listed in `term`.
+    pub fn has(&self, term: u64, node: u64) -> bool {
+        self.term == term && self.returned.contains(&node)
+    }
+
+    /// Starts an empty list if `term` is new. Returns `false` if a later term has begun.
+    fn enter(&mut self, term: u64) -> bool {
+        if self.term < term {
+            *self = Self { term, ..Self::default() };
+        }
+        self.term == term
+    }
+}
+
+impl ReturnedLeases {
+    pub(crate) fn new() -> Self {
+        Self(watch::Sender::new(ReturnList::default()))
+    }
+
+    pub(crate) fn note_request(&self, term: u64, node: u64) -> bool {
+        self.change(|list| list.note_request(term, node))
+    }
+
     pub(crate) fn accept(
         &self,
         term: u64,
         node: u64,
         ticket: Option<LeaseTicket>,
     ) -> Option<Receipt> {
-        self.change(term, |term| {
-            if term.is_handed_over {
-                return None;
-            }
-            let requests = term.requests.get(&node).copied().unwrap_or(0);
-            let current = LeaseTicket { term: term.number, requests };
-            if ticket != Some(current) {
-                return Some(Receipt::Ticket(current));
-            }
-            term.returned.insert(node);
-            Some(Receipt::Returned)
-        })
+        self.change(|list| list.accept(term, node, ticket))
     }
 
-    /// Freezes the list of `term`, and returns it for the next leader.
     pub(crate) fn hand_over(&self, term: u64) -> Vec<u64> {
-        let returned = self.change(term, |term| {
-            term.is_handed_over = true;
-            Some(term.returned.iter().copied().collect::<Vec<_>>())
-        });
-        returned.unwrap_or_default()
+        self.change(|list| list.hand_over(term))
     }
 
-    /// Takes over the list that the leader of `term` handed over, unless the next term has begun
-    /// here.
     pub(crate) fn inherit(&self, term: u64, returned: BTreeSet<u64>) {
-        self.0.send_modify(|current| {
-            if current.number <= term && !returned.is_empty() {
-                *current = Term { number: term.saturating_add(1), returned, ..Term::default() };
-            }
-        });
+        self.change(|list| list.inherit(term, returned));
     }
 
-    /// Returns whether a node is listed in `term`.
     pub(crate) fn has(&self, term: u64, node: u64) -> bool {
-        self.0.borrow().lists(term, node)
+        self.0.borrow().has(term, node)
     }
 
     /// Waits until a node is listed in `term`.
     pub(crate) async fn until_returned(&self, term: u64, node: u64) {
         let mut current = self.0.subscribe();
         // `self` keeps the channel open.
-        let _ = current.wait_for(|current| current.lists(term, node)).await;
+        let _ = current.wait_for(|current| current.has(term, node)).await;
     }
 
-    /// Changes the record of `term`; `None` if a later term has begun.
-    fn change<T>(&self, term: u64, change: impl FnOnce(&mut Term) -> Option<T>) -> Option<T> {
-        let mut result = None;
-        self.0.send_modify(|current| {
-            if current.number < term {
-                *current = Term { number: term, ..Term::default() };
-            }
-            if current.number == term {
-                result = change(current);
-            }
-        });
+    /// Changes the list and wakes the waiters.
+    fn change<T: Default>(&self, change: impl FnOnce(&mut ReturnList) -> T) -> T {
+        let mut result = T::default();
+        self.0.send_modify(|list| result = change(list));
         result
     }
 }

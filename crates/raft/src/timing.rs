@@ -19,10 +19,10 @@ pub const HEARTBEAT: Duration = ms(50);
 /// a learner counts in quorums until the membership has followed.
 pub(crate) const LEARNER_HEARTBEAT: Duration = ms(200);
 /// Length of a sync lease, from the sending of a heartbeat that a majority acknowledged.
-pub(crate) const SYNC_LEASE: Duration = ms(250);
+pub const SYNC_LEASE: Duration = ms(250);
 /// Silence after which a voter, and a zone whose voters are all silent, is not waited for. Measured
 /// from the sending of the last acknowledged message.
-pub(crate) const SILENCE_MAX: Duration = ms(1_000);
+pub const SILENCE_MAX: Duration = ms(1_000);
 /// How long after the start of a leadership transfer the old leader grants no sync leases, and a
 /// new leader assumes that it was elected by that transfer.
 pub(crate) const TRANSFER_WINDOW: Duration = ms(2_000);
@@ -100,6 +100,12 @@ impl Timing {
             TimingProfile::Default => Self::DEFAULT,
             TimingProfile::WideArea => Self::WIDE_AREA,
         }
+    }
+
+    /// How long a new leader waits for a voter's first response.
+    #[must_use]
+    pub fn first_response_timeout(&self, by_transfer: bool) -> Duration {
+        if by_transfer { self.first_response_after_transfer } else { self.first_response }
     }
 
     /// Limit for one attempt of the boot handshake, which may have to connect first.

@@ -11,10 +11,11 @@ use crate::types::{LeaderId, LogId};
 /// Ordered by vote, then by log id. A node that follows a later leader may truncate entries that it
 /// acknowledged to an earlier one. Its vote is higher then, so its disk state never decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DiskState {
+pub struct DiskState {
     /// The candidate or leader. The committed flag is left out, because not every disk stores it.
-    pub(crate) vote: Option<LeaderId>,
-    pub(crate) last: Option<LogId>,
+    pub vote: Option<LeaderId>,
+    /// The last entry of the log.
+    pub last: Option<LogId>,
 }
 
 impl fmt::Display for DiskState {
@@ -32,20 +33,27 @@ impl fmt::Display for DiskState {
 
 /// One run of a node's process, until it restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Start {
+pub struct Start {
     /// Greater than the numbers of the node's earlier starts. 0 for releases without the handshake.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The node's disk state when it started.
-    pub(crate) disk_state: DiskState,
+    pub disk_state: DiskState,
 }
 
 /// What a node is remembered to have acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Acknowledged {
+pub struct Acknowledged {
     /// The number of the start during which the node acknowledged.
-    pub(crate) start: u64,
+    pub start: u64,
     /// A lower bound on the node's disk state at that time.
-    pub(crate) held: DiskState,
+    pub held: DiskState,
+}
+
+impl Acknowledged {
+    /// Returns whether the node acknowledged this during another start, and lacked it at `start`.
+    pub fn is_lost_at(&self, start: &Start) -> bool {
+        self.start != start.number && self.held > start.disk_state
+    }
 }
 
 /// A stored [`Acknowledged`]: CBOR `[node, start, [term, leader, true], [entry's term, leader,

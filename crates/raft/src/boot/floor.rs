@@ -13,11 +13,11 @@ use crate::types::{LeaderId, LogId, Vote};
 
 /// The lowest vote and last log id that a node may accept. `None` is below every value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Floor {
+pub struct Floor {
     /// Votes and leaders below this one are refused.
-    pub(crate) vote: Option<LeaderId>,
+    pub vote: Option<LeaderId>,
     /// Candidates whose log ends below this entry are refused.
-    pub(crate) last: Option<LogId>,
+    pub last: Option<LogId>,
 }
 
 impl Floor {
@@ -26,14 +26,20 @@ impl Floor {
         self.is_log_reached_by(disk_state) && disk_state.vote >= self.vote
     }
 
-    pub(crate) fn is_log_reached_by(&self, disk_state: &DiskState) -> bool {
+    /// Returns whether a log has reached the floor, so that its node may campaign.
+    pub fn is_log_reached_by(&self, disk_state: &DiskState) -> bool {
         disk_state.last >= self.last
     }
 
     /// Returns the floor's vote if `vote` is below it.
-    pub(crate) fn vote_above(&self, vote: &Vote) -> Option<Vote> {
+    pub fn vote_above(&self, vote: &Vote) -> Option<Vote> {
         let above = self.vote.filter(|floor| *floor > vote.leader_id)?;
         Some(Vote { leader_id: above, committed: false })
+    }
+
+    /// Returns whether a candidate's vote or last log id is below the floor.
+    pub fn refuses_candidate(&self, vote: &Vote, last: Option<LogId>) -> bool {
+        self.vote_above(vote).is_some() || last < self.last
     }
 
     fn max(self, other: Self) -> Self {
@@ -43,7 +49,7 @@ impl Floor {
 
 /// Whether the responses so far determine a floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// Too few responses to compute a floor or to form a quorum.
     TooFew,
     /// In one voter set, the responses and this node form just a quorum, as when a zone is lost.
@@ -54,7 +60,7 @@ pub(crate) enum Verdict {
 }
 
 /// Computes the floor over all given voter sets. A set that holds only this node needs no response.
-pub(crate) fn compute_floor<'a>(
+pub fn compute_floor<'a>(
     sets: impl IntoIterator<Item = &'a BTreeSet<u64>>,
     me: u64,
     responses: &BTreeMap<u64, DiskState>,

@@ -414,5 +414,5 @@ fn voters(sets: &[&BTreeSet<u64>]) -> BTreeSet<u64> {
 /// start.
 fn lost_acknowledgement(response: &PeerResponse, own: &Start) -> Option<DiskState> {
     let known = response.acknowledged?;
-    (known.start != own.number && known.held > own.disk_state).then_some(known.held)
+    known.is_lost_at(own).then_some(known.held)
 }

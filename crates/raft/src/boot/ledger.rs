@@ -88,7 +88,7 @@ impl Inner {
         else {
             return false;
         };
-        known.start != start.number && known.held > start.disk_state
+        known.is_lost_at(start)
     }
 
     fn halted_under(&self, vote: &Vote) -> Option<Halted> {

@@ -39,7 +39,9 @@ mod ledger;
 mod peer_confirmation;
 mod phase;
 
-pub(crate) use disk_state::{Acknowledged, DiskState, Start};
+pub use disk_state::{Acknowledged, DiskState, Start};
+pub use floor::{Floor, Verdict, compute_floor};
 pub(crate) use ledger::{Ledger, NODES_MAX, RejectedResponse, StaleStarts};
+pub use peer_confirmation::PeerConfirmation;
 pub use phase::RolledBack;
 pub(crate) use phase::{Boot, NotParticipating};

@@ -19,26 +19,26 @@ use std::collections::BTreeSet;
 use twinkeep_core::name::ZoneName;
 
 /// The data nodes that this node has heard from since it started.
-#[derive(Debug, Default)]
-pub(super) struct PeerConfirmation {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PeerConfirmation {
     zones: BTreeSet<ZoneName>,
     has_participating_peer: bool,
 }
 
 impl PeerConfirmation {
     /// Starts with this node's own zone, if it is a data node.
-    pub(super) fn of(own_zone: Option<ZoneName>) -> Self {
+    pub fn of(own_zone: Option<ZoneName>) -> Self {
         Self { zones: own_zone.into_iter().collect(), has_participating_peer: false }
     }
 
     /// Records a data node that has responded, and whether that node participates.
-    pub(super) fn record_peer(&mut self, zone: ZoneName, is_participating: bool) {
+    pub fn record_peer(&mut self, zone: ZoneName, is_participating: bool) {
         self.zones.insert(zone);
         self.has_participating_peer |= is_participating;
     }
 
     /// Returns whether this node is confirmed. `zones` are the zones that have voting data nodes.
-    pub(super) fn is_satisfied(&self, zones: &BTreeSet<ZoneName>) -> bool {
+    pub fn is_satisfied(&self, zones: &BTreeSet<ZoneName>) -> bool {
         zones.len() < 2 || self.has_participating_peer || self.zones.len() > 1
     }
 }

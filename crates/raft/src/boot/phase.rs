@@ -252,7 +252,7 @@ fn below(
     asked: &VoteRequest<TypeConfig>,
 ) -> Option<VoteResponse<TypeConfig>> {
     let greater = floor.vote_above(&asked.vote);
-    let is_below = greater.is_some() || asked.last_log_id < floor.last;
+    let is_below = floor.refuses_candidate(&asked.vote, asked.last_log_id);
     is_below.then(|| VoteResponse::new(greater.unwrap_or(own), floor.last, false))
 }
 

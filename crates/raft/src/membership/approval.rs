@@ -10,7 +10,7 @@ use twinkeep_core::state::{Fault, Read};
 use crate::types::{Contact, LeaderId, Membership};
 
 /// What a state requires of the next membership entry.
-pub(crate) enum Rule {
+pub enum Rule {
     /// The cluster version has no approvals.
     Unsigned,
     /// The leader must commit an approval first. Holds the latest record.
@@ -43,12 +43,7 @@ impl Rule {
     }
 
     /// Returns whether `proposed`, in an entry of `leader`, is the approved step after `applied`.
-    pub(crate) fn approves(
-        &self,
-        leader: LeaderId,
-        applied: &Membership,
-        proposed: &Membership,
-    ) -> bool {
+    pub fn approves(&self, leader: LeaderId, applied: &Membership, proposed: &Membership) -> bool {
         self.record().and_then(|record| record.approval.as_ref()).is_some_and(|approval| {
             (approval.term, approval.leader) == (leader.term, leader.node_id)
                 && toward(applied, &approval.target).as_ref() == Some(proposed)
@@ -64,7 +59,7 @@ impl Rule {
 }
 
 /// Returns the target of a membership: its nodes and its newest voter set.
-pub(crate) fn target_of(membership: &Membership) -> Target {
+pub fn target_of(membership: &Membership) -> Target {
     let nodes = membership.nodes().map(|(node, contact)| (*node, contact.address.clone()));
     let voters = membership.get_joint_config().last().cloned().unwrap_or_default();
     Target { voters, nodes: nodes.collect() }
@@ -74,7 +69,7 @@ pub(crate) fn target_of(membership: &Membership) -> Target {
 ///
 /// Consecutive memberships share a voter set, so their quorums intersect. New voters therefore take
 /// two steps, the first of which is a joint membership (Ongaro and Ousterhout, section 6).
-pub(crate) fn toward(current: &Membership, target: &Target) -> Option<Membership> {
+pub fn toward(current: &Membership, target: &Target) -> Option<Membership> {
     let (sets, voters) = (current.get_joint_config(), target.voters.clone());
     let sets =
         if sets.contains(&voters) { vec![voters] } else { vec![sets.last()?.clone(), voters] };

@@ -14,16 +14,16 @@ const COPIES_OUTSIDE: usize = 2;
 
 /// What the leader may acknowledge now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DurabilityStatus {
+pub struct DurabilityStatus {
     /// The last entry that is durable enough; `None` while none is.
-    pub(crate) durable: Option<u64>,
+    pub durable: Option<u64>,
     /// The durability of entries up to `durable`.
-    pub(crate) durability: Durability,
+    pub durability: Durability,
     /// The revision of the mode under which this was computed.
-    pub(crate) revision: Option<Revision>,
+    pub revision: Option<Revision>,
     /// Whether every zone holds every write ever acknowledged, and will until the mode changes.
     /// This is what a sync lease promises.
-    pub(crate) is_complete: bool,
+    pub is_complete: bool,
 }
 
 impl DurabilityStatus {
@@ -39,7 +39,7 @@ impl DurabilityStatus {
 /// Computes the status from the mode and the voters' match indexes.
 ///
 /// Entries after the leader's applied index are excluded, since they may not be committed.
-pub(crate) fn evaluate_durability(view: &View, applied: &Applied) -> DurabilityStatus {
+pub fn evaluate_durability(view: &View, applied: &Applied) -> DurabilityStatus {
     let revision = applied.revision;
     if is_off(Guarantee::Gate) {
         let durability = Durability::EveryZone;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
 
-pub(crate) use durability::{DurabilityStatus, evaluate_durability};
+pub use durability::{DurabilityStatus, evaluate_durability};
 pub(crate) use leadership::{CampaignPolicy, Candidate, FailBack, Observation, ready, successor};
 pub(crate) use mode::{Change, ModeMonitor};
 
@@ -38,38 +38,39 @@ pub(crate) struct LeaderTerm {
 
 /// What a leader knows of the voters.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
+pub struct View {
     /// The leader's zone.
-    pub(crate) own_zone: ZoneName,
+    pub own_zone: ZoneName,
     /// Every other voter.
-    pub(crate) others: Vec<Voter>,
+    pub others: Vec<Voter>,
     /// The last entry that the leader has applied, and so has on disk itself.
-    pub(crate) applied: Option<u64>,
+    pub applied: Option<u64>,
     /// Whether the leader has applied an entry of its own term, and so everything committed before
     /// it.
-    pub(crate) has_applied_own_term: bool,
+    pub has_applied_own_term: bool,
     /// The last entry of its log.
-    pub(crate) last_index: u64,
+    pub last_index: u64,
     /// How long it has led.
-    pub(crate) led_for: Duration,
+    pub led_for: Duration,
     /// How long it waits for a voter's first response.
-    pub(crate) first_response_timeout: Duration,
+    pub first_response_timeout: Duration,
     /// The index of the current membership. A voter that it promoted may lack writes that were
     /// acknowledged before.
-    pub(crate) membership_index: u64,
+    pub membership_index: u64,
 }
 
 /// A voter that is not the leader.
 #[derive(Clone, Debug)]
-pub(crate) struct Voter {
-    pub(crate) zone: ZoneName,
+pub struct Voter {
+    /// Its zone.
+    pub zone: ZoneName,
     /// Whether it is a data node, and so counts as a replica for its zone. A witness does not.
-    pub(crate) is_data: bool,
+    pub is_data: bool,
     /// The last entry that it is known to have on disk.
-    pub(crate) matched: Option<u64>,
+    pub matched: Option<u64>,
     /// Time since the last message that it acknowledged was sent; `None` before its first response
     /// to this leader.
-    pub(crate) silent_for: Option<Duration>,
+    pub silent_for: Option<Duration>,
 }
 
 impl Voter {
@@ -114,10 +115,7 @@ impl View {
                 .is_some_and(|last| last.leader_id.term == metrics.current_term),
             last_index: metrics.last_log_index.unwrap_or(0),
             led_for: led.since.elapsed(),
-            first_response_timeout: match led.by_transfer {
-                true => timing.first_response_after_transfer,
-                false => timing.first_response,
-            },
+            first_response_timeout: timing.first_response_timeout(led.by_transfer),
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
         })
     }
@@ -148,7 +146,7 @@ impl View {
     }
 
     /// Returns whether a voter of the zone responds, or has not had time to yet.
-    fn is_heard(&self, zone: &ZoneName) -> bool {
+    pub fn is_heard(&self, zone: &ZoneName) -> bool {
         *zone == self.own_zone || self.data_in(zone).any(|voter| voter.is_responsive(self))
     }
 }
