@@ -16,10 +16,13 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         assert!(!message.contains(char::is_control));
     }
     let account = Account::parse("100000000000").unwrap();
-    if let Ok(policy) = aws_policy::parse(&String::from_utf8_lossy(body), account, None)
+    let parse =
+        |text: &str| aws_policy::parse(text, account, "arn:aws:kms:us-east-1:100000000000:key/a");
+    if let Ok((policy, warnings)) = parse(&String::from_utf8_lossy(body))
         && let Some(source) = policy.source()
     {
-        assert_eq!(aws_policy::parse(source, account, None).as_ref(), Ok(&policy));
+        assert!(!warnings.concat().contains(char::is_control));
+        assert_eq!(parse(source), Ok((policy.clone(), warnings)));
     }
     let request = http::Request::post("/")
         .header("host", "a")

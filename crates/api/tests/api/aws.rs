@@ -1,16 +1,13 @@
 //! ARNs and key policies of the AWS KMS API. `tests/python/aws` covers the actions with AWS's SDK.
 
 use http::Request;
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use twinkeep_core::access::{Permission, Role};
+use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record as _,
 };
-use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_pipeline::parse::aws_policy::default_document;
 use twinkeep_proto::v1::KeySpec;
 
@@ -39,14 +36,17 @@ impl Site {
 
 /// Returns the default policy with one more statement, which allows `bob` to encrypt unless
 /// `members` say otherwise.
-fn policy_with(members: &Value) -> String {
+pub(crate) fn policy_with(members: &Value) -> String {
     let mut statement = json!({
         "Effect": "Allow",
         "Principal": {"AWS": format!("arn:aws:iam::{ACCOUNT}:user/bob")},
         "Action": "kms:Encrypt",
         "Resource": "*",
     });
-    statement.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+    for (name, value) in members.as_object().unwrap() {
+        statement.as_object_mut().unwrap().remove(name.trim_start_matches("Not"));
+        statement[name] = value.clone();
+    }
     let mut document = default_document(ACCOUNT);
     document["Statement"].as_array_mut().unwrap().push(statement);
     format!("{document:#}")
@@ -164,56 +164,5 @@ async fn additions_wait_for_cluster_version_19() {
         ("CancelKeyDeletion", json!({"keyId": key, "disable": true})),
     ] {
         assert_eq!(site.node.reason("app", rpc, request).await, "CLUSTER_VERSION_TOO_LOW");
-    }
-}
-
-#[test]
-fn policy_without_a_translation_is_refused_at_its_place() {
-    let foreign = format!("arn:aws:iam::{}:user/bob", Account::of(OTHER));
-    for (element, value) in [
-        ("Principal", json!("*")),
-        ("Principal", json!({"AWS": foreign})),
-        ("Principal", json!({"Service": "s3.amazonaws.com"})),
-        ("NotAction", json!("kms:Decrypt")),
-        ("Action", json!("kms:CreateGrant")),
-        ("Action", json!("kms:ReEncryptTo")),
-        ("Action", json!("kms:ExportDataKey")),
-        ("Resource", json!("arn:aws:kms:us-east-1:1:key/*")),
-        ("Condition", json!({"StringEquals": {"kms:ViaService": "a"}})),
-        ("Condition", json!({"StringEqualsIfExists": {"aws:ResourceTag/a": "a"}})),
-        ("Condition", json!({"StringNotLike": {"aws:ResourceTag/a": "a?"}})),
-        ("Condition", json!({"StringNotEquals": {"aws:ResourceTag/a": "${aws:username}"}})),
-    ] {
-        let error =
-            aws_policy::parse(&policy_with(&json!({element: value})), ACCOUNT, None).unwrap_err();
-        assert!(error.starts_with(&format!("Statement[1].{element}")), "{error}");
-    }
-    let many = policy_with(&json!({"Action": vec!["kms:Sign"; 1000]}));
-    assert!(aws_policy::parse(&many, ACCOUNT, None).unwrap_err().contains("1000 values"));
-    let valid = policy_with(&json!({}));
-    assert!(
-        aws_policy::parse(&format!("\u{feff}{}", valid.replace('\n', "\r\n")), ACCOUNT, None)
-            .is_ok()
-    );
-    for (from, to) in
-        [("kms:*", "kms:Describe*"), ("\"Effect\"", "\"Effect\": \"Deny\", \"Effect\"")]
-    {
-        assert!(aws_policy::parse(&valid.replace(from, to), ACCOUNT, None).is_err(), "{to}");
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(19), cases: 64, ..ProptestConfig::default() })]
-
-    #[test]
-    fn pattern_never_allows_an_action_that_aws_lacks(pattern in r"kms:(Gen|E|S|D)?\*(Key|n)?") {
-        if let Ok(policy) = aws_policy::parse(&policy_with(&json!({"Action": pattern})), ACCOUNT, None) {
-            use Permission::{ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection};
-            for own in [ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection] {
-                prop_assert!(policy.compiled().all(|(_, allowed)| !allowed.contains(own)));
-            }
-        } else {
-            prop_assert_ne!(pattern, "kms:*");
-        }
     }
 }

@@ -23,6 +23,7 @@ mod audit_keys;
 mod audit_replay;
 mod audit_requests;
 mod aws;
+mod aws_policies;
 mod batch;
 mod bounded_lists;
 mod bucket_urls;

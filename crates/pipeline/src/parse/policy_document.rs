@@ -32,12 +32,12 @@ pub const VALUES_MAX: usize = 1000;
 /// Most callers that a key's or secret's policy allows. Setting it rewrites the binding of each.
 const GRANTEES_MAX: usize = 64;
 /// Most bytes of one such value.
-const VALUE_BYTES_MAX: usize = 300;
+pub(super) const VALUE_BYTES_MAX: usize = 300;
 
-pub(super) const TAG: &str = "kms:tag/";
+const TAG: &str = "kms:tag/";
 pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
 pub(super) const CONTEXT_KEYS: &str = "kms:EncryptionContextKeys";
-pub(super) const SOURCE: &str = "acs:SourceIp";
+const SOURCE: &str = "acs:SourceIp";
 const DESTINATION: &str = "kms:DestinationInstance";
 /// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are capabilities.
 const VAULT: &str = "Vault:";
@@ -127,17 +127,17 @@ struct Document {
     rename_all = "PascalCase",
     expecting = "a statement with Effect and Action"
 )]
-pub(super) struct Written {
+struct Written {
     #[serde(default)]
-    pub(super) sid: String,
-    pub(super) effect: String,
+    sid: String,
+    effect: String,
     #[serde(default)]
-    pub(super) principal: List,
-    pub(super) action: List,
+    principal: List,
+    action: List,
     #[serde(default)]
-    pub(super) resource: List,
+    resource: List,
     #[serde(default)]
-    pub(super) condition: Pairs<Pairs<List>>,
+    condition: Pairs<Pairs<List>>,
 }
 
 /// One string, or a list that is not empty.
@@ -274,34 +274,40 @@ pub(super) fn printable(problem: String) -> String {
     plain(&problem.chars().take(600).collect::<String>())
 }
 
-pub(super) fn policy(statements: Vec<Written>, kind: Kind) -> Result<Policy, String> {
-    if !(1..=STATEMENTS_MAX).contains(&statements.len()) {
+fn policy(statements: Vec<Written>, kind: Kind) -> Result<Policy, String> {
+    let lists = statements.iter().flat_map(|one| {
+        let tests = one.condition.0.iter().flat_map(|(_, tests)| &tests.0);
+        [&one.principal, &one.action, &one.resource]
+            .into_iter()
+            .chain(tests.map(|(_, values)| values))
+    });
+    check_counts(statements.len(), lists)?;
+    let read = |(index, written)| {
+        statement(written, kind).map_err(|problem| format!("Statement[{index}].{problem}"))
+    };
+    within_limits(statements.into_iter().enumerate().map(read).collect::<Result<_, _>>()?)
+}
+
+/// Checks the limits of a document, given the number of its statements and their lists of values.
+pub(super) fn check_counts<'a>(
+    statements: usize,
+    lists: impl Iterator<Item = &'a List>,
+) -> Result<(), String> {
+    if !(1..=STATEMENTS_MAX).contains(&statements) {
         return Err(format!("Statement: a policy has 1 to {STATEMENTS_MAX} statements"));
     }
-    let values = || {
-        statements.iter().flat_map(|statement| {
-            let conditions = statement
-                .condition
-                .0
-                .iter()
-                .flat_map(|(_, tests)| &tests.0)
-                .map(|(_, values)| values);
-            [&statement.principal, &statement.action, &statement.resource]
-                .into_iter()
-                .chain(conditions)
-                .flat_map(|list| &list.0)
-        })
-    };
-    if values().count() > VALUES_MAX || values().any(|value| value.len() > VALUE_BYTES_MAX) {
+    let mut values = lists.flat_map(|list| &list.0).enumerate();
+    if values.any(|(index, value)| index >= VALUES_MAX || value.len() > VALUE_BYTES_MAX) {
         return Err(format!(
             "a policy has at most {VALUES_MAX} values, of at most {VALUE_BYTES_MAX} bytes each"
         ));
     }
-    let read = |(index, written)| {
-        statement(written, kind).map_err(|problem| format!("Statement[{index}].{problem}"))
-    };
-    let policy =
-        Policy::new(statements.into_iter().enumerate().map(read).collect::<Result<_, _>>()?);
+    Ok(())
+}
+
+/// Checks the limits of the stored form.
+pub(super) fn within_limits(statements: Vec<Statement>) -> Result<Policy, String> {
+    let policy = Policy::new(statements);
     if policy.grantees().collect::<std::collections::BTreeSet<_>>().len() > GRANTEES_MAX {
         return Err(format!(
             "Principal: a policy allows at most {GRANTEES_MAX} callers; attach policies to the callers instead"
@@ -325,11 +331,6 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
         .iter()
         .find(|known| known.as_str().eq_ignore_ascii_case(&effect))
         .ok_or("Effect: write Allow or Deny")?;
-    // Only the translation of an AWS key policy has such statements. They match no call.
-    if action.0.is_empty() {
-        let (principals, actions, resources, conditions) = Default::default();
-        return Ok(Statement { sid, effect, principals, actions, resources, conditions });
-    }
     let principals =
         principals(principal.0, effect, kind).map_err(|problem| format!("Principal: {problem}"))?;
     let resources =

@@ -13,7 +13,7 @@ use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, place, scope, shown};
+use super::{Policies, key_arn, place, scope, shown_with_warnings};
 
 impl Handle<op::ListPolicies> for Policies {
     async fn handle(
@@ -73,7 +73,11 @@ impl Handle<op::ListPolicies> for Policies {
                 page.next_page_token = URL_SAFE_NO_PAD.encode(place.own_row());
                 break;
             }
-            let policy = place.stored(&*view)?.0.map(|policy| shown(&place, &policy));
+            let arn = if filter.key_id.is_empty() { None } else { key_arn(call, &place)? };
+            let policy = place
+                .stored(&*view)?
+                .0
+                .map(|policy| shown_with_warnings(&place, &policy, arn.as_deref()));
             bytes += policy.as_ref().map_or(0, prost::Message::encoded_len);
             page.policies.extend(policy);
         }

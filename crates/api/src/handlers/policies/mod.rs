@@ -153,6 +153,19 @@ fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     v1::Policy { target: Some(shown_target(place)), document, warnings: Vec::new() }
 }
 
+/// Warnings are not stored, so this translates an AWS key policy again.
+fn shown_with_warnings(place: &PolicyLocation, policy: &Policy, arn: Option<&str>) -> v1::Policy {
+    let translate = |(text, arn)| aws_policy::parse(text, Account::of(place.scope), arn);
+    let warnings = match policy.source().zip(arn).map(translate) {
+        Some(Ok((_, warnings))) => warnings,
+        Some(Err(problem)) => vec![format!(
+            "an earlier release accepted this policy, but it cannot be set again: {problem}"
+        )],
+        None => Vec::new(),
+    };
+    v1::Policy { warnings, ..shown(place, policy) }
+}
+
 /// Returns the AWS ARN of a policy's key.
 fn key_arn(call: &AdmittedCall, place: &PolicyLocation) -> Result<Option<String>, CallError> {
     let Target::Key(key) = place.target else { return Ok(None) };
@@ -178,9 +191,11 @@ fn content(
             document.is_empty(),
             template.is_empty() && resources.is_empty() && principals.is_empty(),
         ) {
-            (false, true) => field::parse_with("document", document, |text| match place.target {
-                Target::Key(_) => aws_policy::parse(text, Account::of(place.scope), arn),
-                _ => policy_document::parse(text, kind),
+            (false, true) => field::parse_with("document", document, |text| match arn {
+                Some(arn) => {
+                    aws_policy::parse(text, Account::of(place.scope), arn).map(|(policy, _)| policy)
+                }
+                None => policy_document::parse(text, kind),
             })?,
             (true, false) => field::parse_with("template", template, |name| {
                 policy_document::template(name, resources, principals, kind)
@@ -216,7 +231,7 @@ impl Handle<op::PutPolicy> for Policies {
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;
         Ok(v1::PutPolicyResponse {
-            policy: Some(shown(&place, &policy)),
+            policy: Some(shown_with_warnings(&place, &policy, arn.as_deref())),
             effective_everywhere,
             pending_in,
             pending_node_ids,

@@ -47,7 +47,8 @@ pub(super) async fn for_new_key<'a>(
             // The RPC refuses this, and audits the attempt.
             set(session, NO_KEY.to_string(), document).await?;
         }
-        aws_policy::parse(document, account, None)
+        let region = session.region_of(&home.instance.to_string())?;
+        aws_policy::parse(document, account, &account.key_arn(&region, NO_KEY))
             .map_err(|problem| Code::POLICY.with(format!("Policy: {problem}")))?;
     }
     Ok(Some(document))

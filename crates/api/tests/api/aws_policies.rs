@@ -1,0 +1,376 @@
+//! The translation of AWS key policies, and the decisions that follow from it.
+
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use twinkeep_core::access::{Permission, Role};
+use twinkeep_core::arn::Account;
+use twinkeep_core::id::KeyId;
+use twinkeep_core::policy::{Glob, Policy, PolicyChange, PolicyLocation, Request, Subject, Target};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record as _};
+use twinkeep_pipeline::parse::aws_policy;
+use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_pipeline::state::caller::Caller;
+use twinkeep_proto::v1::KeySpec;
+
+use crate::aws::policy_with;
+use crate::node::{Json, MAIN, OTHER, caller, on_instance};
+
+const ACCOUNT: Account = Account::of(MAIN);
+
+pub(crate) fn iam(resource: &str) -> String {
+    format!("arn:aws:iam::{ACCOUNT}:{resource}")
+}
+
+fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
+    aws_policy::parse(text, ACCOUNT, &ACCOUNT.key_arn("eu-west-1", KeyId::from_bytes([1; 16])))
+}
+
+/// A node with one key, which `ann`, `bob` and `ci-1` may use and manage by their roles.
+struct Setup {
+    node: Json,
+    key: String,
+}
+
+impl Setup {
+    async fn start() -> Self {
+        let node = Json::start().await;
+        for name in ["ann", "bob", "ci-1"] {
+            node.bind(name, &[Role::KeyUser, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
+        }
+        let key = node.key(KeySpec::Aes256).await.key_id;
+        Self { node, key }
+    }
+
+    fn request(&self, members: &Value) -> Value {
+        json!({"target": {"keyId": self.key}, "document": policy_with(members)})
+    }
+
+    async fn put(&self, members: Value) {
+        self.node.ok("admin", "PutPolicy", self.request(&members)).await;
+    }
+
+    async fn encrypts(&self, name: &str, pairs: &[(&str, &str)]) -> bool {
+        let pairs: Vec<_> =
+            pairs.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
+        let request = json!({"keyId": self.key, "plaintext": "AA==", "encryptionContext": pairs});
+        self.node.reason(name, "Encrypt", request).await == "OK"
+    }
+
+    fn record(&self) -> KeyRecord {
+        let id: KeyId = self.key.parse().unwrap();
+        KeyRecord::load(&*self.node.control.view(), &id).unwrap().unwrap()
+    }
+
+    fn set_version(&self, version: ClusterVersion) {
+        self.node.control.write(|state| {
+            let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
+            ClusterRecord { version, ..cluster }.store(state);
+        });
+    }
+}
+
+fn deny_if(condition: Value) -> Value {
+    json!({"Effect": "Deny", "Principal": "*", "Condition": condition})
+}
+
+#[test]
+fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
+    let foreign = format!("arn:aws:iam::{}:user/bob", Account::of(OTHER));
+    let unless = |arn: String| json!({"ArnNotLike": {"aws:PrincipalArn": arn}});
+    for (element, value) in [
+        ("Principal", json!({"AWS": foreign})),
+        ("Principal", json!({"AWS": iam("user/bob@example.com")})),
+        ("Principal", json!({"AWS": iam("user/b*")})),
+        ("Principal", json!({"AWS": iam("group/bob")})),
+        ("Principal", json!({"AWS": format!("arn:aws:sts::{ACCOUNT}:assumed-role/bob/one")})),
+        ("Principal", json!({"Service": "s3.amazonaws.com"})),
+        ("Principal", json!({"Federated": iam("user/bob")})),
+        ("NotPrincipal", json!({"AWS": foreign})),
+        ("NotAction", json!("kms:Decrypt")),
+        ("Action", json!("kms:Put*")),
+        ("Action", json!("kms:Decrpyt")),
+        ("Action", json!("kms:ReEncryptTo")),
+        ("Action", json!("kms:ExportDataKey")),
+        ("Resource", json!(format!("arn:aws:kms:us-east-1:{ACCOUNT}:key/*"))),
+        ("NotResource", json!("a")),
+        ("Condition", json!({"BoolIfExists": {"aws:MultiFactorAuthPresent": false}})),
+        (
+            "Condition",
+            json!({"NumericLessThan": {"kms:ScheduleKeyDeletionPendingWindowInDays": 9}}),
+        ),
+        ("Condition", json!({"StringNotEquals": {"kms:CallerAccount": ACCOUNT.to_string()}})),
+        ("Condition", json!({"StringNotLike": {"aws:ResourceTag/a": "a?"}})),
+        ("Condition", json!({"StringNotEquals": {"aws:ResourceTag/a": "${aws:username}"}})),
+        ("Condition", json!({"Null": {"kms:EncryptionContext:a": "yes"}})),
+        ("Condition", unless(iam("role/*"))),
+        ("Condition", unless(iam("role/ops/a*"))),
+        ("Condition", unless(foreign.clone())),
+    ] {
+        let with = |effect: &str| parse(&policy_with(&json!({"Effect": effect, element: value})));
+        let (policy, warnings) = with("Allow").unwrap();
+        assert_eq!(policy.grantees().count(), 0, "{value}");
+        for text in [&warnings[0], &with("Deny").unwrap_err()] {
+            assert!(text.starts_with(&format!("Statement[1].{element}")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn pattern_is_not_denied_in_part() {
+    let deny = |action: Value| parse(&policy_with(&json!({"Effect": "Deny", "Action": action})));
+    assert!(deny(json!(["kms:Get*", "kms:DescribeKey"])).unwrap_err().contains("kms:GetKeyPolicy"));
+    assert!(deny(json!("kms:*")).unwrap().1[0].contains("kms:PutKeyPolicy"));
+    assert!(deny(json!("kms:CreateGrant")).unwrap().1.is_empty());
+}
+
+#[test]
+fn two_principals_cannot_become_one_caller() {
+    for other in ["role/bob", "user/ops/bob", "user/Bob"] {
+        let both = [iam("user/bob"), iam(other)];
+        for members in [
+            json!({"Principal": {"AWS": both}}),
+            json!({"Effect": "Deny", "NotPrincipal": {"AWS": both}}),
+            deny_if(json!({"StringNotEquals": {"aws:PrincipalArn": both}})),
+        ] {
+            assert!(parse(&policy_with(&members)).unwrap_err().contains("both the caller bob"));
+        }
+        let (_, warnings) =
+            parse(&policy_with(&json!({"Principal": {"AWS": iam(other)}}))).unwrap();
+        assert!(warnings[0].contains("means the caller bob"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn syntax_and_limits_are_checked_in_an_allow_too() {
+    let valid = policy_with(&json!({"Resource": format!("arn:aws:kms:*:{ACCOUNT}:key/*")}));
+    let mut unversioned: Value = serde_json::from_str(&valid).unwrap();
+    unversioned.as_object_mut().unwrap().remove("Version");
+    for text in [format!("\u{feff}{}", valid.replace('\n', "\r\n")), unversioned.to_string()] {
+        let (policy, warnings) = parse(&text).unwrap();
+        assert_eq!((policy.grantees().count(), warnings.len()), (1, 0));
+    }
+    for (text, words) in [
+        (valid.replace("kms:*\"", "kms:Describe*\""), "roles always apply"),
+        (valid.replace("\"Effect\"", "\"Effect\": \"Deny\", \"Effect\""), "Effect"),
+        (valid.replace("2012-10-17", "2012-10-18"), "Version: write \"2012-10-17\""),
+        (policy_with(&json!({"Conditions": {}})), "unknown field"),
+        (policy_with(&json!({"Condition": {"Bool": {}}})), "empty"),
+        (policy_with(&json!({"Principal": {}})), "empty"),
+        (policy_with(&json!({"Principal": null})), "exactly one"),
+        (policy_with(&json!({"Action": vec!["kms:Sign"; 1000]})), "1000 values"),
+    ] {
+        let error = parse(&text).unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+    let (_, warnings) = parse(&policy_with(&json!({"Action": vec!["\u{1b}[2J"; 150]}))).unwrap();
+    assert_eq!(warnings[100..], ["50 more warnings are not listed"]);
+    assert!(!warnings[0].contains('\u{1b}'));
+}
+
+#[tokio::test]
+async fn principals_and_their_conditions_select_callers() {
+    let setup = Setup::start().await;
+    let (bob, dev, root) = (iam("role/ops/Bob"), iam("role/a/b/DEV"), iam("root"));
+    let allow_if = |condition: Value| json!({"Principal": {"AWS": dev}, "Condition": condition});
+    let anyone_like =
+        |arn: &str| json!({"Principal": "*", "Condition": {"ArnLike": {"aws:PrincipalArn": arn}}});
+    for (members, expected) in [
+        (json!({"Principal": {"AWS": [dev, "111122223333"], "Service": "a"}}), "ann bob ci-1 dev"),
+        (json!({"Principal": "*"}), "ann bob ci-1"),
+        (anyone_like(&dev), "ann bob ci-1 dev"),
+        (anyone_like(&iam("role/d*")), "ann bob ci-1"),
+        (allow_if(json!({"ArnNotEquals": {"aws:PrincipalArn": dev}})), "ann bob ci-1"),
+        (allow_if(json!({"Bool": {"aws:SecureTransport": true}})), "ann bob ci-1 dev"),
+        (
+            allow_if(json!({"StringEquals": {"kms:CallerAccount": ACCOUNT.to_string()}})),
+            "ann bob ci-1 dev",
+        ),
+        (allow_if(json!({"StringLike": {"kms:ViaService": "*"}})), "ann bob ci-1"),
+        (json!({"Effect": "Deny", "Principal": {"AWS": bob}}), "ann ci-1"),
+        (json!({"Effect": "Deny", "Principal": {"AWS": root}}), ""),
+        (json!({"Effect": "Deny", "NotPrincipal": {"AWS": [root, bob]}}), "bob"),
+        (
+            deny_if(json!({"ArnNotLike": {"aws:PrincipalArn": [root, bob, iam("role/CI-*")]}})),
+            "bob ci-1",
+        ),
+        (deny_if(json!({"ArnLike": {"AWS:principalarn": "arn:aws:iam::*:role/ci-*"}})), "ann bob"),
+        (deny_if(json!({"Bool": {"aws:SecureTransport": "false"}})), "ann bob ci-1"),
+        (deny_if(json!({"StringNotEquals": {"kms:ViaService": "s3.amazonaws.com"}})), ""),
+    ] {
+        setup.put(members.clone()).await;
+        for name in ["ann", "bob", "ci-1", "dev"] {
+            assert_eq!(
+                setup.encrypts(name, &[]).await,
+                expected.contains(name),
+                "{name}: {members}"
+            );
+        }
+    }
+}
+
+/// Evaluates a string operator as IAM does, on the values that a call has for the key.
+fn holds_at_aws(operator: &str, wanted: &str, found: &[&str]) -> bool {
+    let has_not = operator.contains("Not");
+    let passes = |value: &&str| {
+        has_not
+            != if operator.contains("Like") {
+                Glob::new(wanted).matches(value)
+            } else {
+                *value == wanted
+            }
+    };
+    match found {
+        _ if operator == "Null" => wanted == found.is_empty().to_string(),
+        _ if operator.starts_with("ForAllValues") => found.iter().all(passes),
+        _ if operator.starts_with("ForAnyValue") => found.iter().any(passes),
+        [] => has_not || operator.ends_with("IfExists"),
+        [value, ..] => passes(value),
+    }
+}
+
+#[tokio::test]
+async fn context_conditions_agree_with_iam_and_another_case_never_adds_access() {
+    let (mut key, bob) = (Setup::start().await.record(), Caller::of(Binding::empty(caller("bob"))));
+    let mut tests = vec![("Null".to_owned(), "true"), ("Null".to_owned(), "false")];
+    for name in ["StringEquals", "StringNotEquals", "StringLike", "StringNotLike"] {
+        for form in ["_", "_IfExists", "ForAnyValue:_", "ForAllValues:_"] {
+            tests.extend(["a", "a*"].map(|wanted| (form.replace('_', name), wanted)));
+        }
+    }
+    let contexts = ["", "a=a", "a=ab", "a=", "b=a", "a=a b=b", "a=b ab=a", "A=a", "A=b"];
+    for (operator, wanted) in &tests {
+        for (effect, is_on_keys) in
+            [("Allow", false), ("Deny", false), ("Allow", true), ("Deny", true)]
+        {
+            if is_on_keys && operator.starts_with("String") {
+                continue;
+            }
+            let name =
+                if is_on_keys { "kms:EncryptionContextKeys" } else { "kms:EncryptionContext:a" };
+            let members = json!({"Effect": effect, "Condition": {operator: {name: wanted}}});
+            key.lifecycle.policy = Some(Box::new(parse(&policy_with(&members)).unwrap().0));
+            for text in contexts {
+                let pairs: Vec<_> =
+                    text.split(' ').filter_map(|pair| pair.split_once('=')).collect();
+                let found =
+                    pairs.iter().filter(|pair| is_on_keys || pair.0.eq_ignore_ascii_case("a"));
+                let found: Vec<_> =
+                    found.map(|pair| if is_on_keys { pair.0 } else { pair.1 }).collect();
+                let context: Vec<_> =
+                    pairs.iter().map(|pair| (pair.0.as_bytes(), pair.1.as_bytes())).collect();
+                let request = Request {
+                    context: &context,
+                    ..Request::new(Permission::Encrypt, Subject::Key(&key), None)
+                };
+                let decision = bob.decide(&request);
+                let holds = decision.allowed_by.or(decision.denied_by).is_some();
+                let is_stricter = !is_on_keys && text.contains('A') && holds == (effect == "Deny");
+                assert!(
+                    holds == holds_at_aws(operator, wanted, &found) || is_stricter,
+                    "{members}: {text}"
+                );
+            }
+        }
+    }
+}
+
+/// In 0.3.0, a Deny on `Tenant` missed a pair or tag named `tenant`.
+#[tokio::test]
+async fn deny_applies_to_every_case_of_a_name() {
+    let setup = Setup::start().await;
+    setup.put(deny_if(json!({"StringEquals": {"kms:EncryptionContext:Tenant": "a"}}))).await;
+    assert!(!setup.encrypts("bob", &[("tenant", "a")]).await);
+    assert!(!setup.encrypts("bob", &[("Tenant", "b"), ("tenant", "a")]).await);
+    assert!(setup.encrypts("bob", &[("tenant", "A")]).await);
+
+    setup.put(deny_if(json!({"StringEquals": {"aws:ResourceTag/Env": "prod"}}))).await;
+    let tag = json!({"keyId": setup.key, "tags": [{"key": "env", "value": "prod"}]});
+    setup.node.ok("bob", "TagKey", tag).await;
+    assert!(!setup.encrypts("bob", &[]).await);
+    let untag = json!({"keyId": setup.key, "tagKeys": ["env"]});
+    let refused = setup.node.call("bob", "UntagKey", untag.clone()).await;
+    assert!(refused.to_string().contains("widen your own access"), "{refused}");
+    // Older nodes would apply the command.
+    setup.set_version(ClusterVersion::VAULT_MIGRATION);
+    setup.node.ok("bob", "UntagKey", untag).await;
+}
+
+#[tokio::test]
+async fn new_conditions_wait_for_cluster_version_25() {
+    let setup = Setup::start().await;
+    setup.set_version(ClusterVersion::VAULT_MIGRATION);
+    setup.put(deny_if(json!({"StringNotLike": {"kms:EncryptionContext:a": "a"}}))).await;
+    for condition in [
+        json!({"Null": {"aws:ResourceTag/a": true}}),
+        json!({"StringEqualsIfExists": {"kms:EncryptionContext:a": "a"}}),
+        json!({"ForAnyValue:StringEquals": {"kms:EncryptionContextKeys": "a"}}),
+        json!({"ArnEquals": {"aws:PrincipalArn": iam("user/bob")}}),
+    ] {
+        let reason =
+            setup.node.reason("admin", "PutPolicy", setup.request(&deny_if(condition))).await;
+        assert_eq!(reason, "CLUSTER_VERSION_TOO_LOW");
+    }
+}
+
+#[tokio::test]
+async fn warnings_come_with_a_draft_a_new_policy_and_a_stored_one() {
+    let setup = Setup::start().await;
+    let request = setup.request(&json!({"Action": ["kms:Sign", "kms:CreateGrant"]}));
+    let filter = json!({"filter": {"keyId": setup.key}});
+    for (rpc, request, path) in [
+        ("ValidatePolicy", &request, "/policy/warnings/0"),
+        ("PutPolicy", &request, "/policy/warnings/0"),
+        ("ListPolicies", &filter, "/policies/0/warnings/0"),
+    ] {
+        let response = setup.node.ok("admin", rpc, request.clone()).await;
+        assert!(
+            response.pointer(path).unwrap().to_string().contains("kms:CreateGrant"),
+            "{response}"
+        );
+    }
+
+    // 0.3.0 stored this text.
+    let text = policy_with(&json!({"Principal": {"AWS": [iam("user/bob"), iam("role/bob")]}}));
+    let key = setup.record();
+    let change = PolicyChange {
+        place: PolicyLocation { scope: MAIN, target: Target::Key(key.id) },
+        policy: Some(parse(&policy_with(&json!({}))).unwrap().0.with_source(text)),
+        expected: Some(key.revision),
+        origin: None,
+    };
+    setup.node.control.apply(Some("admin"), change.into());
+    let listed = setup.node.ok("admin", "ListPolicies", filter).await;
+    assert!(
+        listed["policies"][0]["warnings"].to_string().contains("both the caller bob"),
+        "{listed}"
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(19), cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn pattern_never_allows_an_action_that_aws_lacks(pattern in r"kms:(Gen|E|S|D)?\*(Key|n)?") {
+        use Permission::{ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection};
+        let (policy, _) = parse(&policy_with(&json!({"Action": pattern}))).unwrap();
+        for own in [ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection] {
+            prop_assert!(policy.compiled().all(|(_, allowed)| !allowed.contains(own)));
+        }
+    }
+
+    #[test]
+    fn accepted_deny_covers_its_principal(
+        resource in r"(user|role)/([a-z*é]{1,2}/){0,2}[Bb][Oo][Bb]",
+        action in select(vec!["kms:Decrypt", "KMS:DEC*", "*"]),
+        mut actions in subsequence(vec!["kms:CreateGrant", "kms:Sign", "kms:ReEncrypt*"], 0..=3),
+    ) {
+        actions.push(action);
+        let members = json!({"Effect": "Deny", "Principal": {"AWS": iam(&resource)}, "Action": actions});
+        let covers = parse(&policy_with(&members)).ok().map(|(policy, _)| {
+            policy.compiled().any(|(one, denied)| one.names(&caller("bob")) && denied.contains(Permission::Decrypt))
+        });
+        prop_assert_eq!(covers, (!resource.contains('*')).then_some(true));
+    }
+}

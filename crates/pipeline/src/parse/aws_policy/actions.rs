@@ -1,0 +1,104 @@
+//! Maps AWS's actions to permissions.
+
+use std::collections::BTreeSet;
+
+use twinkeep_core::policy::{Effect, Glob};
+
+use super::Translator;
+
+/// AWS actions that are permissions of the same name.
+const SAME_ACTIONS: &str = "Encrypt Decrypt GenerateDataKey GenerateDataKeyWithoutPlaintext \
+    GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext Sign Verify GenerateMac VerifyMac \
+    GetPublicKey DeriveSharedSecret Encapsulate Decapsulate DescribeKey EnableKey DisableKey \
+    UpdateKeyDescription ScheduleKeyDeletion CancelKeyDeletion CreateAlias UpdateAlias DeleteAlias";
+
+/// Each other AWS action, its permission, and an action that must be named with it because the
+/// permission covers both.
+const OTHER_ACTIONS: [(&str, &str, Option<&str>); 15] = [
+    ("ReEncryptFrom", "ReEncrypt", Some("ReEncryptTo")),
+    ("ReEncryptTo", "ReEncrypt", Some("ReEncryptFrom")),
+    ("EnableKeyRotation", "UpdateRotationPolicy", Some("DisableKeyRotation")),
+    ("DisableKeyRotation", "UpdateRotationPolicy", Some("EnableKeyRotation")),
+    ("GetKeyRotationStatus", "DescribeKey", Some("DescribeKey")),
+    ("GetKeyLastUsage", "DescribeKey", Some("DescribeKey")),
+    ("ListGrants", "DescribeKey", Some("DescribeKey")),
+    ("ListKeyPolicies", "DescribeKey", Some("DescribeKey")),
+    ("ListKeyRotations", "DescribeKey", Some("DescribeKey")),
+    ("ListResourceTags", "DescribeKey", Some("DescribeKey")),
+    ("RotateKeyOnDemand", "RotateKey", None),
+    ("TagResource", "TagKey", None),
+    ("UntagResource", "UntagKey", None),
+    ("ImportKeyMaterial", "ImportKey", None),
+    ("DeleteImportedKeyMaterial", "DeleteKeyMaterial", None),
+];
+
+/// Actions that a key's policy can neither allow nor deny.
+const BY_ROLE: &str = "GetKeyPolicy PutKeyPolicy GetParametersForImport";
+/// Actions that always fail, so a Deny of them holds.
+const ABSENT: &str = "CreateGrant RetireGrant RevokeGrant ReplicateKey UpdatePrimaryRegion";
+
+pub(super) fn is_total(texts: &[String]) -> bool {
+    texts.iter().any(|text| text == "*" || text.eq_ignore_ascii_case("kms:*"))
+}
+
+impl Translator<'_> {
+    /// Expands patterns over AWS's actions, so that they never allow an action that only Twinkeep has.
+    pub(super) fn actions(&mut self, texts: &[String]) -> Result<BTreeSet<&'static str>, String> {
+        let is_deny = self.effect == Effect::Deny;
+        if is_deny && is_total(texts) {
+            self.warnings.push(format!(
+                "Action: the Deny does not cover {}, because a key's policy does not control them",
+                listed(BY_ROLE.split(' '))
+            ));
+            return Ok(BTreeSet::from(["*"]));
+        }
+        let mapped = || SAME_ACTIONS.split(' ').map(|name| (name, name, None)).chain(OTHER_ACTIONS);
+        let all =
+            mapped().map(|(name, ..)| name).chain(BY_ROLE.split(' ')).chain(ABSENT.split(' '));
+        let all: Vec<_> =
+            all.map(|name| (name, format!("kms:{name}").to_ascii_lowercase())).collect();
+        let mut named: BTreeSet<&str> = BTreeSet::new();
+        for text in texts {
+            let pattern = Glob::new(text.to_ascii_lowercase());
+            let mut matched = all.iter().filter(|(_, lower)| pattern.matches(lower)).peekable();
+            if matched.peek().is_none() {
+                self.unsupported(
+                    "Action",
+                    &format!("`{text}`"),
+                    "it matches no AWS action on a key; correct or remove it",
+                )?;
+            }
+            named.extend(matched.map(|(name, _)| *name));
+        }
+        let among =
+            |names: &'static str| listed(names.split(' ').filter(|name| named.contains(name)));
+        let (by_role, absent) = (among(BY_ROLE), among(ABSENT));
+        if !by_role.is_empty() {
+            self.unsupported(
+                "Action",
+                &by_role,
+                "a key's policy does not control that; use roles (`twinkeep access grant`)",
+            )?;
+        }
+        if !absent.is_empty() && !is_deny {
+            self.unsupported("Action", &absent, "Twinkeep has no grants or multi-Region keys")?;
+        }
+        let mut permissions = BTreeSet::new();
+        for (name, permission, partner) in mapped().filter(|(name, ..)| named.contains(name)) {
+            if let Some(partner) = partner.filter(|partner| !named.contains(partner)) {
+                let why = format!("one permission covers it and kms:{partner}; name both");
+                self.unsupported("Action", &format!("`kms:{name}`"), &why)?;
+            } else {
+                permissions.insert(permission);
+            }
+        }
+        if is_deny && named.contains("GenerateDataKey") {
+            permissions.insert("GenerateAndExportDataKey");
+        }
+        Ok(permissions)
+    }
+}
+
+fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`kms:{name}`")).collect::<Vec<_>>().join(", ")
+}
