@@ -112,7 +112,15 @@ async fn put(session: &Session, wanted: &Value) -> Result<()> {
         principals: wanted["principals"].strings(),
         ..Default::default()
     };
-    session.warn_pending(&session.client.put_policy(request).await?.pending_in);
+    let response = session.client.put_policy(request).await?;
+    session.warn_pending(&response.pending_in);
+    let warnings = response.policy.unwrap_or_default().warnings;
+    if !warnings.is_empty() {
+        session.warn(
+            "Parts of the key policy work differently than at AWS".to_owned(),
+            warnings.join("\n"),
+        );
+    }
     Ok(())
 }
 

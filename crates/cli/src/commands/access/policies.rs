@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_pki::input;
+use twinkeep_pki::text::plain;
 
 use super::outcome::{Deleted, outcome};
 use super::vault_policy::is_vault_policy;
@@ -164,7 +165,9 @@ impl Command {
                         principals,
                         ..Default::default()
                     };
-                    return show(format, &Preview::of(client.validate_policy(request).await?)?);
+                    let preview = Preview::of(client.validate_policy(request).await?)?;
+                    warn(&preview.warnings);
+                    return show(format, &preview);
                 }
                 let response = client
                     .put_policy(v1::PutPolicyRequest {
@@ -176,7 +179,9 @@ impl Command {
                         ..Default::default()
                     })
                     .await?;
-                show(format, outcome!(response, Policy::of(response.policy.unwrap_or_default())))
+                let policy = Policy::of(response.policy.unwrap_or_default());
+                warn(&policy.warnings);
+                show(format, outcome!(response, policy))
             }
             Self::Get(target) => {
                 let target = target.existing(client).await?;
@@ -192,7 +197,9 @@ impl Command {
                         Holder::of(target.clone()).describe()
                     ))
                 };
-                show(format, &Document(found.ok_or_else(missing)?.document))
+                let policy = found.ok_or_else(missing)?;
+                warn(&policy.warnings);
+                show(format, &Document(policy.document))
             }
             Self::Delete(target) => {
                 let target = target.existing(client).await?;
@@ -250,6 +257,12 @@ impl Command {
     }
 }
 
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("twinkeep: warning: {}", plain(warning));
+    }
+}
+
 async fn all(client: &Client, filter: v1::PolicyTarget) -> anyhow::Result<Vec<Policy>> {
     let (mut request, mut policies) =
         (v1::ListPoliciesRequest { filter: Some(filter), ..Default::default() }, Vec::new());
@@ -301,6 +314,8 @@ impl Holder {
 struct Policy {
     target: Holder,
     document: Value,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl Policy {
@@ -308,6 +323,7 @@ impl Policy {
         Self {
             target: Holder::of(policy.target.unwrap_or_default()),
             document: serde_json::from_str(&policy.document).unwrap_or_default(),
+            warnings: policy.warnings,
         }
     }
 
@@ -330,6 +346,8 @@ impl Show for Policy {
 #[derive(Serialize)]
 struct Preview {
     statements: Vec<Summary>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -351,9 +369,10 @@ impl Preview {
             condition: serde_json::from_str(&one.condition).ok(),
         };
         match (response.problem.as_str(), response.problem_line) {
-            ("", _) => {
-                Ok(Self { statements: response.statements.into_iter().map(summary).collect() })
-            }
+            ("", _) => Ok(Self {
+                statements: response.statements.into_iter().map(summary).collect(),
+                warnings: response.policy.unwrap_or_default().warnings,
+            }),
             (problem, 0) => Err(Usage(format!("--file: {problem}"))),
             (problem, line) => Err(Usage(format!("--file: line {line}: {problem}"))),
         }
@@ -371,7 +390,9 @@ impl Show for Preview {
                 one.actions.join(" "),
             ]
         };
-        let rows: Vec<_> = self.statements.iter().map(row).collect();
+        // An AWS key policy has statements that match no call.
+        let rows: Vec<_> =
+            self.statements.iter().filter(|one| !one.actions.is_empty()).map(row).collect();
         columns(out, ["EFFECT", "CALLERS", "RESOURCES", "CONDITION", "ACTIONS"], &rows)
     }
 }

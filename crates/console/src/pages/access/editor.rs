@@ -3,7 +3,7 @@
 use twinkeep_client::v1::{self, PolicyTarget};
 use twinkeep_core::access::{Class, Permission as P};
 
-use super::policies::{back, document, holder, target};
+use super::policies::{back, document, holder, target, warnings};
 use super::{caller_field, callers, effect};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
@@ -111,6 +111,7 @@ fn preview(
             blocks.extend(
                 wrong.map(|(text, _)| Block::Code(t!("access-wrong-line"), shortened(text))),
             );
+            blocks.extend(checked.policy.iter().flat_map(warnings));
             blocks.extend(effect::blocks(&checked.statements, scope));
             let json = checked.policy.as_ref().map(|policy| pretty(&policy.document));
             Block::Preview(blocks, checked.problem_line, json.unwrap_or_default())

@@ -9,7 +9,7 @@ use crate::pages::PAGE_SIZE;
 use crate::pages::directory::Directory;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request, revoked};
-use crate::view::{Action, Block, Card, Cell, Field, Form, pretty, row, url};
+use crate::view::{Action, Block, Card, Cell, Field, Form, Tone, pretty, row, sentence, url};
 
 pub(super) fn target(input: &Input) -> PolicyTarget {
     let [caller, name, key_id, secret_name, instance_id] =
@@ -50,6 +50,15 @@ pub(super) fn back(target: &PolicyTarget) -> Action {
 }
 
 pub(super) async fn document(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<String>> {
+    Ok(stored(r, target).await?.map(|one| pretty(&one.document)))
+}
+
+/// Shows which parts of an AWS key policy give nothing or have another meaning.
+pub(super) fn warnings(policy: &v1::Policy) -> Vec<Block> {
+    policy.warnings.iter().map(|text| Block::note(Tone::Warn, sentence(text))).collect()
+}
+
+async fn stored(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<v1::Policy>> {
     let found = r
         .client
         .list_policies(v1::ListPoliciesRequest {
@@ -59,11 +68,7 @@ pub(super) async fn document(r: &Request<'_>, target: &PolicyTarget) -> Result<O
         .await?;
     // Without an instance, the filter matches a caller's policies in every scope.
     let is_meant = |found: &PolicyTarget| target.caller.is_empty() || found == target;
-    Ok(found
-        .policies
-        .iter()
-        .find(|one| one.target.as_ref().is_some_and(is_meant))
-        .map(|one| pretty(&one.document)))
+    Ok(found.policies.into_iter().find(|one| one.target.as_ref().is_some_and(is_meant)))
 }
 
 fn actions(r: &Request<'_>, target: &PolicyTarget, on: On<'_>) -> Vec<Action> {
@@ -78,12 +83,13 @@ fn actions(r: &Request<'_>, target: &PolicyTarget, on: On<'_>) -> Vec<Action> {
 pub(crate) async fn card(r: &Request<'_>, target: PolicyTarget, on: On<'_>) -> Card {
     let found = async {
         r.require(P::ListPolicies, on)?;
-        document(r, &target).await
+        stored(r, &target).await
     };
     match found.await {
-        Ok(Some(text)) => {
-            Card::new(t!("access-policy"), [Block::Code(t!("access-document"), text)])
-                .with(actions(r, &target, on))
+        Ok(Some(policy)) => {
+            let mut blocks = warnings(&policy);
+            blocks.push(Block::Code(t!("access-document"), pretty(&policy.document)));
+            Card::new(t!("access-policy"), blocks).with(actions(r, &target, on))
         }
         Ok(None) => Card::new(
             t!("access-policy"),
