@@ -94,19 +94,17 @@ def check_deny_covers_actions_with_other_native_names():
         fails("AccessDenied", call, **params)
 
 
-def check_untranslatable_policies_are_refused():
-    key, allow = new_key(), statement("Allow", "user/eve", "kms:Decrypt")
+def check_unenforceable_policies_are_refused():
+    key, deny = new_key(), statement("Deny", "user/eve", "kms:Decrypt")
     before = KMS.ListKeys(Limit=1000)["Keys"]
     for text in [
         "not JSON",
-        json.dumps({"Version": "2012-10-17", "Statement": [allow]}),
-        policy(allow | {"Principal": "*"}),
-        policy(allow | {"Principal": {"Service": "s3.amazonaws.com"}}),
-        policy(allow | {"Principal": {"AWS": "arn:aws:iam::111122223333:user/eve"}}),
-        policy(allow | {"Resource": KEY}),
-        policy(allow | {"Condition": {"Bool": {"aws:MultiFactorAuthPresent": "true"}}}),
-        policy(allow | {"Condition": {"StringEquals": {"kms:ViaService": "s3.amazonaws.com"}}}),
-        policy(allow | {"Condition": {"StringNotEquals": {"kms:EncryptionContext:a": "${aws:username}"}}}),
+        json.dumps({"Version": "2012-10-17", "Statement": [deny]}),
+        policy(deny | {"Principal": {"Service": "s3.amazonaws.com"}}),
+        policy(deny | {"Principal": {"AWS": "arn:aws:iam::111122223333:user/eve"}}),
+        policy(deny | {"Resource": KEY}),
+        policy(deny | {"Condition": {"Bool": {"aws:MultiFactorAuthPresent": "true"}}}),
+        policy(deny | {"Condition": {"StringNotEquals": {"kms:EncryptionContext:a": "${aws:username}"}}}),
         policy({"Effect": "Deny", "Principal": "*", "NotAction": "kms:Encrypt", "Resource": "*"}),
         *(
             policy(statement("Deny", "user/eve", f"kms:{action}"))

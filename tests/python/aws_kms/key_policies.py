@@ -1,0 +1,50 @@
+"""Key policies in the forms that AWS's console and people write."""
+
+import json
+import subprocess
+
+from harness import KMS, Kms, encrypt, fails, has, new_alias, new_key, policy, statement, tags
+
+
+def actions(names):
+    return [f"kms:{name}" for name in names.split()]
+
+
+def check_policy_with_administrators_users_and_grants():
+    manage = actions(
+        "Create* Describe* Enable* List* Put* Update* Revoke* Disable* Get* Delete* "
+        "TagResource UntagResource ScheduleKeyDeletion CancelKeyDeletion RotateKeyOnDemand"
+    )
+    grants = actions("CreateGrant ListGrants RevokeGrant")
+    text = policy(
+        statement("Allow", "role/ops/KeyAdmins", manage),
+        statement("Allow", "role/Orders", actions("Encrypt Decrypt ReEncrypt* GenerateDataKey* DescribeKey")),
+        statement("Allow", "role/Orders", grants, Condition={"Bool": {"kms:GrantIsForAWSResource": "true"}}),
+    )
+    key, manager, user = new_key(Policy=text), Kms.of("keyadmins"), Kms.of("orders")
+    has(KMS.GetKeyPolicy(KeyId=key), Policy=text)
+    blob = user.Encrypt(KeyId=key, Plaintext=b"x")["CiphertextBlob"]
+    has(user.Decrypt(CiphertextBlob=blob), Plaintext=b"x")
+    fails("AccessDenied", user.DisableKey, KeyId=key)
+    fails("AccessDenied", manager.Decrypt, CiphertextBlob=blob)
+    fails("AccessDenied", manager.PutKeyPolicy, KeyId=key, Policy=policy())
+    manager.TagResource(KeyId=key, Tags=tags(team="orders"))
+    manager.CreateAlias(AliasName="alias/managed-orders", TargetKeyId=key)
+    for call in [manager.EnableKeyRotation, manager.ListGrants, manager.RotateKeyOnDemand, manager.DisableKey]:
+        call(KeyId=key)
+
+    for command in ["get-policy", "put-policy --file - --dry-run", "put-policy --file -"]:
+        line = f"twinkeep --as admin --output json access {command} --key {new_alias(key)}"
+        ran = subprocess.run(line.split(), input=text, capture_output=True, text=True, check=True)
+        for words in ["the caller keyadmins", "kms:PutKeyPolicy", "Statement[3].Condition"]:
+            assert words in ran.stderr, ran
+        assert command == "get-policy" or json.loads(ran.stdout)["warnings"]
+
+
+def check_policy_denies_a_context_key_in_any_case():
+    condition = {"StringEquals": {"kms:EncryptionContext:Tenant": "acme"}}
+    key = new_key(Policy=policy(statement("Deny", "*", "kms:Decrypt", Condition=condition)))
+    KMS.Decrypt(CiphertextBlob=encrypt(key))
+    for name in ["Tenant", "tenant"]:
+        context = {"EncryptionContext": {name: "acme"}}
+        fails("AccessDenied", KMS.Decrypt, CiphertextBlob=encrypt(key, **context), **context)
