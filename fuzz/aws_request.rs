@@ -1,10 +1,10 @@
 //! AWS KMS requests: a byte that selects the action, then an `Authorization` header and a body on
-//! separate lines. The body is also read as a key policy.
+//! separate lines. The body is also read as a key policy and as an STS form.
 
 #![no_main]
 
 use twinkeep_core::arn::Account;
-use twinkeep_gateway::aws::{ACTIONS, parse_errors};
+use twinkeep_gateway::aws::{ACTIONS, parse_errors, sts_parse_errors};
 use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_xks::sigv4::Claim;
 
@@ -24,6 +24,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         assert!(!warnings.concat().contains(char::is_control));
         assert_eq!(parse(source), Ok((policy.clone(), warnings)));
     }
+    assert!(!sts_parse_errors(body).concat().contains(char::is_control));
     let request = http::Request::post("/")
         .header("host", "a")
         .header("x-amz-date", "19700101T000000Z")

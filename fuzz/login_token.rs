@@ -12,7 +12,15 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     let Ok(caller) = text.parse() else { return };
     let own = Link { id: TokenId::from_bytes([2; 16]), expires_ms: 3 };
     let source = Source::Token { id: own.id, tenant: InstanceId::CLUSTER };
-    let claims = Claims { own, caller, source, issued_ms: 1, max_ms: None, parents: vec![own] };
+    let claims = Claims {
+        own,
+        caller,
+        source,
+        issued_ms: 1,
+        max_ms: None,
+        parents: vec![own],
+        aws_session: None,
+    };
     let token = key.issue(&claims);
     assert_eq!(key.verify(&token), Some(claims));
     let changed = [&token[..token.len() - text.len()], text].concat();

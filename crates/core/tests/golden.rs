@@ -2053,6 +2053,7 @@ fn logins_keep_their_encoding() {
         issued_ms: 14,
         max_ms: Some(15),
         parents: vec![own],
+        aws_session: None,
     };
     let login = |via| claims(Source::Role { key: key.clone(), version: (id, expected), via });
     let commands = [
@@ -2074,5 +2075,8 @@ fn logins_keep_their_encoding() {
     let token = TokenState { id, owner: (instance, caller()), expires_ms: 19, is_revoked: true };
     let usage = LoginUsage { instance, revision: expected, roles: 20, secrets: 21, tokens: 22 };
     let rows = [role.own_row(), secret.own_row(), token.own_row(), usage.own_row()];
+    let session =
+        Claims { aws_session: Some(name("pod")), ..login(Via::AccessKey(name(&"A".repeat(20)))) };
+    check("sts", &(Method::Callers(vec![caller()]), session));
     check("logins", &(commands.map(Command::from), role, token, usage, rows));
 }

@@ -20,6 +20,7 @@ use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 
 use crate::alibaba::Alibaba;
+use crate::alibaba::openapi::body_error;
 use crate::aws::{self, Aws};
 use crate::client::LocalClient;
 use crate::encoding::wiped;
@@ -27,6 +28,7 @@ use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::json::{self, PATH_PREFIX, Schema, TIMEOUT_HEADER};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
+use crate::signed_body::BodyReader;
 use crate::{audit, openapi, routing, vault, xks};
 
 const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
@@ -66,10 +68,12 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     };
     let mut router = Router::new();
     let (aws, alibaba) = (Aws::new(operations), Alibaba::new(operations));
+    let bodies = Arc::new(BodyReader::new());
     let root = move |request: Request| async move {
-        match aws::is_call(request.headers()) {
-            true => aws.serve(request).await,
-            false => alibaba.serve(request).await,
+        match is_for_aws(request, &bodies).await {
+            Ok((true, request)) => aws.serve(request).await,
+            Ok((false, request)) => alibaba.serve(request).await,
+            Err(error) => body_error(error),
         }
     };
     let node = Arc::clone(operations);
@@ -118,6 +122,22 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
         .method_not_allowed_fallback(wrong_method);
     // Without this, axum builds a service from the handler for every request.
     router.with_state(())
+}
+
+/// Tells whether a request to `/` is for AWS's APIs or Alibaba's. AssumeRoleWithWebIdentity has no
+/// header of its own, so the body of an unsigned request decides.
+async fn is_for_aws(request: Request, bodies: &BodyReader) -> Result<(bool, Request), BodyError> {
+    let is_aws = aws::is_call(request.headers());
+    if is_aws
+        || request.headers().contains_key(AUTHORIZATION)
+        || request.headers().contains_key("x-kms-apiname")
+    {
+        return Ok((is_aws, request));
+    }
+    let (head, body) = request.into_parts();
+    let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
+    let body = bodies.read(body, source).await?;
+    Ok((aws::is_sts_form(&head, &body), Request::from_parts(head, Body::from(body))))
 }
 
 struct Route {

@@ -23,6 +23,8 @@ const READ_ACTIONS: &str = "GetClientKey GetDefaultKmsInstance GetKeyLastUsage G
     GetKeyRotationStatus GetKmsInstance GetKmsInstanceQuotaInfos GetSecretPolicy OpenKmsService";
 /// A renewal is safe to repeat. A node responds 428 to a login that would use a counted secret id.
 const AUTH_READS: [&str; 5] = ["/login", "/lookup", "/lookup-self", "/renew-self", "/token/create"];
+const STS_MARKS: [(&str, &str); 2] =
+    [("Version", "2011-06-15"), ("Action", "AssumeRoleWithWebIdentity")];
 const TRANSIT_OPERATIONS: [&str; 8] =
     ["encrypt", "decrypt", "rewrap", "datakey", "sign", "verify", "hmac", "random"];
 
@@ -65,6 +67,17 @@ impl Api {
         }
     }
 
+    /// Recognizes an unsigned STS request, which only its form tells from one to Alibaba's OpenAPI.
+    pub(super) fn with_body(self, head: &Parts, body: &[u8]) -> Self {
+        let query = head.uri.query().unwrap_or_default().as_bytes();
+        let is_sts = self == Self::AlibabaOpen
+            && !head.headers.contains_key(AUTHORIZATION)
+            && form_urlencoded::parse(query)
+                .chain(form_urlencoded::parse(body))
+                .any(|(name, value)| STS_MARKS.contains(&(&*name, &*value)));
+        if is_sts { Self::Aws } else { self }
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Json => "json",
@@ -80,7 +93,7 @@ impl Api {
         let class = match self {
             Self::Json if head.method.is_safe() => Some(Class::Read),
             Self::Json => head.uri.path().strip_prefix("/v1/").and_then(|name| find(&RPCS, name)),
-            // STS, which has only GetCallerIdentity.
+            // STS, whose actions write nothing.
             Self::Aws if header("x-amz-target").is_none() => Some(Class::Read),
             Self::Aws => header("x-amz-target")
                 .and_then(|target| action(target.strip_prefix("TrentService.")?)),
@@ -104,7 +117,7 @@ impl Api {
 /// Tells whether the agent may send a request more than once. For fuzzing.
 #[must_use]
 pub fn is_repeatable(head: &Parts, body: &[u8]) -> bool {
-    Api::of(head).classify(head, body) != Class::Write
+    Api::of(head).with_body(head, body).classify(head, body) != Class::Write
 }
 
 type Table = HashMap<&'static str, Class>;

@@ -45,7 +45,8 @@ impl Error {
         Self::OutcomeUnknown(format!("{advice}: {cause}"))
     }
 
-    pub(super) fn into_response(self, api: Api) -> Response<Bytes> {
+    /// An AWS request without `x-amz-target` is for STS, whose clients read XML.
+    pub(super) fn into_response(self, api: Api, has_target: bool) -> Response<Bytes> {
         let (status, reason, message) = match &self {
             Self::Refused(status @ StatusCode::PAYLOAD_TOO_LARGE, why) => {
                 (*status, "REQUEST_TOO_LARGE", *why)
@@ -76,6 +77,14 @@ impl Error {
             Api::AlibabaInstance => {
                 let error = InstanceError { status: number.into(), code: alibaba.into(), message };
                 ("application/x-protobuf", error.encode_to_vec())
+            }
+            Api::Aws if !has_target => {
+                let code = if number < 500 { "ValidationError" } else { "ServiceUnavailable" };
+                let message = message.replace('&', "&amp;").replace('<', "&lt;");
+                let xml = format!(
+                    "<ErrorResponse><Error><Code>{code}</Code><Message>{message}</Message></Error></ErrorResponse>"
+                );
+                ("text/xml", xml.into_bytes())
             }
             Api::Aws => text(json!({"__type": aws, "message": message})),
             Api::Vault => text(json!({"errors": [message]})),

@@ -99,8 +99,8 @@ impl Proxy {
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>, is_tcp: bool) -> Response<Bytes> {
         let (head, body) = request.into_parts();
-        let api = Api::of(&head);
-        let result = self.forward(api, head, body, is_tcp).await;
+        let (mut api, has_target) = (Api::of(&head), head.headers.contains_key("x-amz-target"));
+        let result = self.forward(&mut api, head, body, is_tcp).await;
         let outcome = match &result {
             Ok(response) if !response.status().is_server_error() => 0,
             Err(Error::Refused(..)) => 1,
@@ -115,19 +115,20 @@ impl Proxy {
                 tracing::warn!(cause, "requests are failing");
             }
         }
-        result.unwrap_or_else(|error| error.into_response(api))
+        result.unwrap_or_else(|error| error.into_response(api, has_target))
     }
 
     async fn forward(
         &self,
-        api: Api,
+        api: &mut Api,
         mut head: Parts,
         body: Incoming,
         is_tcp: bool,
     ) -> Result<Response<Bytes>, Error> {
         let instance = self.guard.admit(&mut head, is_tcp)?;
         let (body, _permit) = self.guard.read(body).await?;
-        self.forwarder.forward(api, instance, head, body).await
+        *api = api.with_body(&head, &body);
+        self.forwarder.forward(*api, instance, head, body).await
     }
 }
 

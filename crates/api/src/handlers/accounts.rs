@@ -31,7 +31,7 @@ impl Directory<'_> {
     /// Returns the instance of an authenticated caller, if it has exactly one.
     #[must_use]
     pub fn home_of(&self, peer: &Peer, caller: &CallerName) -> Option<Home> {
-        let caller = self.caches.records.caller(caller).ok()?;
+        let caller = self.caches.records.caller_in(caller, peer.token_instance()).ok()?;
         let instance = home_instance(&self.caches.records, peer, &caller).ok()??;
         let allows = |permission| caller.rights.allow(permission, Resource::Instance(instance));
         Some(Home {

@@ -160,7 +160,7 @@ impl Apply<'_> {
                     false => next_revision(old.generation)?,
                 };
             old.index_rows().for_each(|row| self.state.delete(Table::Cluster, &row));
-            if matches!(role.settings.method, Method::Jwt(_)) {
+            if !matches!(role.settings.method, Method::AppRole(_)) {
                 self.secret_ids_of(old)?
                     .iter()
                     .try_for_each(|secret| self.revoke_secret_id(secret))?;

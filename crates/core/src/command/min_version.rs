@@ -22,6 +22,7 @@ use crate::hsm::{HsmChange, HsmCluster, Offer};
 use crate::instance::{InstanceChange, InstanceEdit};
 use crate::key::{Algorithm, KeyEvent, KeySpec, KeyUsage};
 use crate::lifecycle::{LifecycleChange, LifecycleEdit, OpenImport};
+use crate::login::{LoginChange, Method};
 use crate::mount::{MountEngine, Mounts};
 use crate::network::{NetworkEdit, ServiceEdit};
 use crate::policy::{
@@ -150,6 +151,8 @@ by_variant! {
         Store | Confirm | Finish | Retire | Checked | Fail => SECRET_ROTATION,
         Login => LOGIN_CHECKS,
     }
+
+    Method { AppRole | Jwt => LOGINS, Callers => AWS_APPLICATIONS, }
 
     Canceller { Starter | Approver => ROOT_ROTATION, }
 }
@@ -326,6 +329,22 @@ impl MinVersion for LifecycleEdit {
             Self::FirstImport { sealed, fingerprint, .. } => {
                 highest!(V::ACCESS_POINTS, sealed, fingerprint.sealed)
             }
+        }
+    }
+}
+
+impl MinVersion for LoginChange {
+    fn min_version(&self) -> V {
+        match self {
+            Self::PutRole { settings, .. } => settings.method.min_version(),
+            Self::Extend(claims, _) | Self::Revoke(claims) => {
+                highest!(V::LOGINS, claims.aws_session.as_ref().map(|_| V::AWS_APPLICATIONS))
+            }
+            Self::CreateKey(_)
+            | Self::DeleteRole(..)
+            | Self::AddSecret(..)
+            | Self::RevokeSecret(..)
+            | Self::UseSecret(..) => V::LOGINS,
         }
     }
 }

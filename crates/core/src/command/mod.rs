@@ -364,7 +364,7 @@ impl Command {
             Self::Rotation(change) => change.min_version(),
             Self::Policy(change) => change.min_version(),
             Self::Credential(change) => change.min_version(),
-            Self::Login(_) => V::LOGINS,
+            Self::Login(change) => change.min_version(),
             Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
             Self::MoveNodes { .. } => V::ADDRESSES,
             Self::Backup(change) => change.edit.min_version(),

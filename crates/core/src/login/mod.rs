@@ -2,6 +2,7 @@
 
 mod role;
 mod secret;
+mod sts;
 mod token;
 
 pub use self::role::{
@@ -9,6 +10,7 @@ pub use self::role::{
     Selector,
 };
 pub use self::secret::{SecretId, SecretKey};
+pub use self::sts::{SESSION_TTL_S_MAX, STS_MOUNT, SessionName};
 pub use self::token::{Claims, Link, Source, TokenState, Via};
 use crate::cidr::Cidr;
 use crate::clock::UnixMs;

@@ -143,6 +143,9 @@ pub enum Method {
     /// JWTs.
     #[n(2)]
     Jwt(#[n(0)] JwtRole),
+    /// The AccessKeys of these callers. Needs cluster version 25.
+    #[n(3)]
+    Callers(#[n(0)] Vec<CallerName>),
 }
 
 /// The settings of an AppRole.
@@ -196,6 +199,7 @@ impl Method {
                         old.claims.iter().any(|old| old.0 == *name && includes(patterns, &old.1))
                     })
             }
+            (Method::Callers(new), Method::Callers(old)) => includes(new, old),
             _ => false,
         }
     }
@@ -206,7 +210,7 @@ impl Method {
 pub enum Selector {
     /// For an AppRole.
     Id(RoleId),
-    /// For a JWT.
+    /// For the other methods.
     Name(RoleName),
 }
 
@@ -271,7 +275,7 @@ impl LoginRole {
     pub(crate) fn selector(&self) -> Selector {
         match &self.settings.method {
             Method::AppRole(app) => Selector::Id(app.role_id.clone()),
-            Method::Jwt(_) => Selector::Name(self.key.name.clone()),
+            Method::Jwt(_) | Method::Callers(_) => Selector::Name(self.key.name.clone()),
         }
     }
 

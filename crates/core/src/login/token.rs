@@ -1,8 +1,9 @@
 //! The contents of a short-lived token, and the record of one that was extended or revoked.
 
-use super::RoleKey;
+use super::{RoleKey, SessionName};
 use crate::clock::UnixMs;
 use crate::id::{Accessor, InstanceId, Revision, TokenId};
+use crate::name::access_key::AccessKeyId;
 use crate::name::{CallerName, IssuerName};
 use crate::record::{Digest, Record};
 use crate::state::Table;
@@ -28,6 +29,9 @@ pub struct Claims {
     /// The short-lived tokens that it descends from, oldest first.
     #[n(5)]
     pub parents: Vec<Link>,
+    /// Its name, if it is a session of AWS STS.
+    #[n(6)]
+    pub aws_session: Option<SessionName>,
 }
 
 /// One token in a chain of parents and children.
@@ -83,7 +87,7 @@ pub enum Source {
 }
 
 /// The proof of a login.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub enum Via {
     /// A secret id's accessor and id.
     #[n(1)]
@@ -91,6 +95,9 @@ pub enum Via {
     /// A JWT, whose issuer last got other keys at this time.
     #[n(2)]
     Jwt(#[n(0)] UnixMs),
+    /// The AccessKey of a source caller.
+    #[n(3)]
+    AccessKey(#[n(0)] AccessKeyId),
 }
 
 impl Claims {

@@ -17,6 +17,21 @@ fn access_key_id(text: &str) -> Result<String, &'static str> {
 }
 
 impl AccessKeyId {
+    /// Returns the id of temporary credentials, from the id of their token.
+    #[must_use]
+    pub fn temporary(token: [u8; 16]) -> Self {
+        let digit = |at: u32| {
+            char::from(ALPHABET[((u128::from_be_bytes(token) >> (5 * at)) % 32) as usize])
+        };
+        Self("TS".chars().chain((0..22).map(digit)).collect())
+    }
+
+    /// Tells whether it needs a session token.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.0.starts_with("TS")
+    }
+
     /// Makes a new id with 110 random bits.
     #[must_use]
     pub fn from_random(bytes: [u8; 22]) -> Self {

@@ -41,6 +41,7 @@ fn replay_of_any_earlier_change_leaves_the_state_unchanged() {
         needed_ms: 0,
     };
     let claims = Claims {
+        aws_session: None,
         own: Link { id, expires_ms: 2 },
         caller: settings.caller.clone(),
         source: Source::Token { id, tenant: instance },

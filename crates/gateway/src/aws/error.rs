@@ -26,6 +26,7 @@ impl Code {
     pub(super) const INCOMPLETE_SIGNATURE: Self = Self(400, "IncompleteSignatureException");
     pub(super) const SIGNATURE: Self = Self(400, "InvalidSignatureException");
     pub(super) const UNKNOWN_CLIENT: Self = Self(400, "UnrecognizedClientException");
+    pub(super) const EXPIRED: Self = Self(400, "ExpiredTokenException");
     pub(super) const UNKNOWN_ACTION: Self = Self(400, "UnknownOperationException");
     pub(super) const SERIALIZATION: Self = Self(400, "SerializationException");
     pub(super) const VALIDATION: Self = Self(400, "ValidationException");
@@ -78,6 +79,7 @@ impl Code {
             (R::IncorrectKeyMaterial, _) => Self::MATERIAL,
             (R::ImportFailed, _) => Self::IMPORT_TOKEN,
             (R::InstanceNotEnabled | R::InstanceExpired | R::InstanceReleased, _) => Self::DENIED,
+            (R::CredentialExpired, _) => Self::EXPIRED,
             (R::Throttled | R::RateLimited, _) => Self::THROTTLED,
             _ => match Failure::code_of(reason) {
                 Grpc::InvalidArgument => Self::VALIDATION,

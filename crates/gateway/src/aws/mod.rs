@@ -1,4 +1,4 @@
-//! The AWS KMS API (JSON 1.1) and STS GetCallerIdentity, signed with an AccessKey.
+//! The AWS KMS API (JSON 1.1) and STS, signed with an AccessKey or temporary credentials.
 //!
 //! Each action becomes one or more RPCs of the caller that owns the AccessKey. [`ACTIONS`] lists
 //! them.
@@ -33,6 +33,7 @@ use self::key_name::KeyName;
 use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
+pub(crate) use self::sts::is_sts_form;
 use crate::audit;
 use crate::client::Kind;
 use crate::http::{BodyError, check_repeated_headers};
@@ -69,6 +70,14 @@ pub fn parse_errors(action: &Action, body: &[u8]) -> Vec<String> {
         ]
     });
     errors.flatten().map(|error| error.message).collect()
+}
+
+/// Parses a body as each STS action that has parameters, and returns the error messages. For fuzzing.
+#[doc(hidden)]
+#[must_use]
+pub fn sts_parse_errors(body: &[u8]) -> Vec<String> {
+    let errors = [true, false].map(|has_jwt| sts::Form { query: &[], body }.assume(has_jwt).err());
+    errors.into_iter().flatten().map(|error| error.message).collect()
 }
 
 /// The AWS APIs of one node.

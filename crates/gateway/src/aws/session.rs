@@ -65,6 +65,10 @@ impl<'a> Session<'a> {
         let invocation = invocation.map(|id| {
             let mut hash = digest::Context::new(&digest::SHA256);
             let (caller, action) = (signer.name.as_str().as_bytes(), action.name.as_bytes());
+            // Roles in different instances can have the same name.
+            if let Some(instance) = signer.client.peer().token_instance() {
+                hash.update(instance.as_bytes());
+            }
             for part in [caller, action, id.as_bytes(), body] {
                 hash.update(part);
                 hash.update(&[0]);

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use twinkeep_api::{Home, Operations};
+use twinkeep_core::login::SessionName;
 use twinkeep_core::name::CallerName;
-use twinkeep_pipeline::Principal;
+use twinkeep_pipeline::{Principal, SessionCheck};
 use twinkeep_pki::ConnectInfo;
 use twinkeep_xks::sigv4::{Claim, Rejection};
 
@@ -15,17 +16,37 @@ use super::TARGET;
 use super::error::{Code, Error};
 use super::key_name::KeyName;
 use crate::audit;
-use crate::client::{LocalClient, rpc_named, signer_as};
+use crate::client::{LocalClient, peer_as, rpc_named, signer_as};
 use crate::limits::KEEP_SIGNED_CONNECTION;
 
 type Refusal = (Code, &'static str);
 
 const UNKNOWN: Refusal = (Code::UNKNOWN_CLIENT, "the AccessKey does not exist or is revoked");
+const UNKNOWN_SESSION: Refusal = (
+    Code::UNKNOWN_CLIENT,
+    "the session token is missing, damaged, or predates a restore or recovery; assume the role again",
+);
+const MISMATCH: Refusal = (
+    Code::SIGNATURE,
+    "the signature does not match; check the secret, and that no proxy changes the request",
+);
+const UNAVAILABLE: Refusal =
+    (Code::UNAVAILABLE, "this node is sealed or has no leader; call another node");
+
+/// The sender of a request whose signature matches.
+struct Sender<'a> {
+    principal: Principal,
+    /// The caller and its session; `None` if the session is expired, revoked or not valid here.
+    names: Option<(CallerName, Option<SessionName>)>,
+    region: &'a str,
+}
 
 /// A caller whose signature is valid.
 pub(super) struct Signer<'a> {
     pub(super) client: LocalClient<'a>,
     pub(super) name: CallerName,
+    /// Set for temporary credentials.
+    pub(super) session: Option<SessionName>,
     /// The region that the client is configured for. It can be any text.
     pub(super) region: &'a str,
 }
@@ -45,37 +66,49 @@ pub(super) async fn verify<'a>(
     service: &str,
     (action, rpc): (&str, &str),
 ) -> Result<Signer<'a>, Error> {
-    let client = |principal| {
-        LocalClient::new(operations, signer_as(principal, head))
-            .with_earlier_versions()
-            .with_report(&head.extensions)
-            .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
-            .with_details([("aws-action", action.to_owned())])
-    };
-    match authenticate(operations, head, body, service) {
-        Ok((name, principal, region)) => {
+    let client = |principal| client(operations, head, action, principal);
+    let (client, (code, why), is_signed) = match authenticate(operations, head, body, service) {
+        Ok(Sender { principal, names: Some((name, session)), region }) => {
             if let Some(connection) = head.extensions.get::<ConnectInfo>() {
                 connection.keep_for(KEEP_SIGNED_CONNECTION);
             }
-            Ok(Signer { client: client(principal), name, region })
+            return Ok(Signer { client: client(principal), name, session, region });
         }
-        Err((Code::UNAVAILABLE, why)) => Err(Code::UNAVAILABLE.with(why)),
+        Ok(Sender { principal, .. }) => (client(principal), UNKNOWN_SESSION, true),
+        Err((Code::UNAVAILABLE, why)) => return Err(Code::UNAVAILABLE.with(why)),
         Err((code, why)) => {
-            note_key(operations, head, body);
-            let rpc = rpc_named(rpc).expect("actions name existing RPCs");
-            let client =
-                client(Principal::Rejected(why)).with_details([("aws-error", code.1.to_owned())]);
-            let failure = client.call_encoded(rpc, Bytes::new()).await.ok().and_then(Result::err);
-            Err(Error { request: failure.map(|failure| failure.request), ..code.with(why) })
+            let details = [("aws-error", code.1.to_owned())];
+            (client(Principal::Rejected(why)).with_details(details), (code, why), false)
         }
-    }
+    };
+    note_key(operations, head, body);
+    let call =
+        client.call_encoded(rpc_named(rpc).expect("actions name existing RPCs"), Bytes::new());
+    Err(match call.await.ok().and_then(Result::err) {
+        Some(failure) if is_signed => Error::of(failure, rpc),
+        failure => Error { request: failure.map(|failure| failure.request), ..code.with(why) },
+    })
+}
+
+/// Returns the client that makes an action's RPCs.
+pub(super) fn client<'a>(
+    operations: &'a Operations,
+    head: &Parts,
+    action: &str,
+    principal: Principal,
+) -> LocalClient<'a> {
+    LocalClient::new(operations, signer_as(principal, head))
+        .with_earlier_versions()
+        .with_report(&head.extensions)
+        .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
+        .with_details([("aws-action", action.to_owned())])
 }
 
 /// Describes a request for an unsupported action in its audit record.
 pub(super) fn note_unsupported(operations: &Operations, head: &Parts, body: &[u8], service: &str) {
     audit::note(head, |notes| notes.is_unsupported = true);
     note_key(operations, head, body);
-    if let Ok((_, principal, _)) = authenticate(operations, head, body, service) {
+    if let Ok(Sender { principal, .. }) = authenticate(operations, head, body, service) {
         signer_as(principal, head);
     }
 }
@@ -103,7 +136,7 @@ fn authenticate<'a>(
     head: &'a Parts,
     body: &[u8],
     service: &str,
-) -> Result<(CallerName, Principal, &'a str), Refusal> {
+) -> Result<Sender<'a>, Refusal> {
     if !head.headers.contains_key(AUTHORIZATION) {
         return Err((Code::UNSIGNED, "sign the request with an AccessKey"));
     }
@@ -112,21 +145,36 @@ fn authenticate<'a>(
     if head.headers.contains_key(TARGET) && !claim.covers(TARGET) {
         return Err((Code::INCOMPLETE_SIGNATURE, "the signature must cover x-amz-target"));
     }
+    let sender = |names, principal| Ok(Sender { principal, names, region: claim.region });
+    // A stored AccessKey ignores the session token, which may be left over from a login to AWS.
+    if claim.access_key_id.is_temporary() {
+        let token = head.headers.get("x-amz-security-token").and_then(|value| value.to_str().ok());
+        let checked = operations.gate().check_session(
+            &claim.access_key_id,
+            token.ok_or(UNKNOWN_SESSION)?,
+            &peer_as(Principal::Anonymous, head),
+            |secret| claim.is_signed_with(secret, body),
+        );
+        return match checked.ok_or(UNAVAILABLE)? {
+            SessionCheck::Valid(principal, claims) => {
+                sender(Some((claims.caller, claims.aws_session)), principal)
+            }
+            SessionCheck::Refused(principal) => sender(None, principal),
+            SessionCheck::Unknown => Err(UNKNOWN_SESSION),
+            SessionCheck::WrongSignature => Err(MISMATCH),
+        };
+    }
     let mut exists = false;
     let principal = operations.directory().authenticate(&claim.access_key_id, |secret| {
         exists = true;
         claim.is_signed_with(secret, body)
     });
-    match principal {
-        Some(Principal::AccessKey(signed)) => {
-            Ok((signed.caller().clone(), Principal::AccessKey(signed), claim.region))
+    match principal.ok_or(UNAVAILABLE)? {
+        Principal::AccessKey(signed) => {
+            sender(Some((signed.caller().clone(), None)), Principal::AccessKey(signed))
         }
-        Some(_) if exists => Err((
-            Code::SIGNATURE,
-            "the signature does not match; check the secret, and that no proxy changes the request",
-        )),
-        Some(_) => Err(UNKNOWN),
-        None => Err((Code::UNAVAILABLE, "this node is sealed or has no leader; call another node")),
+        _ if exists => Err(MISMATCH),
+        _ => Err(UNKNOWN),
     }
 }
 

@@ -1,10 +1,12 @@
 //! The text of a short-lived token: `tks_`, then its claims in CBOR and their HMAC-SHA-256, in
 //! URL-safe base64. No I/O and no clock.
+//!
+//! A session token of AWS STS has another prefix and another MAC, so it is no bearer token.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use twinkeep_core::id::{Accessor, Incarnation, TokenId};
 use twinkeep_core::login::Claims;
 use zeroize::Zeroizing;
@@ -12,6 +14,11 @@ use zeroize::Zeroizing;
 /// What every short-lived token starts with.
 pub const PREFIX: &str = "tks_";
 const MAC_BYTES: usize = 32;
+
+/// The prefix of a kind of token, and the label of its MAC.
+type Kind = (&'static str, &'static [u8]);
+const BEARER: Kind = (PREFIX, b"twinkeep-token-v1");
+const SESSION: Kind = ("tka_", b"twinkeep-aws-session-v1");
 
 /// The key of a cluster's tokens and secret ids.
 pub struct MacKey {
@@ -38,21 +45,33 @@ impl MacKey {
         context.sign()
     }
 
-    fn token_mac(&self, claims: &[u8]) -> hmac::Tag {
-        self.mac(&[
-            b"twinkeep-token-v1",
-            &self.incarnation.get().to_be_bytes(),
-            &self.restore,
-            claims,
-        ])
+    fn token_mac(&self, label: &[u8], claims: &[u8]) -> hmac::Tag {
+        self.mac(&[label, &self.incarnation.get().to_be_bytes(), &self.restore, claims])
     }
 
     /// Writes a token.
     #[must_use]
     pub fn issue(&self, claims: &Claims) -> String {
+        self.write(BEARER, claims)
+    }
+
+    /// Writes a session token.
+    #[must_use]
+    pub fn issue_session(&self, claims: &Claims) -> String {
+        self.write(SESSION, claims)
+    }
+
+    /// Derives the secret access key of a session token: 40 characters, as at AWS.
+    #[must_use]
+    pub fn session_secret(&self, session_token: &str) -> Zeroizing<String> {
+        let mac = self.mac(&[b"twinkeep-aws-secret-v1", session_token.as_bytes()]);
+        Zeroizing::new(STANDARD.encode(&mac.as_ref()[..30]))
+    }
+
+    fn write(&self, (prefix, label): Kind, claims: &Claims) -> String {
         let claims = minicbor::to_vec(claims).expect("writing to memory cannot fail");
-        let bytes = Zeroizing::new([&claims, self.token_mac(&claims).as_ref()].concat());
-        let mut text = String::with_capacity(2 * bytes.len()) + PREFIX;
+        let bytes = Zeroizing::new([&claims, self.token_mac(label, &claims).as_ref()].concat());
+        let mut text = String::with_capacity(2 * bytes.len()) + prefix;
         URL_SAFE_NO_PAD.encode_string(&bytes, &mut text);
         text
     }
@@ -60,9 +79,19 @@ impl MacKey {
     /// Returns the claims of a token that this incarnation has issued.
     #[must_use]
     pub fn verify(&self, text: &str) -> Option<Claims> {
-        let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?);
+        self.read(BEARER, text)
+    }
+
+    /// As [`Self::verify`], for a session token.
+    #[must_use]
+    pub fn verify_session(&self, text: &str) -> Option<Claims> {
+        self.read(SESSION, text)
+    }
+
+    fn read(&self, (prefix, label): Kind, text: &str) -> Option<Claims> {
+        let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(text.strip_prefix(prefix)?).ok()?);
         let (claims, mac) = bytes.split_last_chunk::<MAC_BYTES>()?;
-        verify_slices_are_equal(self.token_mac(claims).as_ref(), mac).ok()?;
+        verify_slices_are_equal(self.token_mac(label, claims).as_ref(), mac).ok()?;
         minicbor::decode(claims).ok()
     }
 
@@ -91,6 +120,7 @@ mod tests {
             issued_ms: 1,
             max_ms: None,
             parents: vec![own; usize::from(seed) % 5],
+            aws_session: None,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::TokenId;
@@ -124,6 +125,9 @@ impl Reader<'_> {
                     RowMark::of(JwtIssuers::TABLE, &JwtIssuers::row(&())),
                 ));
                 JwtIssuers::keys_changed_ms(&*self.control.view(), &jwt.issuer)? == *keys_ms
+            }
+            (Via::AccessKey(id), Some(Method::Callers(_))) => {
+                self.load::<AccessKey>(id)?.is_some_and(|key| key.revoked_ms.is_none())
             }
             _ => false,
         };

@@ -55,18 +55,22 @@ impl Bearer {
         if text.len() > BEARER_BYTES_MAX {
             return Err(TOO_LONG);
         }
+        Ok(Self::new(Zeroizing::new(text.to_owned()), connection))
+    }
+
+    pub(super) fn new(text: Zeroizing<String>, connection: Option<&ConnectInfo>) -> Self {
         let id = text
             .strip_prefix(PREFIX)
             .and_then(|rest| [TokenId::PREFIX, rest.get(..32)?].concat().parse().ok());
-        Ok(Self(Arc::new(Presented {
-            text: Zeroizing::new(text.to_owned()),
-            sha256: sha256(text),
+        Self(Arc::new(Presented {
+            sha256: sha256(text.as_bytes()),
+            text,
             id,
             default_instance: Mutex::default(),
             instance: OnceLock::new(),
             connection: connection.cloned(),
             refusal: OnceLock::new(),
-        })))
+        }))
     }
 }
 

@@ -116,8 +116,9 @@ impl Gate {
         H: Handle<O>,
     {
         let message = Wiped(message);
-        // A login's other credentials, such as an expired token, must not change its outcome.
-        if message.login().is_some() {
+        // A login's other credentials, such as an expired token, must not change its outcome. Only
+        // AssumeRole comes with an AccessKey, which is its proof.
+        if message.login().is_some() && context.peer.access_key().is_none() {
             context.peer =
                 Arc::new(Peer { principal: Principal::Anonymous, ..Peer::clone(&context.peer) });
         }

@@ -51,6 +51,10 @@ impl Holder {
     pub(super) fn of_short_lived(token: &ShortLived, is_valid: bool) -> Self {
         let holder = Self { is_unlimited: true, ..Self::new(&token.claims.caller, is_valid) }
             .with("token", token.id());
+        let holder = match &token.claims.aws_session {
+            Some(name) => holder.with("aws-session", name),
+            None => holder,
+        };
         match &token.claims.source {
             Source::Role { key, .. } => holder.with("login-role", key),
             Source::Token { id, .. } => holder.with("parent-token", id),

@@ -21,7 +21,7 @@ use super::authenticate::{Authenticated, Proof};
 use super::bearer::Presented;
 use super::holder::{Evidence, Holder};
 use super::trails::Attribution;
-use super::{AdmittedCall, Gate, Peer};
+use super::{AdmittedCall, Gate, Peer, Principal, aws_session};
 use crate::error::{CallError, Invalid, Unauthenticated};
 use crate::parse::field;
 use crate::parse::jwt::{UNTRUSTED, Unverified};
@@ -38,6 +38,9 @@ pub const INVALID_SECRET_ID: Unauthenticated = Unauthenticated::Signature(
 const INVALID_JWT: Unauthenticated = Unauthenticated::Signature(
     "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and name the instance (VAULT_NAMESPACE or --instance)",
 );
+const INVALID_WEB_IDENTITY: Unauthenticated = Unauthenticated::Signature(
+    "the role does not exist in this account, or its issuer has not signed the JWT; see `twinkeep access login-role describe sts/NAME`",
+);
 const UNKNOWN: Unauthenticated = Unauthenticated::Signature(
     "the token is damaged, belongs to another cluster, or predates a restore or recovery; sign in again",
 );
@@ -48,7 +51,7 @@ const OTHER_ENDPOINT: Unauthenticated =
     Unauthenticated::Signature("the token belongs to another instance than this endpoint");
 
 /// Returns a refusal, unless the credential may be newer than this node's state.
-fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallError {
+pub(super) fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallError {
     match records.control().freshness() {
         Freshness::Fresh => refusal.into(),
         Freshness::Stale { .. } => Unauthenticated::Unverifiable(
@@ -58,7 +61,7 @@ fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallError {
     }
 }
 
-fn source(peer: &Peer) -> Option<IpAddr> {
+pub(super) fn source(peer: &Peer) -> Option<IpAddr> {
     peer.remote.map(|remote| remote.ip().to_canonical())
 }
 
@@ -142,17 +145,60 @@ impl Gate {
         record: &PendingRecord,
     ) -> Result<Authenticated, CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
-        let (present, needed) = (records.cluster_version()?, ClusterVersion::LOGINS);
+        let (present, session) = (records.cluster_version()?, request.aws_session.as_ref());
+        let needed = session.map_or(ClusterVersion::LOGINS, |_| ClusterVersion::AWS_APPLICATIONS);
         if present < needed {
             return Err(Refusal::VersionTooLow { present, needed }.into());
         }
+        let (role, via) = match (&peer.principal, session) {
+            (Principal::AccessKey(signed), Some(_)) => {
+                record.set_principal(peer.principal(Some(&signed.caller)));
+                let (role, via) =
+                    aws_session::assume(role_of(request, peer, records)?, signed, peer, records)?;
+                note_role(record, &role);
+                record.annotate(|fields| fields.detail("source-caller", &signed.caller));
+                (role, via)
+            }
+            _ => self.check_proof(request, record).await?,
+        };
+        let (aws_session, session_s) =
+            session.map(|wanted| aws_session::terms(wanted, &role)).transpose()?.unzip();
+        let (LoginRole { key, id, generation, settings, .. }, issued_ms) =
+            (role, self.clock.unix_ms());
+        let [ttl_s, max_ttl_s] = session_s.map_or([settings.ttl_s, settings.max_ttl_s], |s| [s; 2]);
+        let after = |seconds: u32| issued_ms + u64::from(seconds) * 1000;
+        let mut random = [0; 16];
+        twinkeep_crypto::random::fill(&mut random)?;
+        let claims = Claims {
+            own: Link { id: TokenId::from_bytes(random), expires_ms: after(ttl_s) },
+            caller: settings.caller,
+            source: Source::Role { key, version: (id, generation), via },
+            issued_ms,
+            max_ms: (max_ttl_s != 0).then(|| after(max_ttl_s)),
+            parents: Vec::new(),
+            aws_session,
+        };
+        accept(Arc::new(ShortLived::of(claims, records)?), peer, records)
+    }
+
+    /// Finds the role of a login, and checks the secret id or JWT.
+    async fn check_proof(
+        &self,
+        request: &v1::LoginRequest,
+        record: &PendingRecord,
+    ) -> Result<(LoginRole, Via), CallError> {
+        let (records, peer) = (&self.caches.records, &*record.peer);
         let key = mac_key(&*self.caches.logins.vault, records)?;
         let jwt = Some(request.jwt.trim())
             .filter(|jwt| !jwt.is_empty())
             .map(Unverified::parse)
             .transpose()?;
-        let unknown =
-            || unless_stale(if jwt.is_some() { INVALID_JWT } else { INVALID_SECRET_ID }, records);
+        let refusal = match (&jwt, &request.aws_session) {
+            (None, _) => INVALID_SECRET_ID,
+            (Some(_), None) => INVALID_JWT,
+            (Some(_), Some(_)) => INVALID_WEB_IDENTITY,
+        };
+        let unknown = || unless_stale(refusal.clone(), records);
         let (role, key) = role_of(request, peer, records)?.zip(key).ok_or_else(unknown)?;
         note_role(record, &role);
         let via = match (&role.settings.method, &jwt) {
@@ -176,20 +222,7 @@ impl Gate {
             }
             _ => return Err(unknown()),
         };
-        let (LoginRole { key, id, generation, settings, .. }, issued_ms) =
-            (role, self.clock.unix_ms());
-        let after = |seconds| issued_ms + u64::from(seconds) * 1000;
-        let mut random = [0; 16];
-        twinkeep_crypto::random::fill(&mut random)?;
-        let claims = Claims {
-            own: Link { id: TokenId::from_bytes(random), expires_ms: after(settings.ttl_s) },
-            caller: settings.caller,
-            source: Source::Role { key, version: (id, generation), via },
-            issued_ms,
-            max_ms: (settings.max_ttl_s != 0).then(|| after(settings.max_ttl_s)),
-            parents: Vec::new(),
-        };
-        accept(Arc::new(ShortLived::of(claims, records)?), peer, records)
+        Ok((role, via))
     }
 
     /// Returns `None` unless the role's issuer has signed the JWT.
@@ -226,7 +259,9 @@ fn role_of(
         [true, true, false, false] => {
             (Selector::Id(field::parse("role_id", &request.role_id)?), "approle")
         }
-        [false, false, true, true] => (Selector::Name(field::parse("role", &request.role)?), "jwt"),
+        [false, false, true, has_jwt] if has_jwt || peer.access_key().is_some() => {
+            (Selector::Name(field::parse("role", &request.role)?), "jwt")
+        }
         _ => {
             return Err(Invalid::Missing {
                 field: "the proof",

@@ -10,6 +10,7 @@ mod admission;
 mod attempt;
 mod audit;
 mod authenticate;
+mod aws_session;
 mod batch;
 pub mod bearer;
 mod call;
@@ -46,6 +47,7 @@ pub use principal::{ClientSigned, Peer, Principal, Signed};
 
 pub use attempt::{Actor, Attempt};
 pub use authenticate::Proof;
+pub use aws_session::SessionCheck;
 pub use call::{AdmittedCall, Authorized};
 pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
 pub use login::INVALID_SECRET_ID;

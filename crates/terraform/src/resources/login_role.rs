@@ -47,6 +47,8 @@ impl Resource for LoginRole {
             optional("issuer", Text, "Accepts this issuer's JWTs instead of secret ids.").forces_replacement(),
             optional("claims", MapOfLists, "The claims that a JWT must have, each with the patterns of which one must match."),
             optional("audiences", Set, "The JWT's audiences; by default the issuer's."),
+            optional("source_callers", Set, "On the mount `sts`, the callers whose AccessKeys can assume it.").check(checks::parses::<CallerName>),
+            output("aws_arn", Text, "On the mount `sts`, the ARN with which AWS clients assume it."),
             output("id", Text, "`INSTANCE_ID/MOUNT/NAME`."),
         ];
         Schema {
@@ -59,7 +61,9 @@ impl Resource for LoginRole {
         together(config, "issuer", "claims")?;
         needs(config, "audiences", "issuer")?;
         let of_app_role = ["role_id", "secret_id_ttl_seconds", "secret_id_uses", "secret_id_cidrs"];
-        of_app_role.into_iter().try_for_each(|name| at_most_one(config, &["issuer", name]))
+        of_app_role
+            .into_iter()
+            .try_for_each(|name| at_most_one(config, &["issuer", "source_callers", name]))
     }
 
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
@@ -102,6 +106,8 @@ impl Resource for LoginRole {
             issuer: jwt.issuer,
             claims: Value::from_iter(jwt.claims.into_iter().map(|one| (one.name, one.patterns))),
             audiences: jwt.audiences,
+            source_callers: role.source_callers,
+            aws_arn: role.aws_arn,
         }))
     }
 
@@ -142,7 +148,8 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
         name: name.clone(),
         patterns: patterns.strings(),
     };
-    let is_app_role = wanted["issuer"].is_empty();
+    let is_jwt = !wanted["issuer"].is_empty();
+    let is_app_role = !is_jwt && wanted["source_callers"].is_empty();
     let role = v1::LoginRole {
         name: Some(name(&id(wanted))?),
         caller: wanted["caller"].string(),
@@ -152,7 +159,7 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
             secret_id_uses: number("secret_id_uses"),
             secret_id_cidrs: wanted["secret_id_cidrs"].strings(),
         }),
-        jwt: (!is_app_role).then(|| v1::JwtLogin {
+        jwt: is_jwt.then(|| v1::JwtLogin {
             issuer: wanted["issuer"].string(),
             audiences: wanted["audiences"].strings(),
             claims: wanted["claims"].entries().map(claim).collect(),
@@ -164,7 +171,8 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
         no_child_tokens: !wanted["child_tokens"].is_true(),
         policy_names: wanted["policy_names"].strings(),
         description: wanted["description"].string(),
-        needs_instance: false,
+        source_callers: wanted["source_callers"].strings(),
+        ..Default::default()
     };
     Ok(v1::PutLoginRoleRequest { role: Some(role), create_only, ..Default::default() })
 }

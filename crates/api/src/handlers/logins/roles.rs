@@ -10,7 +10,7 @@ use twinkeep_core::login::{
 };
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Glob;
-use twinkeep_core::record::Record as _;
+use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -55,19 +55,22 @@ fn jwt_role(wire: &v1::JwtLogin) -> Result<JwtRole, CallError> {
 /// Validates a role. `role_id` is used if it is an AppRole without one.
 fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, CallError> {
     check("role", wire.encoded_len(), ROLE_BYTES_MAX, "give fewer patterns, CIDRs or names")?;
-    let method = match (&wire.app_role, &wire.jwt) {
-        (Some(app), None) => Method::AppRole(AppRole {
+    let method = match (&wire.app_role, &wire.jwt, &wire.source_callers[..]) {
+        (Some(app), None, []) => Method::AppRole(AppRole {
             role_id: field::optional("app_role.role_id", &app.role_id)?
                 .unwrap_or_else(|| role_id.clone()),
             secret_ttl_s: app.secret_id_ttl_s,
             secret_uses: app.secret_id_uses,
             secret_cidrs: field::list("app_role.secret_id_cidrs", &app.secret_id_cidrs, LIST_MAX)?,
         }),
-        (None, Some(jwt)) => Method::Jwt(jwt_role(jwt)?),
+        (None, None, [_, ..]) => {
+            Method::Callers(field::list("source_callers", &wire.source_callers, LIST_MAX)?)
+        }
+        (None, Some(jwt), []) => Method::Jwt(jwt_role(jwt)?),
         _ => {
             return Err(Invalid::Text {
                 field: "role",
-                problem: "give either app_role or jwt".to_owned(),
+                problem: "give either app_role or jwt, or source_callers".to_owned(),
             }
             .into());
         }
@@ -105,8 +108,11 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
         policy_names: settings.policy_names,
         description: settings.description.as_str().to_owned(),
         needs_instance: !is_default,
+        source_callers: Vec::new(),
+        aws_arn: key.aws_arn().unwrap_or_default(),
     };
     match settings.method {
+        Method::Callers(all) => role.source_callers = strings(&all),
         Method::AppRole(app) => {
             role.app_role = Some(v1::AppRoleLogin {
                 role_id: app.role_id.to_string(),
@@ -154,6 +160,12 @@ impl Handle<op::PutLoginRole> for Logins {
         let (valid, key) = (settings(wire, &generated)?, self.role_key(call, wire.name.as_ref())?);
         call.audit_record().describe_change(|fields| fields.role_settings(&valid));
         check_may_name_callers(call)?;
+        let is_sts = key.aws_arn().is_some() || matches!(valid.method, Method::Callers(_));
+        if is_sts {
+            key.check_sts(&valid)
+                .map_err(|problem| Invalid::Text { field: "role", problem: problem.to_owned() })?;
+            self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
+        }
         self.ensure_key(call).await?;
         let addition = Addition::default();
         let command = || {
@@ -176,7 +188,8 @@ impl Handle<op::PutLoginRole> for Logins {
             {
                 return Err(Refusal::from(CredentialRefusal::NoIssuer(issuer.clone())).into());
             }
-            let may_be_default = call.sees(Resource::Cluster)
+            // An ARN always names the instance.
+            let may_be_default = !is_sts && call.sees(Resource::Cluster)
                 || matches!(&settings.method, Method::AppRole(app) if app.role_id == generated);
             let id = TokenId::from_bytes(random_id()?);
             Ok(LoginChange::PutRole { key: key.clone(), id, settings, may_be_default, expected }

@@ -11,6 +11,7 @@ use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::login_token::MacKey;
 use twinkeep_pipeline::state::logins::{ShortLived, rule_digest};
 use twinkeep_pipeline::{AdmittedCall, Handle, INVALID_SECRET_ID, Proof, operation as op};
 use twinkeep_proto::v1;
@@ -53,6 +54,23 @@ pub(in crate::handlers) fn shown(token: &ShortLived) -> v1::LoginToken {
     }
 }
 
+/// Writes a bearer token, or the credentials of a session.
+fn issued(key: &MacKey, token: &ShortLived) -> v1::LoginResponse {
+    let (claims, details) = (&token.claims, Some(shown(token)));
+    if claims.aws_session.is_none() {
+        return v1::LoginResponse { token: key.issue(claims), details, ..Default::default() };
+    }
+    let token = key.issue_session(claims);
+    let aws_secret_access_key = key.session_secret(&token).as_str().to_owned();
+    v1::LoginResponse {
+        aws_access_key_id: claims.access_key_id().to_string(),
+        aws_secret_access_key,
+        token,
+        details,
+        state_index: 0,
+    }
+}
+
 impl Handle<op::Login> for Logins {
     async fn handle(
         &self,
@@ -63,7 +81,7 @@ impl Handle<op::Login> for Logins {
         let (Proof::ShortLived(token), _) = call.credential() else {
             return Err(INVALID_SECRET_ID.into());
         };
-        let text = self.key(call)?.issue(&token.claims);
+        let response = issued(&self.key(call)?, token);
         if let Source::Role { key, via: Via::Secret(accessor, id), .. } = &token.claims.source {
             let key = (key.clone(), *accessor);
             let uses_left = || -> Result<_, CallError> {
@@ -81,7 +99,7 @@ impl Handle<op::Login> for Logins {
         }
         // A node without a leader must be able to serve the client's next call.
         call.observe(1);
-        Ok(v1::LoginResponse { token: text, details: Some(shown(token)), state_index: 0 })
+        Ok(response)
     }
 }
 
@@ -143,8 +161,15 @@ impl Handle<op::CreateChildToken> for Logins {
         let limits = [wanted(request.ttl_s), max_ms, call.credential().1];
         let expires_ms = limits.into_iter().flatten().fold(after(issued_ms, TTL_S_MAX), u64::min);
         let own = Link { id: TokenId::from_bytes(random_id()?), expires_ms };
-        let claims =
-            Claims { own, caller: call.caller().clone(), source, issued_ms, max_ms, parents };
+        let claims = Claims {
+            own,
+            caller: call.caller().clone(),
+            source,
+            issued_ms,
+            max_ms,
+            parents,
+            aws_session: None,
+        };
         let token = self.key(call)?.issue(&claims);
         call.observe(1);
         Ok(v1::CreateChildTokenResponse {

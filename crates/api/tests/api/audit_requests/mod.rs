@@ -117,7 +117,7 @@ async fn aws_and_sts() {
     let sts = |body| app.sigv4(Request::post("/"), "sts", body);
     let too_long = "x".repeat(400 << 10);
     for (body, operation, outcome) in [
-        ("Action=AssumeRole", UNKNOWN, UNSUPPORTED),
+        ("Action=GetSessionToken", UNKNOWN, UNSUPPORTED),
         (&too_long, UNKNOWN, INVALID),
         ("Action=GetCallerIdentity", "GetCallerIdentity", "OK"),
     ] {

@@ -15,7 +15,7 @@ use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a role, or replace all of its settings. It is an AppRole unless --issuer is given.
+    /// Create a role, or replace all of its settings. It is an AppRole unless --issuer or --source-caller is given.
     Put(Box<Put>),
     /// Show a role, with its role id.
     Describe(Which),
@@ -38,7 +38,7 @@ pub(crate) struct Scope {
 /// Identifies a role.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
-    /// The role's mount and name, such as approle/billing or kubernetes/web.
+    /// The role's mount and name, such as approle/billing or kubernetes/web. AWS clients assume the roles sts/CALLER.
     #[arg(value_name = "MOUNT/NAME", value_parser = mount_and_name)]
     role: (String, String),
     #[command(flatten)]
@@ -94,6 +94,10 @@ pub(crate) struct Put {
     /// Require this audience instead of the issuer's. If repeated, any one is enough.
     #[arg(long = "audience", value_name = "AUDIENCE", requires = "issuer")]
     audiences: Vec<String>,
+    /// Let this caller's AccessKeys assume the role through AWS STS. Can be repeated.
+    #[arg(long = "source-caller", value_name = "CALLER")]
+    #[arg(conflicts_with_all = ["issuer", "claims", "audiences", "role_id", "secret_id_ttl", "secret_id_uses", "secret_id_cidrs"])]
+    source_callers: Vec<String>,
 }
 
 fn mount_and_name(text: &str) -> Result<(String, String), &'static str> {
@@ -132,11 +136,13 @@ impl Put {
         v1::LoginRole {
             name: Some(self.which.wire()),
             caller: self.caller,
-            app_role: self.issuer.is_none().then(|| v1::AppRoleLogin {
-                role_id: self.role_id.unwrap_or_default(),
-                secret_id_ttl_s: self.secret_id_ttl.unwrap_or(0),
-                secret_id_uses: self.secret_id_uses.map_or(0, u32::from),
-                secret_id_cidrs: self.secret_id_cidrs,
+            app_role: (self.issuer.is_none() && self.source_callers.is_empty()).then(|| {
+                v1::AppRoleLogin {
+                    role_id: self.role_id.unwrap_or_default(),
+                    secret_id_ttl_s: self.secret_id_ttl.unwrap_or(0),
+                    secret_id_uses: self.secret_id_uses.map_or(0, u32::from),
+                    secret_id_cidrs: self.secret_id_cidrs,
+                }
             }),
             jwt: self.issuer.map(|issuer| v1::JwtLogin {
                 issuer,
@@ -150,7 +156,8 @@ impl Put {
             no_child_tokens: self.no_child_tokens,
             policy_names: self.policy_names,
             description: self.description,
-            needs_instance: false,
+            source_callers: self.source_callers,
+            ..Default::default()
         }
     }
 }
@@ -217,6 +224,8 @@ struct View {
     policy_names: Vec<String>,
     description: String,
     needs_instance: bool,
+    source_callers: Vec<String>,
+    aws_arn: String,
 }
 
 impl View {
@@ -245,6 +254,8 @@ impl View {
             policy_names: role.policy_names,
             description: role.description,
             needs_instance: role.needs_instance,
+            source_callers: role.source_callers,
+            aws_arn: role.aws_arn,
         }
     }
 }
@@ -261,6 +272,8 @@ impl Show for View {
             ("role", self.role.clone()),
             ("instance", instance),
             ("caller", self.caller.clone()),
+            ("AWS ARN", self.aws_arn.clone()),
+            ("assumed by", self.source_callers.join(", ")),
             ("description", self.description.clone()),
             (if self.periodic { "period" } else { "ttl" }, limit(self.ttl_s)),
             ("max ttl", limit(self.max_ttl_s)),
@@ -270,7 +283,7 @@ impl Show for View {
             (
                 "logins",
                 when(
-                    self.needs_instance,
+                    self.needs_instance && self.aws_arn.is_empty(),
                     "must name the instance, with --instance or VAULT_NAMESPACE",
                 ),
             ),
@@ -298,7 +311,9 @@ struct Listed {
 impl Show for Listed {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |one: &View| {
-            let proof = if one.issuer.is_empty() {
+            let proof = if !one.source_callers.is_empty() {
+                format!("AccessKeys of {}", one.source_callers.join(", "))
+            } else if one.issuer.is_empty() {
                 "secret ids".to_owned()
             } else {
                 format!("JWTs of {}", one.issuer)

@@ -54,7 +54,11 @@ async fn roles(r: &Request<'_>, filter: v1::LoginRoleName) -> Result<Vec<Block>>
     let found = r.client.list_login_roles(request).await?;
     let line = |role: &v1::LoginRole| {
         let name = role.name.clone().unwrap_or_default();
-        let proof = role.jwt.as_ref().map_or("AppRole", |_| "JWT");
+        let proof = match (&role.app_role, &role.jwt) {
+            (Some(_), _) => "AppRole",
+            (_, Some(_)) => "JWT",
+            _ => "AWS AssumeRole",
+        };
         row![
             Cell::name(&label(&name), "", &href(VIEW, &name)),
             caller::link(&role.caller),
@@ -135,8 +139,14 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         (t!("logins-max-ttl"), limit(role.max_ttl_s)),
         (t!("logins-cidrs"), Cell::Chips(role.token_cidrs)),
     ]];
-    details
-        .extend(role.needs_instance.then(|| Block::note(Tone::Info, t!("logins-needs-instance"))));
+    if !role.aws_arn.is_empty() {
+        details.push(facts![("AWS ARN", Cell::Id(role.aws_arn))]);
+    } else if role.needs_instance {
+        details.push(Block::note(Tone::Info, t!("logins-needs-instance")));
+    }
+    if !role.source_callers.is_empty() {
+        details.push(facts![(t!("logins-source-callers"), Cell::Chips(role.source_callers))]);
+    }
     let mut page = Page { parent: Some(back(r)), ..Page::new(label(&name), role.description) };
     if let Some(jwt) = role.jwt {
         let claims =
@@ -177,7 +187,14 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
     let form = Form::new(t!("logins-create"), t!("logins-summary"), &back(r)).with([
         Field::text("name", t!("name")).required().reasons(&[ErrorReason::AlreadyExists]),
         caller_field(),
-        Field::radios("method", t!("logins-method"), &[("approle", "AppRole"), ("jwt", "JWT")]),
+        Field::radios(
+            "method",
+            t!("logins-method"),
+            &[("approle", "AppRole"), ("jwt", "JWT"), ("sts", "AWS AssumeRole")],
+        ),
+        Field::new(Kind::Area, "source_callers", t!("logins-source-callers"))
+            .required()
+            .when("method", "sts"),
         Field::text("issuer", t!("operations-issuer"))
             .required()
             .when("method", "jwt")
@@ -194,10 +211,12 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
         let mount = r.form.text(if r.form.has("mount") { "mount" } else { "method" });
         let name = v1::LoginRoleName { mount, name: r.form.text("name"), ..named(r) };
         let (next, is_jwt) = (href(VIEW, &name), r.form.raw("method") == "jwt");
+        let is_assumed = r.form.raw("method") == "sts";
         let role = v1::LoginRole {
             name: Some(name),
             caller: r.form.text("caller"),
-            app_role: (!is_jwt).then(Default::default),
+            app_role: (!is_jwt && !is_assumed).then(Default::default),
+            source_callers: if is_assumed { r.form.list("source_callers") } else { Vec::new() },
             jwt: is_jwt.then(|| submitted_jwt(r)).transpose()?,
             ttl_s: r.form.count("ttl_s")?,
             token_cidrs: r.form.list("token_cidrs"),

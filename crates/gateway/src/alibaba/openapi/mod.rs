@@ -62,6 +62,17 @@ pub(super) struct OpenApi {
     is_enabled: AtomicBool,
 }
 
+/// Returns the response to a request whose body could not be read.
+pub(crate) fn body_error(error: BodyError) -> Response {
+    let error = match error {
+        BodyError::TimedOut => Code::UNAVAILABLE.with("the body did not arrive in time"),
+        BodyError::TooLarge | BodyError::Incomplete => Code::INVALID.with(format!(
+            "the body is incomplete or over the limit of {SIGNED_BODY_BYTES_MAX} bytes"
+        )),
+    };
+    error.into_response()
+}
+
 impl OpenApi {
     pub(super) fn new() -> Self {
         Self {
@@ -81,15 +92,7 @@ impl OpenApi {
         let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
         let body = match self.bodies.read(body, source).await {
             Ok(body) => body,
-            Err(BodyError::TimedOut) => {
-                return Code::UNAVAILABLE.with("the body did not arrive in time").into_response();
-            }
-            Err(BodyError::TooLarge | BodyError::Incomplete) => {
-                let problem = format!(
-                    "the body is incomplete or over the limit of {SIGNED_BODY_BYTES_MAX} bytes"
-                );
-                return Code::INVALID.with(problem).into_response();
-            }
+            Err(error) => return body_error(error),
         };
         // In its own task, so that a disconnect cannot stop an action between two RPCs.
         let operations = Arc::clone(operations);

@@ -27,6 +27,7 @@ impl AuditFields {
                 self.detail("secret-id-uses", app.secret_uses);
                 app.secret_cidrs.iter().for_each(|cidr| self.detail("secret-id-cidr", cidr));
             }
+            Method::Callers(all) => all.iter().for_each(|one| self.detail("source-caller", one)),
             Method::Jwt(jwt) => {
                 self.detail("jwt-issuer", &jwt.issuer);
                 jwt.audiences.iter().for_each(|audience| self.detail("audience", audience));
