@@ -56,6 +56,8 @@ closed_set! {
         MlKem768 = 23, "ML_KEM_768";
         /// ML-KEM-1024 (FIPS 203).
         MlKem1024 = 24, "ML_KEM_1024";
+        /// 28 bytes for HMAC-SHA-224.
+        Hmac224 = 25, "HMAC_224";
     }
 }
 
@@ -129,7 +131,9 @@ closed_set! {
         MlKem = 24, "ML_KEM";
         /// ECDH (NIST SP 800-56A, 5.7.1.2), without a key derivation function.
         Ecdh = 25, "ECDH";
-        /// HMAC with SHA-224, for transit keys.
+        /// RSAES-OAEP with SHA-1. Only software keys have it, so [`KeySpec::algorithms`] omits it.
+        RsaOaepSha1 = 26, "RSAES_OAEP_SHA_1";
+        /// HMAC with SHA-224.
         HmacSha224 = 40, "HMAC_SHA_224";
     }
 }
@@ -143,7 +147,9 @@ impl KeySpec {
                 &[KeyUsage::EncryptDecrypt]
             }
             Self::Aes128Raw | Self::Aes192Raw | Self::Aes256Raw => &[KeyUsage::EncryptDecrypt],
-            Self::Hmac256 | Self::Hmac384 | Self::Hmac512 => &[KeyUsage::GenerateVerifyMac],
+            Self::Hmac224 | Self::Hmac256 | Self::Hmac384 | Self::Hmac512 => {
+                &[KeyUsage::GenerateVerifyMac]
+            }
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => {
                 &[KeyUsage::SignVerify, KeyUsage::EncryptDecrypt]
             }
@@ -186,6 +192,7 @@ impl KeySpec {
                 &[A::AesCbcPkcs7, A::AesCbc, A::AesEcbPkcs7, A::AesEcb]
             }
             (Self::Aes256Gcm, KeyUsage::EncryptDecrypt) => &[A::AesGcm],
+            (Self::Hmac224, KeyUsage::GenerateVerifyMac) => &[A::HmacSha224],
             (Self::Hmac256, KeyUsage::GenerateVerifyMac) => &[A::HmacSha256],
             (Self::Hmac384, KeyUsage::GenerateVerifyMac) => &[A::HmacSha384],
             (Self::Hmac512, KeyUsage::GenerateVerifyMac) => &[A::HmacSha512],
@@ -228,13 +235,26 @@ impl KeySpec {
         matches!(self, Self::Aes128 | Self::Aes192 | Self::Aes256)
     }
 
-    /// Returns the length of a symmetric key in bytes; `None` for key pairs.
+    /// Tells whether a software key of this spec and usage also has [`Algorithm::RsaOaepSha1`].
+    #[must_use]
+    pub const fn has_oaep_sha1(self, usage: KeyUsage) -> bool {
+        self.modulus_bytes().is_some() && matches!(usage, KeyUsage::EncryptDecrypt)
+    }
+
+    /// Tells whether this is an HMAC spec.
+    #[must_use]
+    pub const fn is_hmac(self) -> bool {
+        matches!(self.usages()[0], KeyUsage::GenerateVerifyMac)
+    }
+
+    /// Returns the length of a generated symmetric key in bytes; `None` for key pairs.
     #[must_use]
     pub const fn secret_bytes(self) -> Option<usize> {
         match self {
             Self::Aes128 | Self::Aes128Raw => Some(16),
             Self::Aes192 | Self::Aes192Raw => Some(24),
             Self::Aes256 | Self::Aes256Raw | Self::Aes256Gcm | Self::Hmac256 => Some(32),
+            Self::Hmac224 => Some(28),
             Self::Hmac384 => Some(48),
             Self::Hmac512 => Some(64),
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => None,

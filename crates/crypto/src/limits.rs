@@ -26,6 +26,7 @@ pub const IMPORT_BYTES_MAX: usize = 8 * 1024;
 pub const fn oaep_plaintext_bytes_max(spec: KeySpec, algorithm: Algorithm) -> Option<usize> {
     let Some(modulus) = spec.modulus_bytes() else { return None };
     let digest = match algorithm {
+        Algorithm::RsaOaepSha1 => 20,
         Algorithm::RsaOaepSha256 => 32,
         Algorithm::RsaOaepSha384 => 48,
         Algorithm::RsaOaepSha512 => 64,
@@ -56,9 +57,10 @@ pub fn check_message_within(algorithm: Algorithm, len: usize, max: usize) -> Res
     let hint = match algorithm {
         Algorithm::Ed25519 => "sign a hash of the data as the message",
         Algorithm::MlDsaShake256 => "hash it to mu yourself and use message type EXTERNAL_MU",
-        Algorithm::HmacSha256 | Algorithm::HmacSha384 | Algorithm::HmacSha512 => {
-            "authenticate a hash of the data"
-        }
+        Algorithm::HmacSha224
+        | Algorithm::HmacSha256
+        | Algorithm::HmacSha384
+        | Algorithm::HmacSha512 => "authenticate a hash of the data",
         _ => "hash it yourself and send the digest with message type DIGEST",
     };
     check("message", len, max, hint)

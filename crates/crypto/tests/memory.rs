@@ -34,6 +34,7 @@ fn secret_part(spec: KeySpec) -> Range<usize> {
     let at = match spec {
         KeySpec::Aes256
         | KeySpec::Aes256Gcm
+        | KeySpec::Hmac224
         | KeySpec::Hmac256
         | KeySpec::Hmac384
         | KeySpec::Hmac512 => 6,

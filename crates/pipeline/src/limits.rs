@@ -127,8 +127,8 @@ pub enum Work {
 /// Returns the cost of an item in units of about 5 µs of one core, from measured rates of aws-lc.
 pub const fn cost(spec: KeySpec, work: Work) -> u32 {
     match (spec, work) {
-        (KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512, _) => 1,
-        (KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256Gcm, _) => 1,
+        (KeySpec::Hmac224 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512, _) => 1,
+        (KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256 | KeySpec::Aes256Gcm, _) => 1,
         (KeySpec::Aes128Raw | KeySpec::Aes192Raw | KeySpec::Aes256Raw, _) => 1,
         (KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096, Work::Light) => 5,
         (KeySpec::Rsa2048, Work::Private) => 90,

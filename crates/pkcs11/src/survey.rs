@@ -126,6 +126,7 @@ fn candidates(quirks: &Quirks, rsa_bits_max: u32) -> Vec<Offer> {
     let may_work = |spec: &KeySpec| {
         // It follows from AES_256, and older members could not read findings that name it.
         *spec != KeySpec::Aes256Gcm
+            && *spec != KeySpec::Hmac224
             && !spec.is_post_quantum()
             && !quirks.lacks(spec.as_str())
             && spec.modulus_bytes().is_none_or(|bytes| 8 * bytes <= rsa_bits_max as usize)

@@ -76,6 +76,7 @@ by_variant! {
         Hmac256 | Hmac384 | Hmac512 | Rsa2048 | Rsa3072 | Rsa4096 => FIRST,
         EcP256 | EcP384 | EcP521 | EcP256k1 | Ed25519 => FIRST,
         Aes256Gcm => EXTERNAL,
+        Hmac224 => AWS_APPLICATIONS,
         MlDsa44 | MlDsa65 | MlDsa87 | MlKem512 | MlKem768 | MlKem1024 => POST_QUANTUM,
     }
     KeyUsage {
@@ -85,6 +86,7 @@ by_variant! {
     Algorithm {
         SymmetricDefault | AesCbcPkcs7 | AesCbc | AesEcbPkcs7 | AesEcb | AesGcm => FIRST,
         HmacSha224 => VAULT_API,
+        RsaOaepSha1 => AWS_APPLICATIONS,
         RsaOaepSha256 | RsaOaepSha384 | RsaOaepSha512 => FIRST,
         RsaPssSha256 | RsaPssSha384 | RsaPssSha512 => FIRST,
         RsaPkcs1Sha256 | RsaPkcs1Sha384 | RsaPkcs1Sha512 => FIRST,

@@ -31,7 +31,9 @@ impl KeyTemplate {
     /// # Errors
     /// [`Error::Unsupported`], with the list of those it does.
     pub fn check(&self, algorithm: Algorithm) -> Result<(), Error> {
-        if self.spec.algorithms(self.usage).contains(&algorithm) {
+        if self.spec.algorithms(self.usage).contains(&algorithm)
+            || (algorithm == Algorithm::RsaOaepSha1 && self.spec.has_oaep_sha1(self.usage))
+        {
             return Ok(());
         }
         Err(Error::unsupported(self.spec, self.usage, algorithm.as_str()))

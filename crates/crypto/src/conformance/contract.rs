@@ -70,7 +70,7 @@ pub async fn algorithm_of_another_key_is_unsupported(subject: &Subject) {
     for key in &subject.keys {
         let message = Message::Raw(b"m");
         for algorithm in Algorithm::ALL.iter().copied() {
-            if key.algorithms().contains(&algorithm) {
+            if key.template().check(algorithm).is_ok() {
                 continue;
             }
             let handle = &key.handle;

@@ -20,6 +20,7 @@ async fn verdict(subject: &Subject, key: &TestKey, message: &[u8], mac: &[u8]) -
 pub async fn mac_verifies_and_has_full_length(subject: &Subject) {
     for (key, _) in subject.pairs(KeyUsage::GenerateVerifyMac) {
         let len = match key.algorithms()[0] {
+            Algorithm::HmacSha224 => 28,
             Algorithm::HmacSha256 => 32,
             Algorithm::HmacSha384 => 48,
             Algorithm::HmacSha512 => 64,

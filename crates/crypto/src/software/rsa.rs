@@ -9,8 +9,9 @@ use aws_lc_rs::digest::{self, Digest};
 use aws_lc_rs::encoding::{AsDer as _, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{
-    KeySize, OAEP_SHA256_MGF1SHA256, OAEP_SHA384_MGF1SHA384, OAEP_SHA512_MGF1SHA512, OaepAlgorithm,
-    OaepPrivateDecryptingKey, OaepPublicEncryptingKey, PrivateDecryptingKey, PublicEncryptingKey,
+    KeySize, OAEP_SHA1_MGF1SHA1, OAEP_SHA256_MGF1SHA256, OAEP_SHA384_MGF1SHA384,
+    OAEP_SHA512_MGF1SHA512, OaepAlgorithm, OaepPrivateDecryptingKey, OaepPublicEncryptingKey,
+    PrivateDecryptingKey, PublicEncryptingKey,
 };
 use aws_lc_rs::signature::{
     self, KeyPair as _, RsaKeyPair, RsaParameters, RsaPublicKeyComponents, RsaSignatureEncoding,
@@ -85,6 +86,7 @@ fn scheme(algorithm: Algorithm) -> Option<Scheme> {
 
 fn oaep(algorithm: Algorithm) -> Option<&'static OaepAlgorithm> {
     match algorithm {
+        Algorithm::RsaOaepSha1 => Some(&OAEP_SHA1_MGF1SHA1),
         Algorithm::RsaOaepSha256 => Some(&OAEP_SHA256_MGF1SHA256),
         Algorithm::RsaOaepSha384 => Some(&OAEP_SHA384_MGF1SHA384),
         Algorithm::RsaOaepSha512 => Some(&OAEP_SHA512_MGF1SHA512),

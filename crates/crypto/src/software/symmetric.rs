@@ -4,6 +4,7 @@
 //! they leave on the stack is a stated limit. What lives longer is the [`OpenKey`] or
 //! [`SecretBytes`] alone.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ring::hmac;
 use twinkeep_core::key::Algorithm;
 use twinkeep_envelope::ciphertext::{self, Header};
@@ -95,6 +96,11 @@ pub(super) fn open(
 /// is no HMAC.
 pub fn mac(key: &SecretBytes, algorithm: Algorithm, message: &[u8]) -> Result<Vec<u8>, Error> {
     limits::check_message(algorithm, message.len())?;
+    if algorithm == Algorithm::HmacSha224 {
+        // ring has no SHA-224.
+        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA224, key.danger_expose());
+        return Ok(aws_lc_rs::hmac::sign(&key, message).as_ref().to_vec());
+    }
     Ok(hmac::sign(&hmac_key(key, algorithm)?, message).as_ref().to_vec())
 }
 
@@ -108,9 +114,8 @@ pub fn verify_mac(
     message: &[u8],
     mac: &[u8],
 ) -> Result<Verdict, Error> {
-    limits::check_message(algorithm, message.len())?;
-    let key = hmac_key(key, algorithm)?;
-    Ok(Verdict::of(hmac::verify(&key, message, mac).is_ok()))
+    let expected = Zeroizing::new(self::mac(key, algorithm, message)?);
+    Ok(Verdict::of(verify_slices_are_equal(&expected, mac).is_ok()))
 }
 
 fn hmac_key(key: &SecretBytes, algorithm: Algorithm) -> Result<hmac::Key, Error> {

@@ -69,6 +69,7 @@ twins!(core_key::KeySpec, v1::KeySpec, {
     MlKem512 = MlKem512,
     MlKem768 = MlKem768,
     MlKem1024 = MlKem1024,
+    Hmac224 = Hmac224,
 });
 
 twins!(core_key::KeyUsage, v1::KeyUsage, {
@@ -92,6 +93,7 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     RsaOaepSha256 = RsaesOaepSha256,
     RsaOaepSha384 = RsaesOaepSha384,
     RsaOaepSha512 = RsaesOaepSha512,
+    RsaOaepSha1 = RsaesOaepSha1,
     RsaPssSha256 = RsassaPssSha256,
     RsaPssSha384 = RsassaPssSha384,
     RsaPssSha512 = RsassaPssSha512,

@@ -44,7 +44,7 @@ async fn offers(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<(KeySpec
             [
                 &encryption.map(|spec| (spec, KeyUsage::EncryptDecrypt))[..],
                 &signing.map(|spec| (spec, KeyUsage::SignVerify)),
-                &[S::Hmac256, S::Hmac384, S::Hmac512]
+                &[S::Hmac256, S::Hmac384, S::Hmac512, S::Hmac224]
                     .map(|spec| (spec, KeyUsage::GenerateVerifyMac)),
                 &[S::EcP256, S::EcP384, S::EcP521].map(|spec| (spec, KeyUsage::KeyAgreement)),
                 &[S::MlKem512, S::MlKem768, S::MlKem1024]

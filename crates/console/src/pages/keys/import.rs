@@ -15,9 +15,9 @@ use crate::view::{Action, Block, Card, Choice, Field, Form, Kind, Page, Tone, da
 
 /// The node or its HSM first generates an RSA-4096 key.
 const IMPORT_TIME_MAX: Duration = Duration::from_secs(120);
-const SYMMETRIC: [KeySpec; 7] = {
+const SYMMETRIC: [KeySpec; 8] = {
     use KeySpec as S;
-    [S::Aes256, S::Aes192, S::Aes128, S::Aes256Gcm, S::Hmac256, S::Hmac384, S::Hmac512]
+    [S::Aes256, S::Aes192, S::Aes128, S::Aes256Gcm, S::Hmac256, S::Hmac384, S::Hmac512, S::Hmac224]
 };
 
 /// Imports into the query's `key`, or else creates a key in its `instance`.

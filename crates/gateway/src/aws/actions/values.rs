@@ -17,6 +17,7 @@ pub(super) type Names<T> = &'static [(&'static str, T)];
 
 pub(super) const SPECS: Names<S> = &[
     ("SYMMETRIC_DEFAULT", S::Aes256),
+    ("HMAC_224", S::Hmac224),
     ("HMAC_256", S::Hmac256),
     ("HMAC_384", S::Hmac384),
     ("HMAC_512", S::Hmac512),
@@ -36,9 +37,9 @@ pub(super) const SPECS: Names<S> = &[
     ("ML_KEM_1024", S::MlKem1024),
 ];
 /// From `RSA_2048`.
-pub(super) const PAIR_SPECS: Names<S> = SPECS.split_at(4).1;
+pub(super) const PAIR_SPECS: Names<S> = SPECS.split_at(5).1;
 /// The values of the deprecated `CustomerMasterKeySpec`: up to `ECC_SECG_P256K1`.
-pub(super) const LEGACY_SPECS: Names<S> = SPECS.split_at(11).0;
+pub(super) const LEGACY_SPECS: Names<S> = SPECS.split_at(12).0;
 
 pub(super) const USAGES: Names<U> = &[
     ("ENCRYPT_DECRYPT", U::EncryptDecrypt),
@@ -48,8 +49,11 @@ pub(super) const USAGES: Names<U> = &[
     ("ENCAPSULATE_DECAPSULATE", U::EncapsulateDecapsulate),
 ];
 
-pub(super) const ENCRYPTION: Names<A> =
-    &[("SYMMETRIC_DEFAULT", A::SymmetricDefault), ("RSAES_OAEP_SHA_256", A::RsaesOaepSha256)];
+pub(super) const ENCRYPTION: Names<A> = &[
+    ("SYMMETRIC_DEFAULT", A::SymmetricDefault),
+    ("RSAES_OAEP_SHA_256", A::RsaesOaepSha256),
+    ("RSAES_OAEP_SHA_1", A::RsaesOaepSha1),
+];
 /// In AWS's order: cosign signs with a key's first algorithm, and expects PKCS #1 v1.5.
 pub(super) const SIGNING: Names<A> = &[
     ("RSASSA_PKCS1_V1_5_SHA_256", A::RsassaPkcs1V15Sha256),
@@ -65,6 +69,7 @@ pub(super) const SIGNING: Names<A> = &[
     ("ML_DSA_SHAKE_256", A::MlDsaShake256),
 ];
 pub(super) const MAC: Names<A> = &[
+    ("HMAC_SHA_224", A::HmacSha224),
     ("HMAC_SHA_256", A::HmacSha256),
     ("HMAC_SHA_384", A::HmacSha384),
     ("HMAC_SHA_512", A::HmacSha512),

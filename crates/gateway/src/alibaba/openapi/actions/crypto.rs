@@ -23,6 +23,7 @@ const SIGNATURES: &[(&str, i32)] = &[
 ];
 const MACS: &[(&str, i32)] = &[
     ("HMAC_SHA_256", Algorithm::HmacSha256 as i32),
+    ("HMAC_SHA_224", Algorithm::HmacSha224 as i32),
     ("HMAC_SHA_384", Algorithm::HmacSha384 as i32),
     ("HMAC_SHA_512", Algorithm::HmacSha512 as i32),
 ];

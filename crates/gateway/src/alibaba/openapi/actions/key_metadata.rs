@@ -16,6 +16,7 @@ pub(super) const SPECS: &[(&str, KeySpec)] = &[
     ("RSA_4096", KeySpec::Rsa4096),
     ("EC_P256", KeySpec::EcP256),
     ("EC_P256K", KeySpec::EcP256k1),
+    ("HMAC_224", KeySpec::Hmac224),
     ("HMAC_256", KeySpec::Hmac256),
     ("HMAC_384", KeySpec::Hmac384),
     ("HMAC_512", KeySpec::Hmac512),
