@@ -732,6 +732,8 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
             wrapping_key: sealed(),
             expires_ms: 9,
             spec: None,
+            key: None,
+            reserved_for: None,
         }),
         LifecycleChange::ClaimImport { instance, id },
         LifecycleChange::ImportKey {
@@ -747,7 +749,12 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         &edits.into_iter().chain(others).map(Command::from).collect::<Vec<_>>(),
     );
     let fingerprint = Box::new(Fingerprint { key, sealed: sealed() });
-    let edit = LifecycleEdit::FirstImport { sealed: sealed(), expires_ms: Some(9), fingerprint };
+    let edit = LifecycleEdit::FirstImport {
+        sealed: sealed(),
+        expires_ms: Some(9),
+        fingerprint,
+        public_key: None,
+    };
     let await_import = [
         LifecycleChange::AwaitImport(Box::new(new_key())),
         LifecycleChange::BeginImport(OpenImport {
@@ -755,6 +762,8 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
             wrapping_key: sealed(),
             expires_ms: 9,
             spec: Some(KeySpec::Rsa2048),
+            key: None,
+            reserved_for: None,
         }),
         LifecycleChange::Edit { key, edit, expected: Revision::FIRST },
     ];
@@ -789,6 +798,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         deletion_held: false,
         transit: None,
         former_aliases: Vec::new(),
+        imported: Vec::new(),
     };
     let key_record = KeyRecord {
         id: key,
@@ -1732,7 +1742,14 @@ fn root_rotation_keeps_its_encoding() {
     let records = vec![
         Wrapped::Record(sealed()),
         Wrapped::Fingerprint(Fingerprint { key, sealed: sealed() }),
-        Wrapped::Import(OpenImport { id, wrapping_key: sealed(), expires_ms: 22, spec: None }),
+        Wrapped::Import(OpenImport {
+            id,
+            wrapping_key: sealed(),
+            expires_ms: 22,
+            spec: None,
+            key: None,
+            reserved_for: None,
+        }),
     ];
     let commands = [
         RootChange::Stage { staged: Box::new(staged.clone()), replaces: Some(to) },
@@ -1982,6 +1999,61 @@ fn vault_acl() {
 
     let rules = [("k/*".to_owned(), Capability::ALL.iter().copied().collect())].into();
     check("vault-acl", &Test::Vault(VaultAcl { mount: name("k"), engine: name("kv"), rules }));
+}
+
+#[test]
+fn imported_versions() {
+    use twinkeep_core::lifecycle::{
+        Fingerprint, ImportedMaterial, Lifecycle, LifecycleChange, LifecycleEdit, LifecycleRefusal,
+        OpenImport,
+    };
+
+    let CreateKey { id: key, instance, version: id, .. } = new_key();
+    let (expires_ms, number) = (Some(9), Some(KeyVersionNumber::FIRST));
+    let fingerprint = || Box::new(Fingerprint { key, sealed: sealed() });
+    let edits = vec![
+        LifecycleEdit::FirstImport {
+            sealed: sealed(),
+            expires_ms,
+            fingerprint: fingerprint(),
+            public_key: Some(vec![1, 2]),
+        },
+        LifecycleEdit::StageMaterial {
+            id,
+            sealed: sealed(),
+            expires_ms,
+            fingerprint: fingerprint(),
+        },
+        LifecycleEdit::DeleteVersionMaterial(id),
+    ];
+    let token = Token { token: [1; 16], operation: Permission::ImportKey, digest: Digest([2; 32]) };
+    let changes = vec![
+        LifecycleChange::BeginImport(OpenImport {
+            id,
+            wrapping_key: sealed(),
+            expires_ms: 9,
+            spec: None,
+            key: Some(key),
+            reserved_for: Some(Box::new(token.clone())),
+        }),
+        LifecycleChange::ReserveImport { instance, id, token },
+        LifecycleChange::EndImport { instance, id },
+    ];
+    let refusals = vec![
+        LifecycleRefusal::RotationPending(key, id),
+        LifecycleRefusal::NoPendingMaterial(key),
+        LifecycleRefusal::NoMaterial(key, id),
+    ];
+    let material = ImportedMaterial {
+        id,
+        number,
+        expires_ms,
+        is_deleted: true,
+        first_index: 3,
+        last_index: 4,
+    };
+    let lifecycle = Lifecycle { imported: vec![material], ..Default::default() };
+    check("imported-versions", &(edits, changes, refusals, lifecycle));
 }
 
 #[test]

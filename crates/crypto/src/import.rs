@@ -2,7 +2,7 @@
 //!
 //! A fresh AES-256 key is encrypted to the import's RSA key with OAEP (RFC 8017, 7.1; MGF1 with the
 //! same hash, no label) and wraps the material: a symmetric key by RFC 3394, which every token has;
-//! PKCS#8, whose length varies, by RFC 5649.
+//! PKCS#8, and HMAC keys whose length is no multiple of 8, by RFC 5649.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -94,9 +94,10 @@ impl Checked {
     /// [`Error::Internal`] where the wrapping key is no RSA key, or there is no randomness.
     pub fn wrap(&self, to: &WrappingKey) -> Result<Wrapped, Error> {
         let transport = TransportKey::generate()?;
+        let is_padded = self.public_key.is_some() || !self.secret.len().is_multiple_of(8);
         Ok(Wrapped {
             transport_key: transport.encrypt_to(to)?,
-            material: transport.wrap_as(self.secret.danger_expose(), self.public_key.is_some())?,
+            material: transport.wrap_as(self.secret.danger_expose(), is_padded)?,
             public_key: self.public_key.clone(),
         })
     }
@@ -155,7 +156,9 @@ fn wrapping_failed(_: Unspecified) -> Error {
 /// Unwraps material with the decrypted transport key. `None` for every failure.
 #[must_use]
 pub fn unwrap_material(spec: KeySpec, transport: &[u8], wrapped: &[u8]) -> Option<SecretBytes> {
-    unwrap_as(transport, wrapped, spec.is_asymmetric())
+    // The two RFCs have different integrity values, so at most one of them fits.
+    let unpadded = if spec.is_asymmetric() { None } else { unwrap_as(transport, wrapped, false) };
+    unpadded.or_else(|| unwrap_padded(transport, wrapped))
 }
 
 /// Reverses [`TransportKey::wrap`]. `None` for every failure.
@@ -188,8 +191,10 @@ pub fn fingerprint(identifying: &[u8]) -> SecretBytes {
     SecretBytes::copy_of(hash.finish().as_ref())
 }
 
-/// Compares fingerprints in constant time.
+/// Returns the position of a fingerprint among concatenated ones. Each comparison takes constant time.
 #[must_use]
-pub fn is_same(one: &SecretBytes, other: &SecretBytes) -> bool {
-    verify_slices_are_equal(one.danger_expose(), other.danger_expose()).is_ok()
+pub fn find_fingerprint(known: &[u8], wanted: &SecretBytes) -> Option<usize> {
+    known
+        .chunks(SHA256.output_len)
+        .position(|one| verify_slices_are_equal(one, wanted.danger_expose()).is_ok())
 }

@@ -20,6 +20,9 @@ pub const SIGNATURE_BYTES_MAX: usize = 8 * 1024;
 /// Longest material that an import looks at. An ML-DSA-87 key in PKCS#8 has up to 5,000.
 pub const IMPORT_BYTES_MAX: usize = 8 * 1024;
 
+/// Longest imported HMAC key, as at AWS KMS.
+pub const HMAC_KEY_BYTES_MAX: usize = 128;
+
 /// Returns the longest plaintext that RSAES-OAEP takes: `k − 2·hLen − 2` (RFC 8017, section 7.1.1);
 /// `None` where spec and algorithm are not RSA and OAEP.
 #[must_use]

@@ -4,7 +4,7 @@ use twinkeep_core::access as core_access;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::instance::{Release, Settings};
 use twinkeep_core::key::Algorithm;
-use twinkeep_core::lifecycle::{AliasName, Due, Task};
+use twinkeep_core::lifecycle::{AliasName, Due, ImportedMaterial, Task};
 use twinkeep_core::record::{
     BackendKind, Binding, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, Origin,
 };
@@ -67,6 +67,7 @@ pub(crate) fn key(
             .map_or(0, |number| number.get()),
         deletion_held: key.lifecycle.deletion_held,
         deletion_unix_ms: key.lifecycle.deletion_ms.unwrap_or(0),
+        imported_materials: key.lifecycle.imported.iter().map(imported_material).collect(),
         material_expires_unix_ms: key.lifecycle.material_expires_ms.unwrap_or(0),
         external_key_id: key
             .lifecycle
@@ -74,6 +75,15 @@ pub(crate) fn key(
             .as_ref()
             .map(ToString::to_string)
             .unwrap_or_default(),
+    }
+}
+
+fn imported_material(material: &ImportedMaterial) -> v1::ImportedMaterial {
+    v1::ImportedMaterial {
+        version_id: material.id.to_string(),
+        number: material.number.map_or(0, |number| number.get()),
+        expires_unix_ms: material.expires_ms.unwrap_or(0),
+        deleted: material.is_deleted,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Keys.
 
+use super::imported_versions::promote_pending;
 use super::{
     Apply, Stop, check_revision, check_when_stale, is_fresh, needs_version, next_revision, now_ms,
 };
@@ -10,7 +11,7 @@ use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::instance::KeyCount;
 use crate::key::{KeyEvent, KeyState};
 use crate::lifecycle::index::separate_destroyed;
-use crate::lifecycle::{Due, Hold, Lifecycle};
+use crate::lifecycle::{Due, Hold, ImportedMaterial, Lifecycle};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::has_bounded_state;
@@ -150,9 +151,13 @@ impl Apply<'_> {
             key.primary = next.ok_or(Refusal::SealedElsewhere)?;
             let material = KeyVersionRecord::material_key(id, key.primary);
             let fits = is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material);
-            if fits { Ok(()) } else { Err(Refusal::SealedElsewhere) }
+            if fits { promote_pending(key, version) } else { Err(Refusal::SealedElsewhere) }
         })?;
         if let Applied::Key(key) = &rotated {
+            let is_imported = !key.lifecycle.imported.is_empty();
+            if is_imported {
+                self.delete_slot(key, ImportedMaterial::pending_slot());
+            }
             sealed.store(self.state);
             let version = KeyVersionRecord {
                 key: *id,
@@ -162,7 +167,7 @@ impl Apply<'_> {
                 public_key,
                 created_ms: key.updated_ms,
                 created_index: self.index,
-                origin: None,
+                origin: is_imported.then_some(Origin::External),
             };
             version.store(self.state);
         }

@@ -5,7 +5,7 @@ use crate::id::{KeyId, Revision};
 use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::lifecycle::{
     AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, KeyRotation, LastUsed, LifecycleChange,
-    LifecycleEdit, LifecycleRefusal, Task,
+    LifecycleEdit, LifecycleRefusal, OpenImport, Task,
 };
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
@@ -37,7 +37,9 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         | LifecycleEdit::Untag(_)
         | LifecycleEdit::AddAlias(_)
         | LifecycleEdit::MoveAlias(_) => &[Enabled, Disabled, PendingImport],
+        LifecycleEdit::StageMaterial { .. } => &[Enabled, Disabled],
         LifecycleEdit::DeleteMaterial
+        | LifecycleEdit::DeleteVersionMaterial(_)
         | LifecycleEdit::ExpireMaterial
         | LifecycleEdit::ForgetAlias(_)
         | LifecycleEdit::RemoveAlias(_) => &[Enabled, Disabled, PendingImport, PendingDeletion],
@@ -68,7 +70,15 @@ impl Apply<'_> {
             }
             LifecycleChange::AwaitImport(new) => return self.await_import(*new, actor, cluster),
             LifecycleChange::BeginImport(import) => self.begin_import(&import)?,
-            LifecycleChange::ClaimImport { instance, id } => self.claim_import(instance, id)?,
+            LifecycleChange::ClaimImport { instance, id } => {
+                self.claim_import(instance, id, None)?
+            }
+            LifecycleChange::ReserveImport { instance, id, token } => {
+                self.claim_import(instance, id, Some(token))?
+            }
+            LifecycleChange::EndImport { instance, id } => {
+                self.state.delete(OpenImport::TABLE, &OpenImport::row(&(instance, id)))
+            }
             LifecycleChange::Used(keys) => {
                 let at_ms = now_ms(self.state)?;
                 keys.into_iter().for_each(|key| LastUsed { key, at_ms }.store(self.state));
@@ -102,6 +112,7 @@ impl Apply<'_> {
                 LifecycleEdit::ScheduleDeletion(_)
                     | LifecycleEdit::ForceDeletion(_)
                     | LifecycleEdit::DeleteMaterial
+                    | LifecycleEdit::DeleteVersionMaterial(_)
             )
         {
             return Err(LifecycleRefusal::Protected(id).into());
@@ -143,13 +154,19 @@ impl Apply<'_> {
             LifecycleEdit::DeleteMaterial => self.delete_imported(&mut key)?,
             LifecycleEdit::ExpireMaterial => {
                 self.check_due(Task::ExpireMaterial, &key)?;
-                self.delete_imported(&mut key)?;
+                self.expire_imported(&mut key)?;
+            }
+            LifecycleEdit::DeleteVersionMaterial(version) => {
+                self.delete_version(&mut key, version)?
+            }
+            LifecycleEdit::StageMaterial { id, sealed, expires_ms, fingerprint } => {
+                self.stage_material(&mut key, id, &sealed, expires_ms, &fingerprint)?
             }
             LifecycleEdit::Reimport { sealed, expires_ms } => {
                 self.reimport(&mut key, &sealed, expires_ms)?
             }
-            LifecycleEdit::FirstImport { sealed, expires_ms, fingerprint } => {
-                self.first_import(&mut key, &sealed, expires_ms, &fingerprint)?
+            LifecycleEdit::FirstImport { sealed, expires_ms, fingerprint, public_key } => {
+                self.first_import(&mut key, &sealed, expires_ms, &fingerprint, public_key)?
             }
             LifecycleEdit::Tag(tags) => {
                 key.lifecycle.tags.extend(tags);

@@ -1,5 +1,7 @@
 //! Importing and destroying key material.
 
+use std::cmp::Reverse;
+
 use super::lifecycle::suspend;
 use super::{Apply, Stop, is_fresh, needs_version, now_ms};
 use crate::clock::UnixMs;
@@ -14,7 +16,7 @@ use crate::outcome::{Applied, Refusal};
 use crate::policy::{PolicyLocation, Target};
 use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin, Record,
-    RecordKind, SealedRecord,
+    RecordKind, SealedRecord, Token,
 };
 use crate::state::{Fault, Table};
 
@@ -30,9 +32,11 @@ impl Apply<'_> {
         let (open, expired): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|import| import.expires_ms > now);
         if open.len() >= OpenImport::MAX {
-            let what = "unfinished imports of an instance; finish one, or wait until it expires"
-                .to_owned();
-            return Err(Refusal::LimitReached { what, max: OpenImport::MAX as u64 }.into());
+            let what = "unfinished imports of an instance; finish one, or wait until it expires";
+            let displaced = self
+                .displaced(&open, new)?
+                .ok_or_else(|| Refusal::limit(what, OpenImport::MAX as u64))?;
+            self.state.delete(OpenImport::TABLE, &displaced.own_row());
         }
         for import in expired {
             self.state.delete(OpenImport::TABLE, &import.own_row());
@@ -41,16 +45,48 @@ impl Apply<'_> {
         Ok(())
     }
 
+    /// Chooses the import that makes room for a new one: one whose key accepts no material, or else
+    /// the oldest of the key that has the most. A key's only import stays.
+    fn displaced<'a>(
+        &self,
+        open: &'a [OpenImport],
+        new: &OpenImport,
+    ) -> Result<Option<&'a OpenImport>, Fault> {
+        let accepts_material = |key: KeyRecord| {
+            key.instance == new.wrapping_key.instance
+                && !matches!(key.state, KeyState::PendingDeletion | KeyState::Destroyed)
+        };
+        for import in open {
+            if let Some(id) = import.key
+                && !KeyRecord::load(self.state, &id)?.is_some_and(accepts_material)
+            {
+                return Ok(Some(import));
+            }
+        }
+        let count =
+            |key| open.iter().filter(|one| one.key == key).count() + usize::from(new.key == key);
+        let spare = open.iter().filter(|one| one.key.is_some() && count(one.key) > 1);
+        Ok(spare.min_by_key(|one| (Reverse(count(one.key)), one.expires_ms)))
+    }
+
+    /// Deletes an import, or with a token reserves it for that request.
     pub(super) fn claim_import(
         &mut self,
         instance: InstanceId,
         id: KeyVersionId,
+        token: Option<Token>,
     ) -> Result<(), Stop> {
-        let now = now_ms(self.state)?;
-        let open =
-            OpenImport::load(self.state, &(instance, id))?.filter(|import| import.expires_ms > now);
+        let (now, reserved_for) = (now_ms(self.state)?, token.map(Box::new));
+        let open = OpenImport::load(self.state, &(instance, id))?.filter(|import| {
+            import.expires_ms > now
+                && (import.reserved_for.is_none() || import.reserved_for == reserved_for)
+        });
         let import = open.ok_or(LifecycleRefusal::NoImport(id))?;
-        self.state.delete(OpenImport::TABLE, &import.own_row());
+        if reserved_for.is_some() {
+            OpenImport { reserved_for, ..import }.store(self.state);
+        } else {
+            self.state.delete(OpenImport::TABLE, &import.own_row());
+        }
         Ok(())
     }
 
@@ -81,7 +117,7 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::ACCESS_POINTS)?;
-        // A version's public key is written once, so it cannot arrive later.
+        // The public key arrives with the material.
         if new.backend != BackendKind::Software || new.public_key.is_some() {
             return Err(Refusal::Malformed.into());
         }
@@ -103,6 +139,7 @@ impl Apply<'_> {
         sealed: &SealedRecord,
         expires_ms: Option<UnixMs>,
         fingerprint: &Fingerprint,
+        public_key: Option<Vec<u8>>,
     ) -> Result<(), Stop> {
         // Of two concurrent imports, the second must not replace the first one's material.
         if key.state != KeyState::PendingImport || Fingerprint::load(self.state, &key.id)?.is_some()
@@ -112,7 +149,13 @@ impl Apply<'_> {
         if fingerprint.key != key.id {
             return Err(Refusal::SealedElsewhere.into());
         }
+        if public_key.is_some() != key.spec.is_asymmetric() {
+            return Err(Refusal::Malformed.into());
+        }
         self.store_imported(key, sealed, expires_ms)?;
+        if public_key.is_some() {
+            KeyVersionRecord { public_key, ..self.primary(key)? }.store(self.state);
+        }
         fingerprint.store(self.state);
         Ok(())
     }
@@ -124,7 +167,11 @@ impl Apply<'_> {
         expires_ms: Option<UnixMs>,
     ) -> Result<(), Stop> {
         self.check_imported(key)?;
-        self.store_imported(key, sealed, expires_ms)
+        if key.lifecycle.imported.is_empty() {
+            self.store_imported(key, sealed, expires_ms)
+        } else {
+            self.restore_version(key, sealed, expires_ms)
+        }
     }
 
     fn store_imported(
@@ -147,6 +194,15 @@ impl Apply<'_> {
         Ok(())
     }
 
+    pub(super) fn expire_imported(&mut self, key: &mut KeyRecord) -> Result<(), Stop> {
+        if key.lifecycle.imported.is_empty() {
+            return self.delete_imported(key);
+        }
+        let now = now_ms(self.state)?;
+        self.delete_versions(key, |one| one.expires_ms.is_some_and(|at_ms| at_ms <= now));
+        Ok(())
+    }
+
     pub(super) fn delete_imported(&mut self, key: &mut KeyRecord) -> Result<(), Stop> {
         if key.state != KeyState::PendingImport {
             self.check_imported(key)?;
@@ -166,6 +222,7 @@ impl Apply<'_> {
             self.index_alias(key.instance, name, None)?;
         }
         key.lifecycle.former_aliases.clear();
+        key.lifecycle.imported.clear();
         self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
         if let Some(external) = key.lifecycle.external_key_id.clone() {
             self.state.delete(KeyLink::TABLE, &KeyLink::row(&(key.instance, external)));
@@ -185,6 +242,10 @@ impl Apply<'_> {
 
     /// Deletes the sealed material of all versions.
     fn erase(&mut self, key: &mut KeyRecord) -> Result<(), Fault> {
+        if !key.lifecycle.imported.is_empty() {
+            self.delete_versions(key, |_| true);
+            return Ok(());
+        }
         key.lifecycle.material_expires_ms = None;
         if std::mem::replace(&mut key.lifecycle.material_deleted, true) {
             return Ok(());
@@ -199,7 +260,7 @@ impl Apply<'_> {
         Ok(())
     }
 
-    fn check_imported(&self, key: &KeyRecord) -> Result<(), Stop> {
+    pub(super) fn check_imported(&self, key: &KeyRecord) -> Result<(), Stop> {
         match Fingerprint::load(self.state, &key.id)? {
             Some(_) => Ok(()),
             None => Err(LifecycleRefusal::NotImported(key.id).into()),

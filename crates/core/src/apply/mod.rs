@@ -22,6 +22,7 @@ mod defaults;
 mod external;
 mod homes;
 mod hsm;
+mod imported_versions;
 mod indexes;
 mod instance_settings;
 mod instances;

@@ -295,15 +295,23 @@ impl MinVersion for LifecycleChange {
             Self::ImportKey { new, fingerprint, .. } => {
                 highest!(V::LIFECYCLE, new, fingerprint.sealed)
             }
-            Self::AwaitImport(new) => highest!(V::ACCESS_POINTS, new),
+            Self::AwaitImport(new) => {
+                highest!(
+                    V::ACCESS_POINTS,
+                    new,
+                    new.spec.is_asymmetric().then_some(V::AWS_APPLICATIONS)
+                )
+            }
+            Self::ReserveImport { .. } | Self::EndImport { .. } => V::AWS_APPLICATIONS,
         }
     }
 }
 
 impl MinVersion for OpenImport {
     fn min_version(&self) -> V {
-        let Self { id: _, wrapping_key, expires_ms: _, spec } = self;
-        highest!(wrapping_key, spec, spec.map(|_| V::ACCESS_POINTS))
+        let Self { id: _, wrapping_key, expires_ms: _, spec, key, reserved_for } = self;
+        let bound = (key.is_some() || reserved_for.is_some()).then_some(V::AWS_APPLICATIONS);
+        highest!(wrapping_key, spec, spec.map(|_| V::ACCESS_POINTS), bound)
     }
 }
 
@@ -328,6 +336,9 @@ impl MinVersion for LifecycleEdit {
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
             Self::SetMinVersions(_) => V::VAULT_API,
             Self::ForgetAlias(_) => V::ACCESS_RULES,
+            Self::StageMaterial { .. }
+            | Self::DeleteVersionMaterial(_)
+            | Self::FirstImport { public_key: Some(_), .. } => V::AWS_APPLICATIONS,
             Self::FirstImport { sealed, fingerprint, .. } => {
                 highest!(V::ACCESS_POINTS, sealed, fingerprint.sealed)
             }

@@ -106,6 +106,8 @@ fn of_lifecycle(change: &LifecycleChange) -> Vec<&SealedRecord> {
         }
         LifecycleChange::AwaitImport(new) => new.materials(),
         LifecycleChange::ClaimImport { .. }
+        | LifecycleChange::ReserveImport { .. }
+        | LifecycleChange::EndImport { .. }
         | LifecycleChange::Used(_)
         | LifecycleChange::ConfirmDeletions(_) => Vec::new(),
     }
@@ -114,7 +116,10 @@ fn of_lifecycle(change: &LifecycleChange) -> Vec<&SealedRecord> {
 fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
     match edit {
         LifecycleEdit::Reimport { sealed, .. } => vec![sealed],
-        LifecycleEdit::FirstImport { sealed, fingerprint, .. } => vec![sealed, &fingerprint.sealed],
+        LifecycleEdit::FirstImport { sealed, fingerprint, .. }
+        | LifecycleEdit::StageMaterial { sealed, fingerprint, .. } => {
+            vec![sealed, &fingerprint.sealed]
+        }
         LifecycleEdit::SetRotation(_)
         | LifecycleEdit::ScheduleDeletion(_)
         | LifecycleEdit::CancelDeletion
@@ -123,6 +128,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         | LifecycleEdit::Destroy
         | LifecycleEdit::HsmObjectsDestroyed
         | LifecycleEdit::DeleteMaterial
+        | LifecycleEdit::DeleteVersionMaterial(_)
         | LifecycleEdit::ExpireMaterial
         | LifecycleEdit::Tag(_)
         | LifecycleEdit::Untag(_)

@@ -119,6 +119,7 @@ fn set_key_details(key: &mut KeyRecord, from: Option<KeyRecord>) {
     key.lifecycle.aliases = lifecycle.aliases;
     key.lifecycle.former_aliases = lifecycle.former_aliases;
     key.lifecycle.tags = lifecycle.tags;
+    key.lifecycle.imported = lifecycle.imported;
     key.lifecycle.policy = lifecycle.policy;
 }
 

@@ -5,7 +5,7 @@ use crate::clock::UnixMs;
 use crate::create::CreateKey;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::KeyState;
-use crate::record::SealedRecord;
+use crate::record::{SealedRecord, Token};
 use crate::tag::{TagKey, Tags};
 use crate::transit::MinVersions;
 
@@ -57,10 +57,32 @@ pub enum LifecycleChange {
     /// Ends the deletion hold with this id.
     #[n(6)]
     ConfirmDeletions(#[n(0)] u64),
-    /// Creates a symmetric software key that is pending import. The command's material is
-    /// discarded.
+    /// Creates a software key that is pending import. The command's material is discarded.
     #[n(7)]
     AwaitImport(#[n(0)] Box<CreateKey>),
+    /// Restricts the wrapping key to one request and its retries. Needs cluster version 25.
+    #[n(8)]
+    ReserveImport {
+        /// The instance.
+        #[n(0)]
+        instance: InstanceId,
+        /// The import.
+        #[n(1)]
+        id: KeyVersionId,
+        /// The request's idempotency token.
+        #[n(2)]
+        token: Token,
+    },
+    /// Deletes the wrapping key of a reserved import. Needs cluster version 25.
+    #[n(9)]
+    EndImport {
+        /// The instance.
+        #[n(0)]
+        instance: InstanceId,
+        /// The import.
+        #[n(1)]
+        id: KeyVersionId,
+    },
 }
 
 /// A change to one key.
@@ -128,6 +150,9 @@ pub enum LifecycleEdit {
         /// Recognizes it later.
         #[n(2)]
         fingerprint: Box<Fingerprint>,
+        /// The public key of a key pair. Needs cluster version 25.
+        #[cbor(n(3), with = "minicbor::bytes")]
+        public_key: Option<Vec<u8>>,
     },
     /// Schedules deletion after this many days even if secrets use the key, or ends the wait for
     /// them. Needs cluster version 15.
@@ -142,6 +167,25 @@ pub enum LifecycleEdit {
     /// Removes a former alias of the key. Needs cluster version 22.
     #[n(21)]
     ForgetAlias(#[n(0)] AliasName),
+    /// Stores the material for an imported key's next rotation. Needs cluster version 25.
+    #[n(30)]
+    StageMaterial {
+        /// The id that its version will have.
+        #[n(0)]
+        id: KeyVersionId,
+        /// The material.
+        #[n(1)]
+        sealed: SealedRecord,
+        /// When it expires.
+        #[n(2)]
+        expires_ms: Option<UnixMs>,
+        /// Recognizes it and all earlier material of the key.
+        #[n(3)]
+        fingerprint: Box<Fingerprint>,
+    },
+    /// Deletes the imported material of one version. Needs cluster version 25.
+    #[n(31)]
+    DeleteVersionMaterial(#[n(0)] KeyVersionId),
 }
 
 impl LifecycleChange {
@@ -149,7 +193,10 @@ impl LifecycleChange {
         match self {
             Self::Edit { key, edit, .. } => (edit.summary(), Some(key.to_string())),
             Self::BeginImport(import) => ("begin an import", Some(import.id.to_string())),
-            Self::ClaimImport { id, .. } => ("use an import", Some(id.to_string())),
+            Self::EndImport { id, .. } => ("end an import", Some(id.to_string())),
+            Self::ReserveImport { id, .. } | Self::ClaimImport { id, .. } => {
+                ("use an import", Some(id.to_string()))
+            }
             Self::ImportKey { new, .. } => ("import a key", Some(new.id.to_string())),
             Self::AwaitImport(new) => ("create a key for import", Some(new.id.to_string())),
             Self::Used(_) => ("record the use of keys", None),
@@ -167,8 +214,11 @@ impl LifecycleEdit {
             Self::Protect(_) => "set deletion protection",
             Self::Destroy => "destroy a key",
             Self::HsmObjectsDestroyed => "record destroyed HSM objects",
-            Self::DeleteMaterial | Self::ExpireMaterial => "delete key material",
+            Self::DeleteMaterial | Self::DeleteVersionMaterial(_) | Self::ExpireMaterial => {
+                "delete key material"
+            }
             Self::Reimport { .. } | Self::FirstImport { .. } => "import key material",
+            Self::StageMaterial { .. } => "import the material of a new key version",
             Self::Tag(_) | Self::Untag(_) => "change tags",
             Self::SetMinVersions(_) => "set minimum key versions",
             Self::AddAlias(_) => "create an alias",
@@ -235,4 +285,20 @@ pub enum LifecycleRefusal {
     #[error("alias: {0} is not a former alias of this key; `twinkeep key describe` lists them")]
     #[n(22)]
     NoFormerAlias(#[n(0)] AliasName),
+    /// A key has one pending material at most.
+    #[error(
+        "key {0} already has other material waiting, as version {1}; rotate the key, or delete that version's material"
+    )]
+    #[n(30)]
+    RotationPending(#[n(0)] KeyId, #[n(1)] KeyVersionId),
+    /// An imported key rotates only to imported material.
+    #[error(
+        "key {0} cannot be rotated: its material was imported; import the material of its next version first"
+    )]
+    #[n(31)]
+    NoPendingMaterial(#[n(0)] KeyId),
+    /// The key has no such imported version.
+    #[error("key {0} has no imported version {1}; `twinkeep key describe` lists its versions")]
+    #[n(32)]
+    NoMaterial(#[n(0)] KeyId, #[n(1)] KeyVersionId),
 }

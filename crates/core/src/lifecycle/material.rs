@@ -3,7 +3,7 @@
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
 use crate::key::KeySpec;
-use crate::record::{Record, SealedRecord};
+use crate::record::{Record, SealedRecord, Token};
 use crate::state::{Table, Write};
 
 /// An import into a software instance that has begun. Row: `import/`, instance id, import id.
@@ -21,6 +21,12 @@ pub struct OpenImport {
     /// The wrapping key's spec; `None` for RSA-4096.
     #[n(3)]
     pub spec: Option<KeySpec>,
+    /// The existing key that it was begun for. Needs cluster version 25.
+    #[n(4)]
+    pub key: Option<KeyId>,
+    /// The only request that may still use it. Needs cluster version 25.
+    #[n(5)]
+    pub reserved_for: Option<Box<Token>>,
 }
 
 impl OpenImport {
@@ -52,7 +58,8 @@ pub struct Fingerprint {
     /// The key.
     #[n(0)]
     pub key: KeyId,
-    /// A hash of the material. It is sealed so that weak material cannot be guessed from a disk.
+    /// A hash of each version's material, oldest first. It is sealed so that weak material cannot
+    /// be guessed from a disk.
     #[n(1)]
     pub sealed: SealedRecord,
 }

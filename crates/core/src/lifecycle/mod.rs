@@ -19,7 +19,7 @@ pub use self::material::{Erasure, Fingerprint, FullErasure, LastUsed, OpenImport
 pub use self::schedule::{Due, Hold, HoldCause, RotationRewind, Task};
 pub use crate::clock::DAY_MS;
 pub use crate::name::alias::{AliasName, InvalidAlias};
-pub use crate::record::lifecycle::{AliasTimes, KeyRotation, Lifecycle};
+pub use crate::record::lifecycle::{AliasTimes, ImportedMaterial, KeyRotation, Lifecycle};
 
 /// Allowed waiting periods of a deletion.
 pub const DELETION_DAYS: RangeInclusive<u32> = 7..=366;

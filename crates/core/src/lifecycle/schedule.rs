@@ -42,6 +42,9 @@ impl Task {
             }
             Self::Destroy => deletion_ms.filter(|_| !lifecycle.deletion_held),
             Self::AwaitSecrets => deletion_ms.filter(|_| lifecycle.deletion_held),
+            Self::ExpireMaterial if !lifecycle.imported.is_empty() => {
+                lifecycle.imported.iter().filter_map(|material| material.expires_ms).min()
+            }
             Self::ExpireMaterial => {
                 lifecycle.material_expires_ms.filter(|_| !lifecycle.material_deleted)
             }

@@ -105,7 +105,8 @@ impl Record for KeyRecord {
 /// One version of a key. Row: key id, 16 bytes; version number, u32 big-endian.
 ///
 /// It is written once and has no revision, so those who cache it take an equal record for an
-/// unchanged one. A field that can change and change back needs a revision beside it.
+/// unchanged one. A field that can change and change back needs a revision beside it. Only the
+/// public key of a key that awaits its first import is added later.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct KeyVersionRecord {
     /// The key.

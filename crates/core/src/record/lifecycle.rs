@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::clock::UnixMs;
+use crate::id::{KeyVersionId, KeyVersionNumber};
 use crate::key::KeyState;
 use crate::name::alias::AliasName;
 use crate::record::policy::Policy;
@@ -31,10 +32,10 @@ pub struct Lifecycle {
     /// Whether it was disabled when it became pending deletion or pending import.
     #[n(5)]
     pub was_disabled: bool,
-    /// Whether its material is deleted.
+    /// Whether the material of any version is deleted.
     #[n(6)]
     pub material_deleted: bool,
-    /// When its imported material expires.
+    /// When the imported material of any version first expires.
     #[n(7)]
     pub material_expires_ms: Option<UnixMs>,
     /// Whether it is destroyed and its HSM may still hold its objects.
@@ -57,9 +58,19 @@ pub struct Lifecycle {
     /// 22.
     #[cbor(n(13), with = "crate::cbor::omit_default", has_nil)]
     pub former_aliases: Vec<AliasName>,
+    /// The material of each version, oldest first. Empty until an imported key gets a second
+    /// material. Needs cluster version 25.
+    #[cbor(n(14), with = "crate::cbor::omit_default", has_nil)]
+    pub imported: Vec<ImportedMaterial>,
 }
 
 impl Lifecycle {
+    /// Returns the imported material that waits for a rotation.
+    #[must_use]
+    pub fn pending_material(&self) -> Option<&ImportedMaterial> {
+        self.imported.last().filter(|last| last.number.is_none())
+    }
+
     /// Returns the state of a key whose deletion was cancelled or whose material is back. Neither
     /// enables a disabled key.
     #[must_use]
@@ -69,6 +80,47 @@ impl Lifecycle {
             (false, true) => KeyState::Disabled,
             (false, false) => KeyState::Enabled,
         }
+    }
+}
+
+/// The material of one version of an imported key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct ImportedMaterial {
+    /// The version's id.
+    #[n(0)]
+    pub id: KeyVersionId,
+    /// The version's number; `None` while the material waits for a rotation.
+    #[n(1)]
+    pub number: Option<KeyVersionNumber>,
+    /// When it expires.
+    #[n(2)]
+    pub expires_ms: Option<UnixMs>,
+    /// Whether it was deleted or has expired.
+    #[n(3)]
+    pub is_deleted: bool,
+    /// The log index of its first import.
+    #[n(4)]
+    pub first_index: u64,
+    /// The log index of its latest import.
+    #[n(5)]
+    pub last_index: u64,
+}
+
+impl ImportedMaterial {
+    /// Most versions of an imported key.
+    pub const MAX: usize = 64;
+
+    /// Returns the version number that pending material is sealed for. Its real number is chosen at
+    /// the rotation, because a restore may skip numbers before then.
+    #[must_use]
+    pub fn pending_slot() -> KeyVersionNumber {
+        KeyVersionNumber::new(u32::MAX - 1).expect("it is not zero")
+    }
+
+    /// Returns the version number that it is sealed for.
+    #[must_use]
+    pub fn slot(&self) -> KeyVersionNumber {
+        self.number.unwrap_or_else(Self::pending_slot)
     }
 }
 

@@ -171,8 +171,15 @@ pub(super) fn store_imports(node: &mut Node) {
     let material = |id| sealed(RecordKind::KeyMaterial, INSTANCE, vec![id]);
     Fingerprint { key: KeyId::from_bytes([1; 16]), sealed: material(1) }.store(&mut node.state);
     let id = KeyVersionId::from_random([2; 16]);
-    OpenImport { id, wrapping_key: material(2), expires_ms: START_MS + HOUR_MS, spec: None }
-        .store(&mut node.state);
+    OpenImport {
+        id,
+        wrapping_key: material(2),
+        expires_ms: START_MS + HOUR_MS,
+        spec: None,
+        key: None,
+        reserved_for: None,
+    }
+    .store(&mut node.state);
 }
 
 #[test]

@@ -94,6 +94,9 @@ pub async fn material_of_wrong_kind_is_refused(subject: &Subject) {
     for kind in &subject.backend.capabilities().keys {
         let template = template(kind.spec, kind.usage);
         for junk in [&[][..], &[0; 16], &[0x30; 31], &[0xff; 65], b"-----BEGIN PRIVATE KEY-----"] {
+            if kind.spec.is_hmac() && Some(junk.len()) > kind.spec.secret_bytes() {
+                continue;
+            }
             let imported =
                 subject.backend.import(soon(), &template, SecretBytes::copy_of(junk)).await;
             match imported {

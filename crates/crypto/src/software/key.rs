@@ -37,6 +37,10 @@ pub(crate) fn check_raw(
     material: &SecretBytes,
 ) -> Result<(), Error> {
     let (len, algorithm) = (material.len(), spec.as_str());
+    if spec.is_hmac() && len > expected {
+        let hint = "import its hash instead, which gives the same MACs (RFC 2104, section 2)";
+        return limits::check("key material", len, limits::HMAC_KEY_BYTES_MAX, hint);
+    }
     if len == expected {
         return Ok(());
     }

@@ -61,16 +61,21 @@ fn rsa_pkcs8(size: KeySize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn raw_keys_are_taken_at_their_one_length() {
+async fn only_hmac_keys_may_be_longer_than_their_spec() {
     for (spec, usage, len) in [
         (KeySpec::Aes256, KeyUsage::EncryptDecrypt, 32),
         (KeySpec::Hmac256, KeyUsage::GenerateVerifyMac, 32),
+        (KeySpec::Hmac224, KeyUsage::GenerateVerifyMac, 28),
         (KeySpec::Hmac384, KeyUsage::GenerateVerifyMac, 48),
         (KeySpec::Hmac512, KeyUsage::GenerateVerifyMac, 64),
     ] {
-        let key = vec![7; len + 1];
+        let key = [7; 129];
+        for longer in [len + 1, 128, 129] {
+            let is_taken = import(spec, usage, &key[..longer]).await.is_ok();
+            assert_eq!(is_taken, spec.is_hmac() && longer <= 128, "{spec}: {longer}");
+        }
         assert_eq!(bytes(&import(spec, usage, &key[..len]).await.unwrap()), &key[..len]);
-        for wrong in [&key[..], &key[..len - 1], &[]] {
+        for wrong in [&key[..len - 1], &[]] {
             let expected = len;
             match import(spec, usage, wrong).await {
                 Err(Error::InvalidInput(InvalidInput::WrongLength {

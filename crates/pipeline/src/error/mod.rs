@@ -251,10 +251,13 @@ pub enum CallError {
     #[error("bucket: {0}")]
     Bucket(#[from] twinkeep_delivery::BucketError),
     /// A re-import brings other material.
-    #[error(
-        "the material differs from what was first imported into key {0}; import it as a new key instead"
-    )]
-    IncorrectMaterial(KeyId),
+    #[error("the material for key {key} {problem}")]
+    IncorrectMaterial {
+        /// The key.
+        key: KeyId,
+        /// What is wrong, and the remedy.
+        problem: &'static str,
+    },
     /// The key's state forbids its use.
     #[error("key {key} is {state}; {hint}", hint = hint(*.state))]
     KeyUnusable {

@@ -167,7 +167,7 @@ impl Coded for CallError {
             Self::AmbiguousAlias(_) | Self::AmbiguousSecret(_) | Self::NoDefaultInstance(_) => {
                 R::AmbiguousName
             }
-            Self::IncorrectMaterial(_) => R::IncorrectKeyMaterial,
+            Self::IncorrectMaterial { .. } => R::IncorrectKeyMaterial,
             Self::KeyVersionTooOld { .. } => R::KeyVersionTooOld,
             Self::TransitNeedsSoftware => R::InstanceState,
             Self::NotRotatable { .. } => R::KeyNotRotatable,
@@ -356,7 +356,9 @@ impl Coded for LifecycleRefusal {
             Self::MinVersions(_) => R::InvalidField,
             Self::NotDue => R::InvalidKeyState,
             Self::AliasExists(_) => R::AlreadyExists,
-            Self::NoAlias(_) | Self::NoFormerAlias(_) => R::NotFound,
+            Self::NoAlias(_) | Self::NoFormerAlias(_) | Self::NoMaterial(..) => R::NotFound,
+            Self::RotationPending(..) => R::InvalidKeyState,
+            Self::NoPendingMaterial(_) => R::KeyNotRotatable,
             Self::NoImport(_) => R::ImportFailed,
             Self::OtherHold(_) => R::RevisionMismatch,
         }

@@ -5,7 +5,7 @@ use twinkeep_core::command::KeySetup;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{AliasName, AliasTimes};
-use twinkeep_core::policy::{Request, Subject};
+use twinkeep_core::policy::{Effect, Holder, Request, Subject};
 use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin};
 
 use super::{AdmittedCall, Authorized};
@@ -83,6 +83,25 @@ impl Authorized<'_, Cached<KeyRecord>> {
         let oldest = key.lifecycle.transit.map_or(key.primary, |transit| transit.first);
         let origin = records.version(key, oldest)?.and_then(|version| version.origin);
         Ok(matches!(origin, Some(Origin::External | Origin::KeyManager)))
+    }
+
+    /// Authorizes new imported material for a key that is in use. Its importer can decrypt all later
+    /// data offline, so it must have that access already, or be able to give it to itself.
+    pub fn may_choose_material(&self) -> Result<(), CallError> {
+        let call = self.call();
+        let request = call.request(Subject::Key(self.resource()));
+        let decrypt =
+            Request { permission: Permission::Decrypt, favors: Some(Effect::Deny), ..request };
+        let put_policy = Request { permission: Permission::PutPolicy, ..request };
+        let decision = call.caller.decide(&decrypt);
+        let may_grant = call.caller.decide(&put_policy).is_allowed()
+            && decision.denied_by.is_none_or(|statement| statement.holder == Holder::Key);
+        if decision.is_allowed() || may_grant {
+            return Ok(());
+        }
+        Err(CallError::NeedsMoreAccess(
+            "new material lets its importer decrypt the key's later data, so you need DECRYPT on the key without conditions, or the role ADMIN",
+        ))
     }
 
     /// Checks an alias that the key is about to get against the Denies on that name.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_core::hsm::HsmRefusal;
-use twinkeep_core::id::{KeyId, KeyVersionId};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId};
 use twinkeep_core::key::KeySpec;
-use twinkeep_core::record::{InstanceKind, Origin, Record as _, Reservation};
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{InstanceKind, KeyRecord, Origin, Record as _, Reservation};
 use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::Wrapped;
 use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
@@ -24,7 +25,7 @@ use twinkeep_proto::v1;
 use super::Hardware;
 use crate::handlers::convert;
 use crate::handlers::instances::named_or_only;
-use crate::handlers::keys::{NewKey, Source};
+use crate::handlers::keys::{NewKey, Source, check_import_into, shown};
 use crate::handlers::material::random_id;
 use crate::handlers::objects::{ObjectFactory, WORK_MAX};
 
@@ -65,7 +66,9 @@ impl Handle<op::BeginImport> for Hardware {
         refuse_external(instance.resource().kind)?;
         let (field, spec) = wrapping_spec(request)?;
         if instance.resource().kind == InstanceKind::Software {
-            return self.keys.begin_import(&instance, spec).await;
+            let key = Some(&request.key_id).filter(|id| !id.is_empty());
+            let key = key.map(|id| field::parse("key_id", id)).transpose()?;
+            return self.keys.begin_import(&instance, spec, key).await;
         }
         if spec.is_some() {
             let problem = "a hardware instance wraps with RSA-4096 only; use `twinkeep key import`";
@@ -110,31 +113,92 @@ impl Handle<op::ImportKey> for Hardware {
             PublicKey::LEN_MAX,
             "give one public key",
         )?;
-        let (key, reached) = match request.key_id.as_str() {
-            "" => self.import_new(call, request).await?,
-            _ => self.keys.reimport(call, request).await?,
+        let instance = authorize(call, request)?;
+        let token = self.changes.token(call, request)?;
+        let mut outcome = match self.keys.earlier_import(call, token.as_ref()).await? {
+            Some(earlier) => imported_into(call, earlier),
+            None => Box::pin(self.import(call, request)).await,
         };
-        Ok(v1::ImportKeyResponse {
-            key: Some(key),
-            durability: convert::durability(reached),
-            state_index: reached.index,
-        })
+        // An attempt through another node may have finished meanwhile.
+        if outcome.is_err()
+            && let Some(earlier) = self.keys.earlier_import(call, token.as_ref()).await?
+        {
+            outcome = imported_into(call, earlier);
+        }
+        if let Some(token) = token.filter(|_| outcome.as_ref().err().is_none_or(is_final)) {
+            self.keys.end_import(call, instance, &request.import_id, &token).await;
+        }
+        outcome
     }
 }
 
+fn new_key(request: &v1::ImportKeyRequest) -> Result<NewKey, CallError> {
+    if request.new_version || request.keep_expiry || !request.key_version_id.is_empty() {
+        let hint = "new_version, key_version_id and keep_expiry apply to an existing key";
+        return Err(Invalid::Missing { field: "key_id", hint }.into());
+    }
+    let (when_stale, setup) = (request.when_stale.as_ref(), request.setup.as_ref());
+    NewKey::of(request.spec, request.usage, &request.description, when_stale, setup)
+}
+
+/// Authorizes a request, which may be a retry, and returns its instance.
+fn authorize(call: &AdmittedCall, request: &v1::ImportKeyRequest) -> Result<InstanceId, CallError> {
+    if !request.key_id.is_empty() {
+        check_import_into(request)?;
+        return Ok(call.on_key(field::key("key_id", &request.key_id)?)?.resource().instance);
+    }
+    let setup = new_key(request)?.setup;
+    Ok(call.on_new_key(named_or_only(call, &request.instance_id)?, &setup)?.resource().id)
+}
+
+/// Tells whether a retry would fail in the same way.
+fn is_final(error: &CallError) -> bool {
+    match error {
+        CallError::Backend(error) => !error.is_retryable(),
+        CallError::Refused(refusal) => !matches!(refusal, Refusal::RevisionMismatch { .. }),
+        _ => matches!(error, CallError::Invalid(_) | CallError::IncorrectMaterial { .. }),
+    }
+}
+
+fn response(key: v1::Key, reached: Reached) -> v1::ImportKeyResponse {
+    v1::ImportKeyResponse {
+        key_version_id: key.primary_version.clone().unwrap_or_default().version_id,
+        key: Some(key),
+        durability: convert::durability(reached),
+        state_index: reached.index,
+    }
+}
+
+fn imported_into(
+    call: &AdmittedCall,
+    (key, reached): (Box<KeyRecord>, Reached),
+) -> Result<v1::ImportKeyResponse, CallError> {
+    let mut response = response(shown(call, &key)?, reached);
+    if let Some(latest) = key.lifecycle.imported.iter().max_by_key(|one| one.last_index) {
+        response.key_version_id = latest.id.to_string();
+    }
+    Ok(response)
+}
+
 impl Hardware {
+    async fn import(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<v1::ImportKeyResponse, CallError> {
+        if request.key_id.is_empty() {
+            let (key, reached) = self.import_new(call, request).await?;
+            return Ok(response(key, reached));
+        }
+        imported_into(call, self.keys.import_into(call, request).await?)
+    }
+
     async fn import_new(
         &self,
         call: &AdmittedCall,
         request: &v1::ImportKeyRequest,
     ) -> Result<(v1::Key, Reached), CallError> {
-        let new_key = NewKey::of(
-            request.spec,
-            request.usage,
-            &request.description,
-            request.when_stale.as_ref(),
-            request.setup.as_ref(),
-        )?;
+        let new_key = new_key(request)?;
         let (template, import) = (new_key.template, field::parse("import_id", &request.import_id)?);
         let instance =
             call.on_new_key(named_or_only(call, &request.instance_id)?, &new_key.setup)?;
@@ -150,6 +214,16 @@ impl Hardware {
         if request.material_expires_unix_ms != 0 {
             let problem = "material in a hardware instance cannot expire; schedule the key's deletion instead".to_owned();
             return Err(Invalid::Text { field: "material_expires_unix_ms", problem }.into());
+        }
+        // RFC 3394 adds 8 bytes.
+        if let Some(bytes) = template.spec.secret_bytes().filter(|_| template.spec.is_hmac())
+            && request.wrapped_material.len() > bytes + 8
+        {
+            let problem = format!(
+                "a hardware instance takes exactly {bytes} bytes for {}; use a software instance",
+                template.spec
+            );
+            return Err(Invalid::Text { field: "wrapped_material", problem }.into());
         }
         let wrapped = wrapped(request, template.spec.is_asymmetric())?;
         let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
@@ -173,7 +247,7 @@ impl Hardware {
         self.keys
             .record(
                 &instance,
-                None,
+                self.changes.token(call, request)?,
                 new_key,
                 generated,
                 Source::Hsm(Box::new(pending), Origin::External),

@@ -15,7 +15,8 @@ use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{
     BackendKind, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Token,
 };
-use twinkeep_crypto::{Call, Generated, KeyTemplate};
+use twinkeep_crypto::{Call, Generated, KeyTemplate, Material};
+use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
@@ -79,11 +80,8 @@ impl Handle<op::CreateKey> for Keys {
         let instance = call.on_new_key(instance, &new_key.setup)?;
         instance.check_accepts_keys()?;
         self.check_setup(&instance, &new_key, request.await_import)?;
-        if request.await_import
-            && (instance.resource().kind != InstanceKind::Software
-                || new_key.template.spec.secret_bytes().is_none())
-        {
-            let problem = "only AES and HMAC keys of a software instance can be created before their material; use `twinkeep key import`";
+        if request.await_import && instance.resource().kind != InstanceKind::Software {
+            let problem = "only keys of a software instance can be created before their material; use `twinkeep key import`";
             return Err(Invalid::Text { field: "await_import", problem: problem.to_owned() }.into());
         }
         let (generated, source) = match instance.resource().kind {
@@ -106,6 +104,13 @@ impl Handle<op::CreateKey> for Keys {
             }
             _ if !request.external_key_id.is_empty() => {
                 return Err(ExternalRefusal::NotExternal(instance.resource().id).into());
+            }
+            InstanceKind::Software
+                if request.await_import && new_key.template.spec.is_asymmetric() =>
+            {
+                // The command's material is discarded, and a key pair is slow to generate.
+                let material = Material::Sealable(SecretBytes::copy_of(&[0; 32]));
+                (Generated { material, public_key: None }, Source::AwaitImport)
             }
             InstanceKind::Software => {
                 let deadline = Call::until(call.deadline()).of(call.share());

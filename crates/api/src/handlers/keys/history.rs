@@ -83,7 +83,14 @@ impl Keys {
         let imported_primary_ms = newest.first().map(created_ms);
         new_key.setup.transit = Some(settings);
         new_key.setup.history = Some(KeyHistory { primary, imported_primary_ms, earlier });
-        self.record(instance, None, new_key, generated, Source::Software).await
+        self.record(
+            instance,
+            self.changes.token(call, request)?,
+            new_key,
+            generated,
+            Source::Software,
+        )
+        .await
     }
 
     async fn unwrap_version(

@@ -3,28 +3,35 @@
 
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::{UnixMs, Utc};
-use twinkeep_core::id::{KeyId, KeyVersionId};
-use twinkeep_core::key::{Algorithm, KeySpec, KeyState, KeyUsage};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId};
+use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::{
-    DAY_MS, Fingerprint, LifecycleChange, LifecycleEdit, LifecycleRefusal, OpenImport,
+    DAY_MS, Fingerprint, LifecycleChange, LifecycleRefusal, OpenImport,
 };
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Record as _};
-use twinkeep_crypto::import::{fingerprint, is_same, unwrap_material};
-use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material};
+use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Record as _, Token};
+use twinkeep_crypto::import::{fingerprint, unwrap_material};
+use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material, PublicKey};
 use twinkeep_envelope::{Context, SecretBytes};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::state::open_keys::template;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{Keys, NewKey, Source, shown};
+use super::{Keys, NewKey, Source, create};
 use crate::handlers::material::{new_template, seal_generated};
 
 pub(super) type Instance<'a> = Authorized<'a, Cached<InstanceRecord>>;
+
+/// Material that fits its spec.
+pub(super) struct Unwrapped {
+    pub(super) secret: SecretBytes,
+    pub(super) public_key: Option<PublicKey>,
+    /// Its fingerprint.
+    pub(super) hash: SecretBytes,
+}
 
 fn wrapping_template(spec: Option<KeySpec>) -> Result<KeyTemplate, CallError> {
     new_template(spec.unwrap_or(KeySpec::Rsa4096), KeyUsage::EncryptDecrypt)
@@ -41,9 +48,10 @@ impl Keys {
         &self,
         instance: &Instance<'_>,
         spec: Option<KeySpec>,
+        key: Option<KeyId>,
     ) -> Result<v1::BeginImportResponse, CallError> {
         let call = instance.call();
-        self.changes.cluster_from(ClusterVersion::LIFECYCLE)?;
+        let version = self.changes.cluster_from(ClusterVersion::LIFECYCLE)?.version;
         let template = wrapping_template(spec)?;
         let limit = Call::until(call.deadline()).of(call.share());
         let Generated { material, public_key } =
@@ -57,6 +65,8 @@ impl Keys {
             wrapping_key,
             expires_ms,
             spec,
+            key: key.filter(|_| version >= ClusterVersion::AWS_APPLICATIONS),
+            reserved_for: None,
         });
         let (_, reached) = self.changes.propose(call, None, begin.into()).await?.applied()?;
         Ok(v1::BeginImportResponse {
@@ -92,15 +102,17 @@ impl Keys {
             }
             .into());
         }
-        let (generated, hash) =
+        let Unwrapped { secret, public_key, hash } =
             self.unwrap(instance.call(), instance.resource(), &new_key.template, request).await?;
         let fingerprint =
             self.seal_fingerprint(instance.resource(), new_key.template.key_id, &hash)?;
         let source = Source::Import { fingerprint, expires_ms };
-        self.record(instance, None, new_key, generated, source).await
+        let generated = Generated { material: Material::Sealable(secret), public_key };
+        let token = self.changes.token(instance.call(), request)?;
+        self.record(instance, token, new_key, generated, source).await
     }
 
-    fn seal_fingerprint(
+    pub(super) fn seal_fingerprint(
         &self,
         instance: &InstanceRecord,
         key: KeyId,
@@ -115,57 +127,34 @@ impl Keys {
         Ok(Fingerprint { key, sealed })
     }
 
-    /// Imports material into an existing key, and replaces its expiry time.
-    pub(crate) async fn reimport(
+    /// Returns the key of an earlier attempt of this request, if this node has applied one.
+    pub(crate) async fn earlier_import(
         &self,
         call: &AdmittedCall,
-        request: &v1::ImportKeyRequest,
-    ) -> Result<(v1::Key, Reached), CallError> {
-        if request.spec != 0
-            || request.usage != 0
-            || !request.description.is_empty()
-            || request.when_stale.is_some()
-            || request.setup.is_some()
-            || request.history.is_some()
-        {
-            let (other, hint) = (
-                "spec, usage, description, when_stale, setup or history",
-                "the existing key's settings apply; leave these fields empty",
-            );
-            return Err(Invalid::Both { one: "key_id", other, hint }.into());
+        token: Option<&Token>,
+    ) -> Result<Option<(Box<KeyRecord>, Reached)>, CallError> {
+        let Some(earlier) = self.changes.earlier(call, token).await? else { return Ok(None) };
+        let (applied, reached) = earlier.applied()?;
+        Ok(Some((create::key(applied)?, reached)))
+    }
+
+    /// Deletes the wrapping key if it is reserved for this request. If that fails, the key stays
+    /// until it expires, and no other request can use it.
+    pub(crate) async fn end_import(
+        &self,
+        call: &AdmittedCall,
+        instance: InstanceId,
+        import_id: &str,
+        token: &Token,
+    ) {
+        let Ok(id) = import_id.parse() else { return };
+        let import = OpenImport::load(&*self.ports.control.view(), &(instance, id)).ok().flatten();
+        if import.is_some_and(|import| import.reserved_for.as_deref() == Some(token)) {
+            let end = LifecycleChange::EndImport { instance, id };
+            if let Err(error) = self.changes.propose(call, None, end.into()).await {
+                tracing::warn!(import = %id, %error, "the wrapping key of a used import was not deleted");
+            }
         }
-        let expires_ms = self.expiry(request)?;
-        let authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
-        let key: &KeyRecord = authorized.resource();
-        if matches!(key.state, KeyState::PendingDeletion | KeyState::Destroyed) {
-            return Err(LifecycleRefusal::State(key.id, key.state).into());
-        }
-        let first = match Fingerprint::load(&*self.ports.control.view(), &key.id)? {
-            Some(first) => {
-                Some(self.ports.vault.open_material(&*self.ports.control.view(), &first.sealed)?)
-            }
-            None if key.state == KeyState::PendingImport => {
-                for alias in key.lifecycle.aliases.keys() {
-                    call.may_name_known_material(key.instance, alias)?;
-                }
-                None
-            }
-            None => return Err(LifecycleRefusal::NotImported(key.id).into()),
-        };
-        let (instance, template) =
-            (call.records().instance_of(key)?, template(key, &*call.records().primary(key)?));
-        let (generated, hash) = self.unwrap(call, &instance, &template, request).await?;
-        let sealed = seal_generated(&self.ports, &instance, &template, generated.material)?;
-        let edit = match first {
-            Some(first) if is_same(&first, &hash) => LifecycleEdit::Reimport { sealed, expires_ms },
-            Some(_) => return Err(CallError::IncorrectMaterial(key.id)),
-            None => {
-                let fingerprint = Box::new(self.seal_fingerprint(&instance, key.id, &hash)?);
-                LifecycleEdit::FirstImport { sealed, expires_ms, fingerprint }
-            }
-        };
-        let (key, reached) = self.edit(call, key.id, edit, None, None).await?;
-        Ok((shown(call, &key)?, reached))
     }
 
     /// Uses up the import. Returns its transport key, if that decrypts, and the import.
@@ -182,12 +171,15 @@ impl Keys {
             .ok_or(LifecycleRefusal::NoImport(id))?;
         let private_key =
             self.ports.vault.open_material(&*self.ports.control.view(), &import.wrapping_key)?;
-        // One attempt only: a series of failures could reveal what was wrapped (Manger, CRYPTO
-        // 2001).
-        self.changes
-            .propose(call, None, LifecycleChange::ClaimImport { instance: instance.id, id }.into())
-            .await?
-            .applied()?;
+        // One ciphertext only: a series of failures could reveal what was wrapped (Manger, CRYPTO
+        // 2001). A token is bound to its request, so a retry reveals nothing new.
+        let may_reserve = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;
+        let claim = match self.changes.token(call, request)?.filter(|_| may_reserve) {
+            Some(token) => LifecycleChange::ReserveImport { instance: instance.id, id, token },
+            None => LifecycleChange::ClaimImport { instance: instance.id, id },
+        };
+        let (_, reached) = self.changes.propose(call, None, claim.into()).await?.applied()?;
+        self.changes.caught_up(call, reached).await?;
 
         let (backend, limit) =
             (&self.ports.backends.software, Call::until(call.deadline()).of(call.share()));
@@ -195,10 +187,9 @@ impl Keys {
             .open(limit, &wrapping_template(import.spec)?, Material::Sealable(private_key))
             .await?;
         let wrapped = &request.wrapped_transport_key;
-        match backend
-            .decrypt(limit, &wrapping_key, Algorithm::RsaOaepSha256, wrapped, &Context::NONE)
-            .await
-        {
+        let oaep =
+            if request.oaep_sha1 { Algorithm::RsaOaepSha1 } else { Algorithm::RsaOaepSha256 };
+        match backend.decrypt(limit, &wrapping_key, oaep, wrapped, &Context::NONE).await {
             Ok(transport) => Ok((Some(transport), import)),
             Err(BackendError::InvalidCiphertext) => Ok((None, import)),
             Err(error) => Err(error.into()),
@@ -206,13 +197,13 @@ impl Keys {
     }
 
     /// Uses up the import, and returns the checked material with its fingerprint.
-    async fn unwrap(
+    pub(super) async fn unwrap(
         &self,
         call: &AdmittedCall,
         instance: &InstanceRecord,
         template: &KeyTemplate,
         request: &v1::ImportKeyRequest,
-    ) -> Result<(Generated, SecretBytes), CallError> {
+    ) -> Result<Unwrapped, CallError> {
         let (transport, import) = self.claim_import(call, instance, request).await?;
         // Only on request: otherwise a forgotten `wrapped_material` would import the transport key.
         let is_direct = import.spec.is_some()
@@ -228,27 +219,27 @@ impl Keys {
         let material = material.ok_or_else(not_unwrapped)?;
         let limit = Call::until(call.deadline()).of(call.share());
         let generated = self.ports.backends.software.import(limit, template, material).await?;
-        let hash = match (&generated.public_key, &generated.material) {
-            (Some(public_key), _)
-                if !request.public_key_der.is_empty()
-                    && request.public_key_der != public_key.as_der() =>
-            {
-                return Err(Invalid::Text {
-                    field: "public_key_der",
-                    problem: "does not match the private key".to_owned(),
-                }
-                .into());
-            }
-            (Some(public_key), _) => fingerprint(public_key.as_der()),
-            (None, Material::Sealable(secret)) => fingerprint(secret.danger_expose()),
-            (None, _) => {
-                return Err(CallError::Missing(format!("the material of {}", template.key_id)));
-            }
+        let Generated { material: Material::Sealable(secret), public_key } = generated else {
+            return Err(CallError::Missing(format!("the material of {}", template.key_id)));
         };
-        Ok((generated, hash))
+        if template.spec.secret_bytes().is_some_and(|usual| secret.len() != usual) {
+            // Older nodes could not open a longer HMAC key.
+            self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
+        }
+        let (der, given) =
+            (public_key.as_ref().map(PublicKey::as_der), &request.public_key_der[..]);
+        if der.is_some_and(|der| !given.is_empty() && given != der) {
+            let problem = "does not match the private key".to_owned();
+            return Err(Invalid::Text { field: "public_key_der", problem }.into());
+        }
+        let hash = fingerprint(der.unwrap_or(secret.danger_expose()));
+        Ok(Unwrapped { secret, public_key, hash })
     }
 
-    fn expiry(&self, request: &v1::ImportKeyRequest) -> Result<Option<UnixMs>, CallError> {
+    pub(super) fn expiry(
+        &self,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<Option<UnixMs>, CallError> {
         /// The end of the year 9999.
         const LATEST_MS: UnixMs = 253_402_300_799_000;
         match request.material_expires_unix_ms {
@@ -264,7 +255,7 @@ impl Keys {
         }
     }
 
-    fn now_ms(&self) -> Result<UnixMs, CallError> {
+    pub(super) fn now_ms(&self) -> Result<UnixMs, CallError> {
         Ok(self.ports.clock.unix_ms().max(now_ms(&*self.ports.control.view())?))
     }
 }

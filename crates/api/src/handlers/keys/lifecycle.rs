@@ -180,8 +180,11 @@ impl Handle<op::DeleteKeyMaterial> for Keys {
         request: &v1::DeleteKeyMaterialRequest,
     ) -> Result<v1::DeleteKeyMaterialResponse, CallError> {
         let named = (&*request.key_id, request.expected_revision);
-        let (key, reached) =
-            self.edit_named(call, request, named, LifecycleEdit::DeleteMaterial).await?;
+        let edit = match request.key_version_id.as_str() {
+            "" => LifecycleEdit::DeleteMaterial,
+            id => LifecycleEdit::DeleteVersionMaterial(field::parse("key_version_id", id)?),
+        };
+        let (key, reached) = self.edit_named(call, request, named, edit).await?;
         let Effect { effective_everywhere, pending_in } =
             self.revoke(call, key.id, reached).await?;
         let secrets = Some(self.secrets_of(call, key.id).await?);

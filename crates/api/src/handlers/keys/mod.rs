@@ -7,6 +7,7 @@ mod default_key;
 mod exposed;
 mod history;
 mod import;
+mod import_into;
 mod lifecycle;
 mod list;
 mod rotate;
@@ -26,6 +27,7 @@ use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
 pub use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
+pub(crate) use self::import_into::check_import_into;
 pub use self::rotate::prepare_rotation;
 pub use self::secrets::held_by_secrets;
 pub(crate) use self::secrets::secret_keys_due;
@@ -69,6 +71,6 @@ impl Handle<op::DescribeKey> for Keys {
 }
 
 /// Returns a key that this node has applied, as callers see it.
-fn shown(call: &AdmittedCall, key: &KeyRecord) -> Result<v1::Key, CallError> {
+pub(super) fn shown(call: &AdmittedCall, key: &KeyRecord) -> Result<v1::Key, CallError> {
     Ok(convert::key(key, &*call.records().primary(key)?, &*call.records().instance_of(key)?))
 }

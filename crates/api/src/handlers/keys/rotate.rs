@@ -5,11 +5,14 @@ use std::time::Instant;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{KeyId, KeyVersionId, Revision};
 use twinkeep_core::key::KeyState;
+use twinkeep_core::lifecycle::{Fingerprint, LifecycleRefusal};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
-    ClusterVersion, InstanceKind, KeyRecord, KeyVersionRecord, Origin, Token,
+    ClusterVersion, InstanceKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind,
+    SealedRecord, Token,
 };
 use twinkeep_core::recovery::next_key_version;
+use twinkeep_core::root::RootState;
 use twinkeep_crypto::{Call, KeyTemplate};
 use twinkeep_pipeline::change::Done;
 use twinkeep_pipeline::error::CallError;
@@ -84,14 +87,13 @@ impl Keys {
             return Err(Refusal::RevisionMismatch { expected, found: Some(key.revision) }.into());
         }
         self.changes.still_allowed(call).await?;
-        let (command, pending) = prepare_rotation(
-            &self.ports,
-            call.records(),
-            key,
-            call.audit_record().actor(),
-            call.deadline(),
-        )
-        .await?;
+        let (command, pending) = match self.imported_rotation(call.records(), key)? {
+            Some(command) => (command, None),
+            None => {
+                let actor = call.audit_record().actor();
+                prepare_rotation(&self.ports, call.records(), key, actor, call.deadline()).await?
+            }
+        };
         let done = self.changes.propose(call, token, command).await?;
         let (Done::Applied(_, reached) | Done::Refused(_, reached)) = &done;
         self.changes.caught_up(call, *reached).await?;
@@ -108,6 +110,49 @@ impl Keys {
         }
         Ok(done)
     }
+
+    /// For an imported software key, returns the command that makes its pending material primary.
+    /// Only a caller does that, never the cluster by itself.
+    fn imported_rotation(
+        &self,
+        records: &Records,
+        key: &KeyRecord,
+    ) -> Result<Option<Command>, CallError> {
+        let (vault, control) = (&self.ports.vault, &self.ports.control);
+        if !key.spec.makes_envelopes() || Fingerprint::load(&*control.view(), &key.id)?.is_none() {
+            return Ok(None);
+        }
+        let next = next_template(records, key)?.version;
+        let now_ms = self.now_ms()?;
+        let pending = key
+            .lifecycle
+            .pending_material()
+            .filter(|pending| pending.expires_ms.is_none_or(|at_ms| at_ms > now_ms))
+            .ok_or(LifecycleRefusal::NoPendingMaterial(key.id))?;
+        // The new version would count as not exposed.
+        if RootState::current(&*control.view())?.exposed_before > Some(pending.first_index) {
+            let problem = "was stored under a compromised root key; delete the pending version's material, and import new material";
+            return Err(CallError::IncorrectMaterial { key: key.id, problem });
+        }
+        let place = (
+            RecordKind::KeyMaterial,
+            key.instance,
+            KeyVersionRecord::material_key(&key.id, pending.slot()),
+        );
+        let staged =
+            SealedRecord::load(&*control.view(), &place)?.ok_or(CallError::ConcurrentChange)?;
+        let material = vault.open_material(&*control.view(), &staged)?;
+        let instance = records.instance_of(key)?;
+        let sealed =
+            vault.seal_material(&*control.view(), &instance, (&key.id, next), &material)?;
+        Ok(Some(Command::RotateKey {
+            key: key.id,
+            version: pending.id,
+            sealed: Box::new(sealed),
+            expected: key.revision,
+            public_key: None,
+        }))
+    }
 }
 
 /// Generates a key's next version. Returns the command that adds it and, for a hardware key, its
@@ -119,6 +164,7 @@ pub async fn prepare_rotation(
     actor: Actor,
     deadline: Instant,
 ) -> Result<(Command, Option<Pending>), CallError> {
+    check_rotatable(key, &*records.primary(key)?)?;
     let (next, instance) = (next_template(records, key)?, records.instance_of(key)?);
     match instance.kind {
         InstanceKind::Software => {
@@ -146,7 +192,7 @@ pub async fn prepare_rotation(
     }
 }
 
-/// Fails for the kinds of keys that are never rotated.
+/// Fails for the kinds of keys whose next version cannot be generated.
 pub(super) fn check_rotatable(
     key: &KeyRecord,
     primary: &KeyVersionRecord,
@@ -164,7 +210,9 @@ pub(super) fn check_rotatable(
         return refused(EXTERNAL);
     }
     if primary.origin == Some(Origin::External) {
-        return refused("its material was imported");
+        return refused(
+            "its material was imported, so the service cannot generate its next version",
+        );
     }
     Ok(())
 }
@@ -172,7 +220,6 @@ pub(super) fn check_rotatable(
 /// Describes the version that follows the primary one, if the key can be rotated now.
 fn next_template(records: &Records, key: &KeyRecord) -> Result<KeyTemplate, CallError> {
     let primary = records.primary(key)?;
-    check_rotatable(key, &primary)?;
     if key.state != KeyState::Enabled {
         return Err(CallError::KeyUnusable { key: key.id, state: key.state });
     }

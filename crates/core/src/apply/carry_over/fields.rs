@@ -153,7 +153,7 @@ compared! {
         rotation: optional,
         deletion_ms: deletion,
         protected | deletion_held: access "deletion protection",
-        material_deleted | material_expires_ms: access "imported material",
+        material_deleted | material_expires_ms | imported: access "imported material",
         transit: access "minimum versions",
         external_key_id: other,
         // Disables are applied.

@@ -63,7 +63,10 @@ request!(SetMinKeyVersionsRequest, |m, a| {
     a.min_versions(m.min_decryption_version, m.min_encryption_version);
 });
 response!(SetMinKeyVersionsResponse);
-request!(DeleteKeyMaterialRequest, |m, a| a.key(&m.key_id));
+request!(DeleteKeyMaterialRequest, |m, a| {
+    a.key(&m.key_id);
+    a.word("key-version-id", &m.key_version_id);
+});
 response!(DeleteKeyMaterialResponse);
 request!(TagKeyRequest, |m, a| {
     a.key(&m.key_id);
@@ -417,12 +420,15 @@ request!(ImportKeyRequest, |m, a| {
         a.detail("imported-versions", history.versions.len());
         a.min_versions(Some(history.min_decryption_version), Some(history.min_encryption_version));
     }
+    if m.new_version {
+        a.detail("action", "new-version");
+    }
     if m.material_expires_unix_ms != 0 {
         a.detail("expires-unix-ms", m.material_expires_unix_ms);
     }
     a.key(&m.key_id);
 });
-response!(ImportKeyResponse);
+response!(ImportKeyResponse, |m, a| a.word("key-version-id", &m.key_version_id));
 request!(SetHsmSealRequest, |m, a| a.detail("action", if m.remove { "remove" } else { "add" }));
 response!(SetHsmSealResponse, |m, a| {
     a.word("hsm-object", &m.object_id);
