@@ -39,6 +39,7 @@ REQUIRED = {
     "PutSecretValue": "name value",
     "ReEncrypt": "ciphertext destination_key_id",
     "ScheduleKeyDeletion": "key_id pending_window_days",
+    "SetKeyCertificate": "key_id",
     "SetDeletionProtection": "key_id enabled",
     "Sign": "key_id message",
     "TagKey": "key_id tags",

@@ -27,6 +27,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("ScheduleKeyDeletion", Command("key schedule-deletion")),
     ("CancelKeyDeletion", Command("key cancel-deletion")),
     ("SetDeletionProtection", Command("key protect")),
+    ("SetKeyCertificate", Command("key set-certificate")),
     ("SetMinKeyVersions", Command("key set-min-versions")),
     ("DeleteKeyMaterial", Command("key delete-material")),
     ("TagKey", Command("key tag")),

@@ -98,6 +98,8 @@ impl ClusterVersion {
     pub const VAULT_MIGRATION: Self = Self(24);
     /// Adds an AWS region for each instance, STS, and more forms of key policies and imports.
     pub const AWS_APPLICATIONS: Self = Self(25);
+    /// Adds certificates that are stored with keys.
+    pub const KEY_CERTIFICATES: Self = Self(25);
     /// Adds approval rules.
     pub const APPROVALS: Self = Self(25);
 

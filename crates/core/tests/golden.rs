@@ -2057,6 +2057,15 @@ fn imported_versions() {
 }
 
 #[test]
+fn key_certificates_keep_their_encoding() {
+    use twinkeep_core::lifecycle::{KeyCertificate, LifecycleEdit};
+
+    let (key, version) = (KeyId::from_bytes([0x20; 16]), KeyVersionNumber::FIRST);
+    let edit = LifecycleEdit::SetCertificate(Some((version, "a".into())));
+    check("key-certificate", &(edit, KeyCertificate { key, version, pem: "a".into() }));
+}
+
+#[test]
 fn access_rules() {
     use twinkeep_core::lifecycle::{AliasName, Lifecycle, LifecycleEdit, LifecycleRefusal};
     use twinkeep_core::policy::{ResourcePattern, Test};

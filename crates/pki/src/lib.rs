@@ -22,6 +22,7 @@ pub mod connect;
 mod counted;
 pub mod credential;
 mod domain;
+pub mod foreign;
 pub mod handout;
 pub mod identity;
 pub mod input;

@@ -38,6 +38,7 @@ UNLINKED = [
     "access/delete-issuer?name=staff",
     "access/login?mount=approle&name=shop",
     "keys/delete-policy?key=payments/alias/my-key",
+    "keys/certificate?key=payments/alias/my-key",
     "keys/callers?key=payments/alias/my-key",
     "secrets/callers?instance=payments&secret=sample",
     *(

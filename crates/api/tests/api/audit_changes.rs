@@ -208,6 +208,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "ForgetAlias" ForgetAliasRequest { key_id: key.clone(), alias: "alias/db" } => format!("{key} former-alias/alias/db");
         "SetDeletionProtection" SetDeletionProtectionRequest { key_id: key.clone(), enabled: true } => format!("{key} protection/on");
         "SetMinKeyVersions" SetMinKeyVersionsRequest { key_id: key.clone(), min_decryption_version: Some(2_u32) } => format!("{key} min-decryption-version/2");
+        "SetKeyCertificate" SetKeyCertificateRequest { key_id: key.clone(), delete: true } => format!("{key} action/delete");
         "DeleteKeyMaterial" DeleteKeyMaterialRequest { key_id: key.clone() } => key;
         "ConfirmKeyDeletions" ConfirmKeyDeletionsRequest { hold_id: 5_u64 } => "hold/5";
         "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }

@@ -43,6 +43,7 @@ mod hsm_assignment;
 mod instances;
 mod json;
 mod jwt;
+mod key_certificates;
 mod keys;
 mod lifecycle;
 mod limits;

@@ -50,6 +50,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "keys/create" => keys::edit::create(r).boxed(),
         "keys/edit" => keys::edit::edit(r).boxed(),
         "keys/create-alias" => keys::edit::create_alias(r).boxed(),
+        "keys/certificate" => keys::certificate::set(r).boxed(),
         "keys/forget-alias" => keys::edit::forget_alias(r).boxed(),
         "keys/delete-alias" => keys::edit::delete_alias(r).boxed(),
         "keys/tag-selected" => keys::bulk::tag(r).boxed(),

@@ -66,6 +66,7 @@ impl Permission {
             Self::SetDeletionProtection => (ManageKey, &[KeyAdmin], UNGATED),
             Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin], UNGATED),
             Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin], ClusterVersion::VAULT_API),
+            Self::SetKeyCertificate => (ManageKey, &[KeyAdmin], ClusterVersion::KEY_CERTIFICATES),
             Self::TagKey => (ManageKey, &[KeyAdmin], UNGATED),
             Self::UntagKey => (ManageKey, &[KeyAdmin], UNGATED),
             Self::Encrypt => (UseKey, &[KeyUser], UNGATED),

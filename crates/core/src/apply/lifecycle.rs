@@ -4,8 +4,8 @@ use super::{Apply, Stop, check_revision, needs_version, now_ms};
 use crate::id::{KeyId, Revision};
 use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::lifecycle::{
-    AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, KeyRotation, LastUsed, LifecycleChange,
-    LifecycleEdit, LifecycleRefusal, OpenImport, Task,
+    AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, KeyCertificate, KeyRotation, LastUsed,
+    LifecycleChange, LifecycleEdit, LifecycleRefusal, OpenImport, Task,
 };
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
@@ -31,6 +31,7 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         | LifecycleEdit::ForceDeletion(_)
         | LifecycleEdit::Protect(_)
         | LifecycleEdit::SetMinVersions(_)
+        | LifecycleEdit::SetCertificate(_)
         | LifecycleEdit::Reimport { .. }
         | LifecycleEdit::FirstImport { .. }
         | LifecycleEdit::Tag(_)
@@ -191,6 +192,10 @@ impl Apply<'_> {
                     Stamp::MinEncryption.set(self.state, &id, self.signed_ms)?;
                 }
             }
+            LifecycleEdit::SetCertificate(Some((version, pem))) => {
+                KeyCertificate { key: id, version, pem }.store(self.state);
+            }
+            LifecycleEdit::SetCertificate(None) => self.delete_certificate(id)?,
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,
             LifecycleEdit::MoveAlias(name) => self.move_alias(&mut key, name)?,
             LifecycleEdit::RemoveAlias(name) => self.remove_alias(&mut key, name)?,
@@ -203,6 +208,13 @@ impl Apply<'_> {
         self.touch(&mut key)?;
         self.save_key(&key)?;
         Ok(Applied::Key(Box::new(key)))
+    }
+
+    pub(super) fn delete_certificate(&mut self, key: KeyId) -> Result<(), Fault> {
+        if let Some(certificate) = KeyCertificate::load(self.state, &key)? {
+            self.state.delete(KeyCertificate::TABLE, &certificate.own_row());
+        }
+        Ok(())
     }
 
     fn schedule_deletion(&self, key: &mut KeyRecord, days: u32) -> Result<(), Stop> {

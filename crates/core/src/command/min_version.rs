@@ -335,6 +335,7 @@ impl MinVersion for LifecycleEdit {
             Self::ForceDeletion(_) => V::TENANTS,
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
             Self::SetMinVersions(_) => V::VAULT_API,
+            Self::SetCertificate(_) => V::KEY_CERTIFICATES,
             Self::ForgetAlias(_) => V::ACCESS_RULES,
             Self::StageMaterial { .. }
             | Self::DeleteVersionMaterial(_)

@@ -133,6 +133,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         | LifecycleEdit::Tag(_)
         | LifecycleEdit::Untag(_)
         | LifecycleEdit::SetMinVersions(_)
+        | LifecycleEdit::SetCertificate(_)
         | LifecycleEdit::AddAlias(_)
         | LifecycleEdit::MoveAlias(_)
         | LifecycleEdit::RemoveAlias(_)

@@ -186,6 +186,9 @@ pub enum LifecycleEdit {
     /// Deletes the imported material of one version. Needs cluster version 25.
     #[n(31)]
     DeleteVersionMaterial(#[n(0)] KeyVersionId),
+    /// Stores a PEM certificate chain for a version, or deletes it. Needs cluster version 25.
+    #[n(25)]
+    SetCertificate(#[n(0)] Option<(KeyVersionNumber, String)>),
 }
 
 impl LifecycleChange {
@@ -224,6 +227,7 @@ impl LifecycleEdit {
             Self::AddAlias(_) => "create an alias",
             Self::MoveAlias(_) => "update an alias",
             Self::RemoveAlias(_) => "delete an alias",
+            Self::SetCertificate(_) => "change the certificate of a key",
             Self::ForgetAlias(_) => "forget a former alias",
         }
     }

@@ -5,6 +5,7 @@
 //! opening the data folder.
 
 mod alias;
+mod certificate;
 mod change;
 pub(crate) mod index;
 mod material;
@@ -13,6 +14,7 @@ mod schedule;
 use std::ops::RangeInclusive;
 
 pub use self::alias::{AliasTargets, InstanceAlias};
+pub use self::certificate::KeyCertificate;
 pub use self::change::{LifecycleChange, LifecycleEdit, LifecycleRefusal};
 pub use self::index::{keys_of, live_keys_of};
 pub use self::material::{Erasure, Fingerprint, FullErasure, LastUsed, OpenImport};

@@ -93,6 +93,8 @@ pub(crate) const CASES: &[Case] = &[
     other("crypto derive-shared-secret").refuses("--key {ec-key} --peer {message} -o {folder}/x", 1, "-pubout"),
     other("crypto encapsulate").refuses("--key {key} -o {folder}/x --secret-out {folder}/y", 2, "ENCAPSULATE_DECAPSULATE"),
     other("crypto decapsulate").refuses("--key {key} {ciphertext} -o {folder}/x", 2, "ENCAPSULATE_DECAPSULATE"),
+    other("key set-certificate").refuses("{ec-key} --file {message}", 2, "CERTIFICATE"),
+    other("key certificate").refuses("{ec-key}", 4, "key set-certificate"),
     other("key set-min-versions").refuses("{key}", 2, "--decryption"),
     one("instance mount", "main kv-{n} --as admin --engine kv").refuses("main kv", 2, "--engine"),
     one("instance unmount", "main kv-{n} --as admin"),

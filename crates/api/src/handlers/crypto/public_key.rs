@@ -1,5 +1,7 @@
 //! GetPublicKey: from the key version's record. Only a derived key is opened.
 
+use twinkeep_core::lifecycle::KeyCertificate;
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::Work;
 use twinkeep_pipeline::parse::wire::Wire as _;
@@ -40,7 +42,11 @@ impl Handle<op::GetPublicKey> for Crypto {
         } else {
             public_key.clone()
         };
+        let load = || KeyCertificate::load(&*call.records().control().view(), &key.id);
+        let certificate = if request.include_certificate { load()? } else { None };
+        let certificate = certificate.filter(|stored| stored.version == version.number);
         Ok(v1::GetPublicKeyResponse {
+            certificate_pem: certificate.map(|stored| stored.pem).unwrap_or_default(),
             public_key_der_crc32c: checksum::of(&public_key),
             public_key_der: public_key.into(),
             key_version: version.number.get(),

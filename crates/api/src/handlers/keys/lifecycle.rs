@@ -103,6 +103,9 @@ edits! {
     CancelKeyDeletion: |call, request: CancelKeyDeletionRequest| -> CancelKeyDeletionResponse {
         if request.disable { LifecycleEdit::CancelDeletionAndDisable } else { LifecycleEdit::CancelDeletion }
     }
+    SetKeyCertificate: |call, request: SetKeyCertificateRequest| -> SetKeyCertificateResponse {
+        super::certificate::edit(call, request)?
+    }
     SetDeletionProtection: |call, request: SetDeletionProtectionRequest| -> SetDeletionProtectionResponse {
         LifecycleEdit::Protect(request.enabled)
     }

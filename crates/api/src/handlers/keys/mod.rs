@@ -1,6 +1,7 @@
 //! Keys: `twinkeep.v1.KeyService`.
 
 mod aliases;
+mod certificate;
 mod change;
 mod create;
 mod default_key;

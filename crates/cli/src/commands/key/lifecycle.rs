@@ -1,7 +1,10 @@
-//! Commands for automatic rotation, deletion and tags.
+//! Commands for automatic rotation, deletion, tags and certificates.
+
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
+use twinkeep_pki::{input, pem};
 
 use super::view::{Described, Secrets, last_used};
 use super::{Which, describe_with_secrets};
@@ -77,6 +80,18 @@ pub(crate) enum Lifecycle {
         #[arg(long)]
         yes: bool,
     },
+    /// Store an X.509 certificate with a key, for programs that use the PKCS#11 module.
+    #[command(group = clap::ArgGroup::new("change").required(true))]
+    SetCertificate {
+        /// The key's id, alias or ARN.
+        key: String,
+        /// A PEM file with the key's certificate, optionally followed by its issuers.
+        #[arg(long, group = "change", value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Delete the stored certificate.
+        #[arg(long, group = "change")]
+        delete: bool,
+    },
     /// Add tags to a key, or replace their values.
     Tag {
         /// The key's id, alias or ARN.
@@ -95,6 +110,15 @@ pub(crate) enum Lifecycle {
     },
 }
 
+/// Returns only the certificates of a file, which may also contain a private key.
+fn read_chain(path: &Path) -> anyhow::Result<String> {
+    let text = input::pem(path, input::TEXT_BYTES_MAX)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let chain =
+        pem::read_certificates(&text).map_err(|why| Usage(format!("{}: {why}", path.display())))?;
+    Ok(pem::certificates(&chain))
+}
+
 impl Lifecycle {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<Described> {
         macro_rules! change {
@@ -108,6 +132,14 @@ impl Lifecycle {
                 change!(
                     update_rotation_policy,
                     UpdateRotationPolicyRequest { key_id: key, period_days: days.unwrap_or(0) }
+                )
+            }
+            Self::SetCertificate { key, file, delete } => {
+                let certificate_pem =
+                    file.as_deref().map(read_chain).transpose()?.unwrap_or_default();
+                change!(
+                    set_key_certificate,
+                    SetKeyCertificateRequest { key_id: key, certificate_pem, delete }
                 )
             }
             Self::SetMinVersions { key, decryption, encryption } => {

@@ -1,5 +1,6 @@
 //! `twinkeep key …`.
 
+mod certificate;
 mod import;
 mod lifecycle;
 mod view;
@@ -33,6 +34,7 @@ pub(crate) enum Key {
     Rotate(Which),
     /// List the versions of a key.
     Versions(Which),
+    Certificate(certificate::Certificate),
     /// Change the description of a key.
     UpdateDescription {
         /// The key's id, alias or ARN.
@@ -165,6 +167,7 @@ impl Key {
                     &Versions::of(Described::of(lookup::describe_key(&client, &key).await?)?),
                 );
             }
+            Self::Certificate(which) => return show(format, &which.fetch(&client).await?),
             Self::List(list) => return show(format, &list.all(&client).await?),
             Self::Rotate(Which { key: key_id }) => {
                 let response = client

@@ -76,6 +76,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         policy,
         callers,
     ]);
+    page.cards.extend(super::certificate::card(r, key).await);
     page.cards.extend(secrets::card(key, &described.secrets.unwrap_or_default()));
     Ok(page.into())
 }

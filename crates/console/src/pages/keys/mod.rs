@@ -1,6 +1,7 @@
 //! The list of keys, and what their pages share.
 
 pub(super) mod bulk;
+pub(super) mod certificate;
 pub(super) mod crypto;
 pub(super) mod details;
 pub(super) mod edit;

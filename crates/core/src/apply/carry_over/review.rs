@@ -18,6 +18,7 @@ use crate::ca::CaRecord;
 use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
 use crate::id::hex_into;
 use crate::key::KeyState::Destroyed;
+use crate::lifecycle::KeyCertificate;
 use crate::login::{LoginRole, SecretId};
 use crate::name::IssuerName;
 use crate::network::Network;
@@ -178,6 +179,15 @@ impl Review<'_> {
                 change => change,
             };
             self.list(&item(key), change, &alias(key));
+        }
+        for change in self.changes::<KeyCertificate>(KeyCertificate::PREFIX)? {
+            if let Some(key) = KeyRecord::load(self.point, &change.record().key)? {
+                self.add(
+                    &item(&key),
+                    Effect::Other,
+                    format!("its certificate changed{}", alias(&key)),
+                );
+            }
         }
         for change in self.changes::<KeyVersionRecord>(&[])? {
             let KeyVersionRecord { key, number, .. } = change.record();

@@ -21,7 +21,7 @@ const _: fn(Table) = |table| match table {
 };
 
 // Rows of the cluster table. A name that ends with `/` or `*` is a prefix.
-const COMPARED: &str = "record root cas network rate-limits snapshot-schedule audit-settings \
+const COMPARED: &str = "key-certificate/ record root cas network rate-limits snapshot-schedule audit-settings \
     audit-scope/ audit-destination/ former-caller/ credential/ access-key/ client-key/ jwt-issuers \
     access-points access-point/ access-point-policy/ network-rule/ secret/ database/ login-role/ \
     login-secret/";

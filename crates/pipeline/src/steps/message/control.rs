@@ -58,6 +58,21 @@ request!(SetDeletionProtectionRequest, |m, a| {
     a.detail("protection", if m.enabled { "on" } else { "off" });
 });
 response!(SetDeletionProtectionResponse);
+request!(SetKeyCertificateRequest, |m, a| {
+    a.key(&m.key_id);
+    if m.delete {
+        a.detail("action", "delete");
+    }
+    if let Ok([first, ..]) =
+        twinkeep_pki::pem::read_certificates(m.certificate_pem.as_bytes()).as_deref()
+    {
+        a.detail(
+            "sha256",
+            crate::steps::bearer::sha256(first).map(|byte| format!("{byte:02x}")).concat(),
+        );
+    }
+});
+response!(SetKeyCertificateResponse);
 request!(SetMinKeyVersionsRequest, |m, a| {
     a.key(&m.key_id);
     a.min_versions(m.min_decryption_version, m.min_encryption_version);
