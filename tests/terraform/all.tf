@@ -3,6 +3,7 @@
 variable "changed" { default = false }
 variable "protected" { default = false }
 variable "spare_spec" { default = "AES_256" }
+variable "aws_region" { default = "eu-west-1" }
 variable "grace" { default = 600 }
 variable "home" { type = string }
 variable "proxy" { type = map(string) }
@@ -45,6 +46,7 @@ locals {
 
 resource "twinkeep_instance" "software" {
   name                = var.changed ? "shop" : "store"
+  aws_region          = var.aws_region
   vpc                 = var.changed ? twinkeep_vpc.apps.id : "vpc-dev"
   vswitches           = var.changed ? [for one in twinkeep_vswitch.apps : one.id] : local.dev_vswitches
   associated_vpcs     = var.changed ? ["vpc-dev", twinkeep_vpc.partner.id] : []
@@ -188,6 +190,14 @@ resource "twinkeep_login_role" "reports" {
   periodic        = var.changed
   secret_id_uses  = var.changed ? null : 5
   secret_id_cidrs = ["10.0.0.0/8"]
+}
+
+resource "twinkeep_login_role" "deploy" {
+  instance_id    = twinkeep_instance.software.id
+  mount          = "sts"
+  name           = "deploy"
+  caller         = "deploy"
+  source_callers = ["ci"]
 }
 
 resource "twinkeep_policy" "caller" {

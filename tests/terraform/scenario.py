@@ -82,6 +82,8 @@ def every_instance_type_serves(workspace):
         instance = state[f"instance.{kind}"]
         assert (instance["state"], len(instance["addresses"]["b"])) == ("ENABLED", addresses), instance
         round_trip(state[f"key.{kind}"]["id"])
+    assert ":eu-west-1:" in state["key.software"]["aws_arn"]
+    assert state["login_role.deploy"]["aws_arn"].endswith(":role/deploy")
     shell(f"{ADMIN} key describe alias/orders/eu", "DISABLED")
     shell(f"{ADMIN} instance audit flush store; find buckets/shop -type f", "manifest")
 
@@ -184,6 +186,7 @@ def import_rebuilds_the_state(workspace):
 def only_an_immutable_argument_replaces_a_key(workspace):
     old = workspace.state()["key.spare"]["id"]
     workspace.fails("plan -var=grace=60", "fixed at creation")
+    workspace.fails("plan -var=aws_region=us-east-1", "stays eu-west-1")
     workspace.set(spare_spec="EC_P256", protected=True)
     workspace.plans(replace="key.spare", update="instance.software key.software")
     assert workspace.apply("plan")["key.spare"]["usage"] == "SIGN_VERIFY"

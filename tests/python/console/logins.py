@@ -28,3 +28,8 @@ def application_signs_in_with_a_new_role(cluster, user):
     user.follow("Delete")
     user.submit("Delete login role", {"Confirm": "shop"})
     user.sees("No login roles")
+
+    user.follow("Create login role")
+    values = {"Name": "job", "Caller": "job", "AWS AssumeRole": True, "Callers that can assume it": "ci"}
+    user.submit("Create login role", values)
+    user.sees(":role/job")

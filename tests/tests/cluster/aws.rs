@@ -1,6 +1,7 @@
 //! The AWS KMS API under unmodified clients: boto3's tests in `tests/python/aws_kms`, and the recipes of the guide.
 
 use anyhow::{Context as _, ensure};
+use twinkeep_tests::agent::Agent;
 use twinkeep_tests::{Cluster, eventually, in_private_network, tools};
 
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
@@ -44,6 +45,18 @@ impl Clients {
         let ran = self.cluster.shell(&format!(". ./profile\n{script}"))?;
         ensure!(ran.code == 0, "{script}\n{}{}", ran.out, ran.err);
         Ok(ran.out)
+    }
+
+    /// Gives the instance's name an address in each zone, as in production. Returns the name and the HTTPS port.
+    fn instance_endpoint(&self) -> anyhow::Result<(String, u16)> {
+        let cluster = &self.cluster;
+        let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
+        let address = |node| cluster.node(node)?.https_address.context("no HTTPS address");
+        let (a, b, port) = (address("a1")?.ip(), address("b1")?.ip(), address("a1")?.port());
+        std::fs::write(cluster.path("hosts"), format!("{a} {name}\n{b} {name}\n"))?;
+        // The mount is private to this test.
+        self.run("mount --bind hosts /etc/hosts")?;
+        Ok((name, port))
     }
 
     fn fails(&self, script: &str, words: &str) -> anyhow::Result<()> {
@@ -95,6 +108,40 @@ async fn slow_aws_cli_encrypts_and_verifies_the_certificate() -> anyhow::Result<
     ensure!(clients.run("twinkeep crypto decrypt plan.enc")?.trim() == PLAINTEXT);
     ensure!(clients.run("aws sts get-caller-identity")?.contains(":user/aws-app"));
     clients.fails("unset AWS_CA_BUNDLE; aws kms list-keys", "CERTIFICATE_VERIFY_FAILED")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_boto3_keeps_its_role_through_a_zone_loss() -> anyhow::Result<()> {
+    let Some(clients) = Clients::start_in("eu-west-1", &[PYTHON]).await? else { return Ok(()) };
+    let (cluster, (name, port)) = (&clients.cluster, clients.instance_endpoint()?);
+    let (a, b) = (&cluster.node("a1")?.client_address, &cluster.node("b1")?.client_address);
+    let config = format!(
+        r#"cluster.endpoints = [{{ zone = "a", address = "{a}" }}, {{ zone = "b", address = "{b}" }}]
+        cluster.zone = "a"
+        cluster.root = "callers/endpoint-root.pem"
+        proxy = {{ listen = "127.0.0.1:0", node-port = {port} }}"#
+    );
+    std::fs::write(cluster.path("agent.toml"), config)?;
+    let agent = Agent::start(cluster.path("agent.toml"))?;
+    let urls = format!("http://{} https://{name}:{port}", agent.address("proxy.listen")?);
+    clients.run(&format!("python -B '{TESTS}/python/aws_sts.py' {urls}")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_discovery_keyring_and_sops_work_in_another_region() -> anyhow::Result<()> {
+    let python = "aws-keyrings/bin/python";
+    let Some(clients) = Clients::start_in("eu-west-1", &[python, "bin/sops"]).await? else {
+        return Ok(());
+    };
+    let discover = format!("'{}/{python}' -B '{TESTS}/python/aws_keyrings.py'", tools()?.display());
+    ensure!(clients.run(&format!("{discover} eu-west-1"))?.trim() == PLAINTEXT);
+    clients.fails(&format!("{discover} us-east-1"), "region, to eu-west-1")?;
+    clients.run(
+        "twinkeep alias create alias/sops --key $KEY
+         echo >>profile; echo KEY_ARN=${KEY_ARN%:*}:alias/sops >>profile",
+    )?;
+    ensure!(clients.recipe("SOPS")?.contains(PLAINTEXT));
+    clients.run("grep 'arn:aws:kms:eu-west-1:.*:alias/sops' secrets.yaml").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,11 +200,7 @@ async fn slow_vault_unseals_after_a_rotation_with_one_zone_dead() -> anyhow::Res
     let Some(clients) = Clients::start(&["bin/vault"]).await? else { return Ok(()) };
     let cluster = &clients.cluster;
     clients.recipe("Vault auto-unseal")?;
-    // As in production, the instance's name has an address in each zone. The mount is private to this test.
-    let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
-    let address = |node| cluster.node(node)?.https_address.context("no HTTPS address");
-    let (a, b, port) = (address("a1")?.ip(), address("b1")?.ip(), address("a1")?.port());
-    std::fs::write(cluster.path("hosts"), format!("{a} {name}\n{b} {name}\n"))?;
+    let (name, port) = clients.instance_endpoint()?;
     let config = serde_json::json!({
         "disable_mlock": true,
         "storage": {"file": {"path": "vault-data"}},
@@ -165,7 +208,7 @@ async fn slow_vault_unseals_after_a_rotation_with_one_zone_dead() -> anyhow::Res
     });
     std::fs::write(cluster.path("vault.json"), config.to_string())?;
     clients.run(&format!(
-        "mount --bind hosts /etc/hosts; sed -i s/127.0.1.1:7103/{name}:{port}/ seal.hcl
+        "sed -i s/127.0.1.1:7103/{name}:{port}/ seal.hcl
          twinkeep alias create alias/vault --key $KEY"
     ))?;
     let server = "bash -c '. ./profile; GODEBUG=netdns=go exec vault server -config=vault.json -config=seal.hcl -log-level=warn'";

@@ -38,6 +38,11 @@ fn aws_actions_are_repeated_unless_they_write() {
 }
 
 #[test]
+fn unsigned_sts_request_is_repeated() {
+    assert!(is_repeatable(&head("POST", "/", &[]), b"Action=AssumeRoleWithWebIdentity"));
+}
+
+#[test]
 fn alibaba_actions_are_repeated_unless_they_write() {
     for action in alibaba::openapi::ACTIONS {
         let parameter = format!("Action={}", action.name);

@@ -24,6 +24,7 @@ mod audit_replay;
 mod audit_requests;
 mod aws;
 mod aws_policies;
+mod aws_sts;
 mod batch;
 mod bounded_lists;
 mod bucket_urls;

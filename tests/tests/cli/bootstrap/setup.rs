@@ -46,7 +46,9 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         setup(&format!("--address 127.0.1.1 --backup {backup}"), 1, &["neither contains"])?;
     }
 
-    setup("--address 127.0.1.1", 0, &["off this host", "does not survive"])?;
+    setup("--address 127.0.1.1 --aws-region eu-west-1", 0, &["off this host", "does not survive"])?;
+    shell.exits("twinkeep key describe first", 0, &["arn:aws:kms:eu-west-1:"])?;
+    setup("--aws-region eu-west-2", 2, &["has the region eu-west-1"])?;
     shell.succeeds("echo hello | twinkeep encrypt --key alias/first -o hello.enc")?;
     // A blank name must not leave the file under its old key.
     shell.exits("twinkeep rewrap --to ' ' hello.enc", 2, &["is blank"])?;
