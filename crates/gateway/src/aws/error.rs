@@ -58,9 +58,12 @@ impl Code {
         use ErrorReason as R;
         use tonic::Code as Grpc;
         match (reason, rpc) {
-            (R::KeyDisabled, "CancelKeyDeletion") => Self::STATE,
+            (R::KeyDisabled, "CancelKeyDeletion") | (R::KeyNotRotatable, "RotateKey") => {
+                Self::STATE
+            }
             (R::KeyDisabled, _) => Self::DISABLED,
             (R::RequestTooLarge, "VerifyMac") => Self::MAC,
+            (R::RequestTooLarge, "ImportKey") => Self::CIPHERTEXT,
             (R::KeyDestroyed, _) => Self::NOT_FOUND,
             (R::WrongKeyUsage, "UpdateAlias") | (R::RequestTooLarge, _) => Self::VALIDATION,
             (R::WrongKeyUsage, "CreateKey" | "DeleteKeyMaterial" | "ImportKey")

@@ -39,6 +39,17 @@ pub(super) fn missing(name: &str) -> Error {
     Code::VALIDATION.with(format!("{name} is required"))
 }
 
+const TAG_KEY_CHARS: RangeInclusive<usize> = 1..=128;
+const TAG_VALUE_CHARS: RangeInclusive<usize> = 0..=256;
+
+/// AWS reports a length outside its service model as a ValidationException, whatever the action.
+fn check_length(name: &str, text: &str, chars: RangeInclusive<usize>) -> Result<(), Error> {
+    if chars.contains(&text.chars().count()) {
+        return Ok(());
+    }
+    Err(invalid(name, format!("{} to {} characters long", chars.start(), chars.end())))
+}
+
 pub(super) struct Params(Map<String, Value>);
 
 impl Params {
@@ -158,17 +169,31 @@ impl Params {
         Ok(pairs?.unwrap_or_default())
     }
 
+    pub(super) fn tag_keys(&self) -> Result<Vec<String>, Error> {
+        if !self.has("TagKeys") {
+            return Err(missing("TagKeys"));
+        }
+        let checked = |key: &str| {
+            check_length("each of TagKeys", key, TAG_KEY_CHARS).map(|()| key.to_owned())
+        };
+        self.texts("TagKeys")?.into_iter().map(checked).collect()
+    }
+
     /// Reads and validates `Tags`, so that CreateKey refuses them before it creates a key.
     pub(super) fn tags(&self) -> Result<Vec<v1::Tag>, Error> {
         let tag = |tag: &Value| {
             let [key, value] = ["TagKey", "TagValue"].map(|name| tag[name].as_str());
             Some(v1::Tag { key: key?.to_owned(), value: value?.to_owned() })
         };
-        let tags: Vec<_> = self
+        let tags: Vec<v1::Tag> = self
             .typed("Tags", "a list of TagKey and TagValue", |list| {
                 list.as_array()?.iter().map(tag).collect()
             })?
             .unwrap_or_default();
+        for tag in &tags {
+            check_length("Tags: TagKey", &tag.key, TAG_KEY_CHARS)?;
+            check_length("Tags: TagValue", &tag.value, TAG_VALUE_CHARS)?;
+        }
         if tags.len() > KEY_TAGS_MAX {
             return Err(Code::LIMIT.with(format!("Tags: a key has at most {KEY_TAGS_MAX}")));
         }

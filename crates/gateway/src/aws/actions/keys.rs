@@ -5,7 +5,7 @@ use twinkeep_core::key::KeySpec;
 use twinkeep_proto::v1;
 
 use super::metadata::{key_metadata, load, refuse_pending_deletion, uuid};
-use super::values::{PAIR_SPECS, SPECS, USAGES, name_of, page, paging, time};
+use super::values::{SPECS, USAGES, page, paging, time};
 use super::{Code, Error, Params, Reply, Session, invalid, policies};
 use crate::aws::params::{NO_KEY_STORES, NO_REGIONS};
 
@@ -46,9 +46,6 @@ fn new_key(params: &Params) -> Result<v1::CreateKeyRequest, Error> {
     };
     let await_import =
         params.choice("Origin", &[("AWS_KMS", false), ("EXTERNAL", true)])? == Some(true);
-    if await_import && name_of(PAIR_SPECS, spec.into()).is_some() {
-        return Err(Code::UNSUPPORTED.with("Origin: import a key pair with `twinkeep key import`"));
-    }
     Ok(v1::CreateKeyRequest {
         spec: spec.into(),
         usage: usage

@@ -50,17 +50,32 @@ pub(super) fn is_symmetric(spec: KeySpec) -> bool {
     matches!(spec, KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256)
 }
 
-pub(super) fn current_material(key: &v1::Key) -> Option<String> {
-    let version = key.primary_version.as_ref().filter(|_| is_symmetric(key.spec()))?;
+/// Tells whether AWS would rotate the key, and give its versions material ids.
+pub(super) fn has_rotations(key: &v1::Key) -> bool {
+    is_symmetric(key.spec()) && origin(key) != Origin::KeyManager
+}
+
+/// Returns the material of each version of an imported key.
+pub(super) fn imported_materials(key: &v1::Key) -> Vec<v1::ImportedMaterial> {
+    let only = key.primary_version.iter().filter(|version| {
+        version.origin() == Origin::External && key.imported_materials.is_empty()
+    });
+    let only = only.map(|version| v1::ImportedMaterial {
+        version_id: version.version_id.clone(),
+        number: version.number,
+        expires_unix_ms: key.material_expires_unix_ms,
+        deleted: key.state() == KeyState::PendingImport,
+    });
+    only.chain(key.imported_materials.iter().cloned()).collect()
+}
+
+fn current_material(key: &v1::Key) -> Option<String> {
+    let version = key.primary_version.as_ref().filter(|_| has_rotations(key))?;
     Some(material_id(&version.version_id))
 }
 
-pub(super) fn expiration_model(key: &v1::Key) -> Option<&'static str> {
-    let model = match key.material_expires_unix_ms {
-        0 => "KEY_MATERIAL_DOES_NOT_EXPIRE",
-        _ => "KEY_MATERIAL_EXPIRES",
-    };
-    (origin(key) == Origin::External && key.state() != KeyState::PendingImport).then_some(model)
+pub(super) fn expiration_model(expires_unix_ms: u64) -> &'static str {
+    if expires_unix_ms == 0 { "KEY_MATERIAL_DOES_NOT_EXPIRE" } else { "KEY_MATERIAL_EXPIRES" }
 }
 
 /// Adds a key's spec, usage and algorithms, as far as AWS has names for them.
@@ -95,6 +110,8 @@ pub(super) fn key_metadata(key: &v1::Key) -> Value {
         KeyState::Destroyed | KeyState::Unspecified => "Unavailable",
     };
     let external = (!key.external_key_id.is_empty()).then(|| json!({"Id": key.external_key_id}));
+    let expires_ms = (origin(key) == Origin::External && key.state() != KeyState::PendingImport)
+        .then_some(key.material_expires_unix_ms);
     let metadata = json!({
         "AWSAccountId": account(&key.instance_id).to_string(),
         "KeyId": uuid(&key.key_id),
@@ -104,9 +121,9 @@ pub(super) fn key_metadata(key: &v1::Key) -> Value {
         "Description": key.description,
         "KeyState": state,
         "DeletionDate": time(key.deletion_unix_ms),
-        "ValidTo": time(key.material_expires_unix_ms),
+        "ValidTo": expires_ms.and_then(time),
         "Origin": origin_name(key),
-        "ExpirationModel": expiration_model(key),
+        "ExpirationModel": expires_ms.map(expiration_model),
         "KeyManager": "CUSTOMER",
         "MultiRegion": false,
         "XksKeyConfiguration": external,

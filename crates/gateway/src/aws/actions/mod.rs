@@ -3,7 +3,9 @@
 mod aliases;
 mod data_keys;
 mod encrypt;
+mod grants;
 mod import;
+mod import_token;
 mod keys;
 mod metadata;
 mod policies;

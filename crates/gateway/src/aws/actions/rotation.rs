@@ -3,49 +3,51 @@
 use serde_json::json;
 use twinkeep_proto::v1::{self, KeyState, Origin};
 
-use super::metadata::{expiration_model, is_symmetric, load, origin, refuse_pending_deletion};
+use super::metadata::{
+    expiration_model, has_rotations, imported_materials, load, origin, refuse_pending_deletion,
+};
 use super::values::{material_id, page_of, time};
 use super::{Code, Error, Params, Reply, Session};
 
-fn check_symmetric(key: &v1::Key) -> Result<(), Error> {
-    if is_symmetric(key.spec()) {
+fn check_rotates(key: &v1::Key) -> Result<(), Error> {
+    if has_rotations(key) {
         return Ok(());
     }
-    Err(Code::UNSUPPORTED
-        .with("only SYMMETRIC_DEFAULT keys rotate; create a key and move the alias"))
+    Err(Code::UNSUPPORTED.with("only SYMMETRIC_DEFAULT keys outside external key stores rotate; create a key and move the alias"))
 }
 
+/// As at AWS, the key's state is checked before its kind.
 async fn rotatable(session: &Session<'_>) -> Result<v1::Key, Error> {
     let (key, _) = load(session, session.key("KeyId")?).await?;
-    check_symmetric(&key)?;
-    if matches!(origin(&key), Origin::External | Origin::KeyManager) {
-        return Err(Code::UNSUPPORTED
-            .with("imported and external keys do not rotate; create a key and move the alias"));
-    }
     refuse_pending_deletion(&key)?;
     if key.state() == KeyState::Disabled {
         return Err(Code::DISABLED.with("the key is disabled; enable it first"));
     }
+    check_rotates(&key)?;
     Ok(key)
 }
 
-pub(super) async fn enable(session: &Session<'_>, params: &Params) -> Reply {
-    let period_days = params.number("RotationPeriodInDays", 90..=2560)?.unwrap_or(365);
-    let key_id = rotatable(session).await?.key_id;
-    rpc!(session, UpdateRotationPolicyRequest { key_id, period_days })?;
+async fn set_period(session: &Session<'_>, period_days: u32) -> Reply {
+    let key = rotatable(session).await?;
+    if origin(&key) == Origin::External {
+        return Err(Code::UNSUPPORTED.with("imported keys do not rotate automatically; import NEW_KEY_MATERIAL and call RotateKeyOnDemand"));
+    }
+    rpc!(session, UpdateRotationPolicyRequest { key_id: key.key_id, period_days })?;
     Ok(json!({}))
+}
+
+pub(super) async fn enable(session: &Session<'_>, params: &Params) -> Reply {
+    set_period(session, params.number("RotationPeriodInDays", 90..=2560)?.unwrap_or(365)).await
 }
 
 pub(super) async fn disable(session: &Session<'_>, _: &Params) -> Reply {
-    let key_id = rotatable(session).await?.key_id;
-    rpc!(session, UpdateRotationPolicyRequest { key_id, period_days: 0 })?;
-    Ok(json!({}))
+    set_period(session, 0).await
 }
 
-pub(super) async fn rotate(session: &Session<'_>, params: &Params) -> Reply {
-    let key_id = rotatable(session).await?.key_id;
-    rpc!(session, RotateKeyRequest { key_id })?;
-    Ok(json!({"KeyId": params.required("KeyId")?}))
+pub(super) async fn rotate(session: &Session<'_>, _: &Params) -> Reply {
+    let key = rotatable(session).await?;
+    rpc!(session, RotateKeyRequest { key_id: key.key_id })?;
+    Ok(json!({"KeyId": key.aws_arn}))
 }
 
 pub(super) async fn status(session: &Session<'_>, _: &Params) -> Reply {
@@ -60,26 +62,36 @@ pub(super) async fn status(session: &Session<'_>, _: &Params) -> Reply {
 }
 
 pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
-    let skipped =
-        params.choice("IncludeKeyMaterial", &[("ALL_KEY_MATERIAL", 0), ("ROTATIONS_ONLY", 1)])?;
+    let choices = [("ALL_KEY_MATERIAL", true), ("ROTATIONS_ONLY", false)];
+    let wants_all = params.choice("IncludeKeyMaterial", &choices)?;
     let (key, out) = load(session, session.key("KeyId")?).await?;
-    check_symmetric(&key)?;
-    let import_state = match key.state() {
-        KeyState::PendingImport => "PENDING_IMPORT",
-        _ => "IMPORTED",
-    };
-    let entry = |(index, version): (usize, &v1::KeyVersion)| {
-        let is_current = index + 1 == out.versions.len();
+    if wants_all.is_some() {
+        check_rotates(&key)?;
+    }
+    let materials = imported_materials(&key);
+    let entry = |version_id: &str, state: &str, rotated_ms: u64| {
+        let material = materials.iter().find(|one| one.version_id == version_id);
+        let expires_ms = material.filter(|one| !one.deleted).map(|one| one.expires_unix_ms);
         json!({
             "KeyId": key.aws_arn,
-            "KeyMaterialId": material_id(&version.version_id),
-            "KeyMaterialState": if is_current { "CURRENT" } else { "NON_CURRENT" },
-            "RotationDate": time(version.created_unix_ms).filter(|_| index > 0),
-            "ImportState": (version.origin() == Origin::External).then_some(import_state),
-            "ExpirationModel": expiration_model(&key),
-            "ValidTo": time(key.material_expires_unix_ms),
+            "KeyMaterialId": material_id(version_id),
+            "KeyMaterialState": state,
+            "RotationDate": time(rotated_ms),
+            "RotationType": material.filter(|_| rotated_ms != 0).map(|_| "ON_DEMAND"),
+            "ImportState": material.map(|one| if one.deleted { "PENDING_IMPORT" } else { "IMPORTED" }),
+            "ExpirationModel": expires_ms.map(expiration_model),
+            "ValidTo": expires_ms.and_then(time),
         })
     };
-    let versions = out.versions.iter().enumerate().skip(skipped.unwrap_or(1));
-    page_of(params, "Rotations", versions.map(entry))
+    let versions = out.versions.iter().enumerate().map(|(index, version)| {
+        let state = if index + 1 == out.versions.len() { "CURRENT" } else { "NON_CURRENT" };
+        entry(&version.version_id, state, if index == 0 { 0 } else { version.created_unix_ms })
+    });
+    if wants_all != Some(true) {
+        return page_of(params, "Rotations", versions.skip(1));
+    }
+    let pending = materials.iter().filter(|one| one.number == 0);
+    let all: Vec<_> =
+        versions.chain(pending.map(|one| entry(&one.version_id, "PENDING_ROTATION", 0))).collect();
+    page_of(params, "Rotations", all.into_iter())
 }

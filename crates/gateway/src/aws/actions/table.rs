@@ -1,8 +1,8 @@
 //! Every action of AWS KMS: how it is translated, or why it is refused.
 
 use super::{
-    Code, Error, aliases, data_keys, encrypt, import, keys, policies, rotation, shared_secrets,
-    sign, tags,
+    Code, Error, aliases, data_keys, encrypt, grants, import, keys, policies, rotation,
+    shared_secrets, sign, tags,
 };
 use crate::aws::params::{NO_GRANTS, NO_KEY_STORES, NO_REGIONS};
 use crate::aws::session::Action;
@@ -90,6 +90,11 @@ actions! {
     Write DeleteImportedKeyMaterial import::delete_material [DeleteKeyMaterial DescribeKey]
         "KeyId KeyMaterialId";
 
+    Read ListGrants grants::list [DescribeKey]
+        "KeyId GrantId GranteePrincipal GranteeServicePrincipal Limit Marker";
+    Read ListRetirableGrants grants::list_retirable [ListKeys]
+        "RetiringPrincipal RetiringServicePrincipal Limit Marker";
+
     Write PutKeyPolicy policies::put [PutPolicy]
         "KeyId PolicyName Policy BypassPolicyLockoutSafetyCheck";
     Read GetKeyPolicy policies::get [ListPolicies DescribeKey] "KeyId PolicyName";
@@ -98,7 +103,7 @@ actions! {
 
 /// The other actions, separated by spaces, with the reason.
 pub const REFUSED: [(&str, &str); 3] = [
-    ("CreateGrant ListGrants ListRetirableGrants RetireGrant RevokeGrant", NO_GRANTS),
+    ("CreateGrant RetireGrant RevokeGrant", NO_GRANTS),
     (
         "ConnectCustomKeyStore CreateCustomKeyStore DeleteCustomKeyStore DescribeCustomKeyStores \
          DisconnectCustomKeyStore UpdateCustomKeyStore",

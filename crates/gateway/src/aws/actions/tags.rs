@@ -5,15 +5,18 @@ use twinkeep_proto::v1;
 
 use super::metadata::load;
 use super::values::page_of;
-use super::{Params, Reply, Session};
+use super::{Params, Reply, Session, missing};
 
 pub(super) async fn tag(session: &Session<'_>, params: &Params) -> Reply {
+    if !params.has("Tags") {
+        return Err(missing("Tags"));
+    }
     rpc!(session, TagKeyRequest { key_id: session.key("KeyId")?, tags: params.tags()? })?;
     Ok(json!({}))
 }
 
 pub(super) async fn untag(session: &Session<'_>, params: &Params) -> Reply {
-    let tag_keys = params.texts("TagKeys")?.into_iter().map(str::to_owned).collect();
+    let tag_keys = params.tag_keys()?;
     rpc!(session, UntagKeyRequest { key_id: session.key("KeyId")?, tag_keys })?;
     Ok(json!({}))
 }

@@ -5,7 +5,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use twinkeep_proto::v1::{Algorithm as A, KeySpec as S, KeyUsage as U};
 
-use super::{Code, Error, Params, Reply};
+use super::{Code, Error, Params, Reply, invalid};
 use crate::encoding::BASE64;
 
 /// The limit of plaintexts and messages.
@@ -104,7 +104,11 @@ pub(super) fn material_id(version_id: &str) -> String {
 /// Reads the size and the token of a page.
 pub(super) fn paging(params: &Params, default_size: u32) -> Result<(u32, String), Error> {
     let size = params.number("Limit", 1..=1000)?.unwrap_or(default_size);
-    Ok((size, params.text("Marker")?.unwrap_or_default().to_owned()))
+    let marker = params.text("Marker")?.unwrap_or_default();
+    if marker.len() > 1024 {
+        return Err(invalid("Marker", "at most 1024 bytes long"));
+    }
+    Ok((size, marker.to_owned()))
 }
 
 pub(super) fn page(name: &str, entries: impl Iterator<Item = Value>, next_token: &str) -> Value {

@@ -18,8 +18,14 @@ pub(super) async fn parameters(session: &Session<'_>, params: &Params<'_>) -> Re
     if key.primary_version.is_none_or(|version| version.origin() != v1::Origin::External) {
         return Err(Code::ORIGIN.with("the key was not created with the Origin EXTERNAL"));
     }
-    let import =
-        rpc!(session, BeginImportRequest { instance_id: key.instance_id, rsa_2048: true })?;
+    let import = rpc!(
+        session,
+        BeginImportRequest {
+            instance_id: key.instance_id,
+            key_id: key.key_id.clone(),
+            rsa_2048: true
+        }
+    )?;
     Ok(json!({
         "KeyId": key.key_id,
         "ImportToken": base64(format!("{}/{}", key.key_id, import.import_id).as_bytes()),
