@@ -121,6 +121,7 @@ operations-spec-detected = That of the private key, or else AES_256
 operations-usage = Usage
 operations-usage-default = The spec's default
 operations-usage-hint = Required for RSA keys.
+operations-rotate-summary = The key encrypts with this new material from now on. Keep a copy of the material of every version: the key works only while it has all of them.
 operations-imported = The material was imported.
 operations-imported-text = The material was imported, but it looks like text, and its characters became the key. If it is hex or Base64, decode it and import it as a new key.
 

@@ -54,7 +54,16 @@ pub fn check(
         return Err(format!("the file has more than {} KiB; give one key", FILE_BYTES_MAX >> 10));
     }
     let raw = spec.unwrap_or(KeySpec::Aes256);
-    if raw.secret_bytes() == Some(bytes.len()) {
+    // Longer text, or a key with a line break after it, is more often a mistake than an HMAC key.
+    let is_long_hmac = |rest: &[u8]| {
+        raw.is_hmac()
+            && !matches!(rest, b"\n" | b"\r\n")
+            && !is_text(&secret)
+            && !bytes.starts_with("\u{feff}".as_bytes())
+            && refuse_utf16(bytes).is_ok()
+    };
+    let rest = raw.secret_bytes().and_then(|usual| bytes.get(usual..));
+    if rest.is_some_and(|rest| rest.is_empty() || is_long_hmac(rest)) {
         return Checked::new(raw, secret)
             .map(|checked| (raw, checked))
             .map_err(|error| error.to_string());
@@ -92,6 +101,12 @@ fn wrong_length(bytes: &[u8], spec: KeySpec, field: &str) -> String {
         }
         _ => &format!("check {field}"),
     };
+    if spec.is_hmac() && bytes.len() > expected {
+        return format!(
+            "key material has {} bytes; {remedy}. If these exact bytes are the key, use `twinkeep key import --raw`",
+            bytes.len()
+        );
+    }
     format!("key material has {} bytes where {spec} takes {expected}; {remedy}", bytes.len())
 }
 

@@ -76,6 +76,9 @@ pub(crate) enum Lifecycle {
     DeleteMaterial {
         /// The key's id, alias or ARN.
         key: String,
+        /// Destroy only the material of the version with this id, which `key describe` shows. Default: all versions.
+        #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        version_id: Option<String>,
         /// Confirm that you have a copy, or that the data may be lost.
         #[arg(long)]
         yes: bool,
@@ -190,7 +193,7 @@ impl Lifecycle {
                 set_deletion_protection,
                 SetDeletionProtectionRequest { key_id: key, enabled: false }
             ),
-            Self::DeleteMaterial { key, yes } => {
+            Self::DeleteMaterial { key, version_id, yes } => {
                 let (key_id, _) = show_use(client, key).await?;
                 if !yes {
                     return Err(Usage(
@@ -202,6 +205,7 @@ impl Lifecycle {
                 let response = client
                     .delete_key_material(v1::DeleteKeyMaterialRequest {
                         key_id,
+                        key_version_id: version_id.unwrap_or_default(),
                         ..Default::default()
                     })
                     .await?;

@@ -30,7 +30,7 @@ pub(crate) enum Key {
     Enable(Which),
     /// Stop all use of a key, including decryption.
     Disable(Which),
-    /// Add a new primary version to an AES or transit key. Earlier versions keep decrypting and verifying.
+    /// Add a new primary version to an AES or transit key. Earlier versions keep decrypting and verifying. For an imported key, use `key import --rotate`.
     Rotate(Which),
     /// List the versions of a key.
     Versions(Which),

@@ -79,10 +79,34 @@ pub(super) struct KeyView {
     deletion: Option<String>,
     deletion_held: bool,
     material_expires: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    imported_materials: Vec<MaterialView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     external_key_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     aws_arn: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct MaterialView {
+    version_id: String,
+    state: &'static str,
+    expires: Option<String>,
+}
+
+impl MaterialView {
+    fn of(material: &v1::ImportedMaterial) -> Self {
+        let state = match (material.deleted, material.number) {
+            (true, _) => "PENDING_IMPORT",
+            (false, 0) => "PENDING_ROTATION",
+            (false, _) => "IMPORTED",
+        };
+        Self {
+            version_id: material.version_id.clone(),
+            state,
+            expires: optional_time(material.expires_unix_ms),
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -166,6 +190,7 @@ impl KeyView {
             aws_arn: Some(key.aws_arn.clone()).filter(|arn| !arn.is_empty()),
             deletion_held: key.deletion_held,
             material_expires: optional_time(key.material_expires_unix_ms),
+            imported_materials: key.imported_materials.iter().map(MaterialView::of).collect(),
             external_key_id: Some(key.external_key_id.clone()).filter(|id| !id.is_empty()),
         }
     }
@@ -268,6 +293,10 @@ impl Show for Described {
         for version in &self.versions {
             let VersionView { version_id, number, origin, created } = version;
             writeln!(out, "version {number:<4} {version_id}, {created}, origin {origin}")?;
+        }
+        for MaterialView { version_id, state, expires } in &key.imported_materials {
+            let expires = expires.as_deref().unwrap_or("never");
+            writeln!(out, "material     {version_id}, {state}, expires {expires}")?;
         }
         if let Some(effect) = &self.effect {
             effect.table(out)?;

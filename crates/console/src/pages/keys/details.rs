@@ -28,6 +28,9 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         days => t!("keys-every", count = days),
     };
     let directory = Directory::load(r).await?;
+    let is_hardware = directory.0.iter().any(|one| {
+        one.instance_id == key.instance_id && one.r#type() == v1::InstanceType::Hardware
+    });
     let alibaba_arn =
         format!("acs:kms:{}:{}:key/{}", r.identity.region, key.instance_id, key.key_id);
     let last_use = match described.last_used_unix_ms {
@@ -71,7 +74,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
             audit,
             r.action(t!("edit"), href("edit", key), P::UpdateKeyDescription, On::Key(key)),
         ]),
-        versions(r, key, &described.versions)?,
+        versions(r, key, &described.versions, !is_hardware)?,
         aliases(r, key),
         policy,
         callers,
@@ -134,10 +137,19 @@ fn material(key: &v1::Key) -> String {
     }
 }
 
-fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Result<Card> {
+fn versions(
+    r: &Request<'_>,
+    key: &v1::Key,
+    versions: &[v1::KeyVersion],
+    is_software: bool,
+) -> Result<Card> {
     let line = |version: &v1::KeyVersion| {
         let is_primary = key.primary_version.as_ref() == Some(version);
-        let role = if is_primary {
+        let is_missing =
+            key.imported_materials.iter().any(|one| one.deleted && one.number == version.number);
+        let role = if is_missing {
+            Cell::badge(Tone::Warn, t!("keys-material-missing"))
+        } else if is_primary {
             Cell::badge(Tone::Good, t!("keys-primary"))
         } else if version.number < key.min_decryption_version {
             Cell::badge(Tone::Warn, t!("keys-below-minimum"))
@@ -169,9 +181,23 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
         &["key"],
         &shown.next().map(|next| next.number.to_string()).unwrap_or_default(),
     );
-    let rotate = (is_rotatable(key) && key.state() == KeyState::Enabled)
-        .then(|| r.action(t!("keys-rotate"), href("rotate", key), P::RotateKey, On::Key(key)));
-    Ok(Card::new(t!("keys-versions"), [table, pager]).with(rotate).half())
+    let pending = key
+        .imported_materials
+        .iter()
+        .any(|one| one.number == 0)
+        .then(|| Block::note(Tone::Info, t!("keys-material-pending")));
+    let rotate = if is_rotatable(key) || pending.is_some() {
+        Some(href("rotate", key))
+    } else {
+        let is_imported = versions.iter().all(|one| one.origin() == v1::Origin::External);
+        (is_imported && is_software && key.spec() == v1::KeySpec::Aes256)
+            .then(|| url("keys/import", &[("key", &key.key_id), ("rotate", "1")]))
+    };
+    let rotate = rotate
+        .filter(|_| key.state() == KeyState::Enabled)
+        .map(|href| r.action(t!("keys-rotate"), href, P::RotateKey, On::Key(key)));
+    let blocks: Vec<_> = pending.into_iter().chain([table, pager]).collect();
+    Ok(Card::new(t!("keys-versions"), blocks).with(rotate).half())
 }
 
 fn aliases(r: &Request<'_>, key: &v1::Key) -> Card {

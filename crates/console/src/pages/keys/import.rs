@@ -84,14 +84,23 @@ async fn as_new_key(r: &Request<'_>) -> Result<Reply> {
 
 async fn into_key(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
-    let expiry = expiry_field().value(date(key.material_expires_unix_ms)).tracked();
-    let form = Form::new(t!("operations-reimport"), t!("operations-reimport-summary"), &back)
-        .with([material_field(), expiry]);
+    let new_version = r.query.has("rotate");
+    // Of several versions, only the service knows which one the material belongs to.
+    let is_single = key.imported_materials.is_empty() && !new_version;
+    let expires_ms = if is_single { key.material_expires_unix_ms } else { 0 };
+    let form = if new_version {
+        Form::new(t!("keys-rotate-key"), t!("operations-rotate-summary"), &back)
+    } else {
+        Form::new(t!("operations-reimport"), t!("operations-reimport-summary"), &back)
+    };
+    let form = form.with([material_field(), expiry_field().value(date(expires_ms)).tracked()]);
     let action = async {
         let mut request = v1::ImportKeyRequest {
             instance_id: key.instance_id.clone(),
             key_id: key.key_id.clone(),
-            material_expires_unix_ms: key.material_expires_unix_ms,
+            material_expires_unix_ms: expires_ms,
+            keep_expiry: !r.form.is_edited("expires"),
+            new_version,
             ..Default::default()
         };
         if r.form.is_edited("expires") {
@@ -111,16 +120,27 @@ async fn send(r: &Request<'_>, spec: KeySpec, mut request: v1::ImportKeyRequest)
         request.set_spec(KeySpec::from_str_name(&format!("KEY_SPEC_{spec}")).unwrap_or_default());
     }
     let client = r.client.with_deadline(IMPORT_TIME_MAX);
-    let begin =
-        v1::BeginImportRequest { instance_id: request.instance_id.clone(), ..Default::default() };
+    let begin = v1::BeginImportRequest {
+        instance_id: request.instance_id.clone(),
+        key_id: request.key_id.clone(),
+        ..Default::default()
+    };
     let begun = client.begin_import(begin).await?;
     key_material::wrap_into(&mut request, material, begun).map_err(Problem::unavailable)?;
-    let next = href("view", &client.import_key(request).await?.key.unwrap_or_default());
+    let rotates = request.new_version;
+    let key = client.import_key(request).await?.key.unwrap_or_default();
+    let next = href("view", &key);
+    if rotates {
+        let (key_id, expected_revision) = (key.key_id, key.revision);
+        client
+            .rotate_key(v1::RotateKeyRequest { key_id, expected_revision, ..Default::default() })
+            .await?;
+    }
     if is_text && !spec.is_asymmetric() {
         return Ok(Reply::Done(
             next,
             Box::new(Block::note(Tone::Warn, t!("operations-imported-text"))),
         ));
     }
-    done(&next, t!("operations-imported"))
+    done(&next, if rotates { t!("keys-key-rotated") } else { t!("operations-imported") })
 }
