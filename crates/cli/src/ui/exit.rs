@@ -172,6 +172,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::KeyPendingImport) => {
             "`twinkeep key import FILE --into KEY` restores the material"
         }
+        (Some(error), _) if error.reason() == Some(ErrorReason::KeyNotRotatable) => {
+            "an imported AES_256 software key rotates with `twinkeep key import FILE --into KEY --rotate`"
+        }
         (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
             "`twinkeep key unprotect KEY` or `twinkeep instance unprotect INSTANCE` turns it off"
         }

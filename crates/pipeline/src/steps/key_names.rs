@@ -87,7 +87,7 @@ impl Authorized<'_, Cached<KeyRecord>> {
 
     /// Authorizes new imported material for a key that is in use. Its importer can decrypt all later
     /// data offline, so it must have that access already, or be able to give it to itself.
-    pub fn may_choose_material(&self) -> Result<(), CallError> {
+    pub fn may_choose_material(&self, has_secrets: bool) -> Result<(), CallError> {
         let call = self.call();
         let request = call.request(Subject::Key(self.resource()));
         let decrypt =
@@ -96,11 +96,12 @@ impl Authorized<'_, Cached<KeyRecord>> {
         let decision = call.caller.decide(&decrypt);
         let may_grant = call.caller.decide(&put_policy).is_allowed()
             && decision.denied_by.is_none_or(|statement| statement.holder == Holder::Key);
-        if decision.is_allowed() || may_grant {
+        // Decrypt gives no access to secrets.
+        if may_grant || (decision.is_allowed() && !has_secrets) {
             return Ok(());
         }
         Err(CallError::NeedsMoreAccess(
-            "new material lets its importer decrypt the key's later data, so you need DECRYPT on the key without conditions, or the role ADMIN",
+            "new material lets its importer decrypt the key's later data, so you need the role ADMIN, or DECRYPT without conditions on a key that no secret uses",
         ))
     }
 

@@ -9,6 +9,7 @@ use twinkeep_core::lifecycle::{
     Fingerprint, ImportedMaterial, LifecycleChange, LifecycleEdit, LifecycleRefusal,
 };
 use twinkeep_core::record::{ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::secret::KeySecretCount;
 use twinkeep_crypto::import::find_fingerprint;
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -79,7 +80,8 @@ impl Keys {
             if key.state == KeyState::PendingImport {
                 return Err(CallError::KeyUnusable { key: key.id, state: key.state });
             }
-            authorized.may_choose_material()?;
+            let secrets = KeySecretCount::of(&*self.ports.control.view(), key.id)?;
+            authorized.may_choose_material(secrets > 0)?;
         }
         Ok(Some(self.ports.vault.open_material(&*self.ports.control.view(), &known.sealed)?))
     }

@@ -60,6 +60,14 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
     let usage = params.choice("KeyUsage", USAGES)?.or(is_rsa.then_some(v1::KeyUsage::SignVerify));
     let await_import =
         params.choice("Origin", &[("Aliyun_KMS", false), ("EXTERNAL", true)])?.unwrap_or(false);
+    let is_pair =
+        is_rsa || spec == KeySpec::Ed25519 || spec.as_str_name().starts_with("KEY_SPEC_EC_");
+    if await_import && is_pair {
+        return Err(invalid(
+            "Origin",
+            "Aliyun_KMS for a key pair; import one with `twinkeep key import`",
+        ));
+    }
     let (tags, period_days) = (params.tags()?, rotation_days(params)?);
     if period_days != 0
         && (await_import || !matches!(spec, KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256))
