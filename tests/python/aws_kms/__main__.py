@@ -9,6 +9,7 @@ import traceback
 import access
 import bad_requests
 import crypto_actions
+import imports
 import key_actions
 import key_policies
 import key_states
@@ -19,7 +20,7 @@ from model import MODEL, REFUSED
 # The Encryption SDK logs each expected failure with a traceback.
 logging.disable()
 pattern, failed = "".join(sys.argv[1:]), []
-for module in [key_actions, crypto_actions, key_states, bad_requests, access, key_policies, retries]:
+for module in [key_actions, imports, crypto_actions, key_states, bad_requests, access, key_policies, retries]:
     for name, check in vars(module).items():
         if name.startswith("check_") and re.search(pattern, name):
             started = time.monotonic()

@@ -10,7 +10,7 @@ import urllib3
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from harness import ENDPOINTS, KEY, KMS, Kms, admin, fails, new_key
-from model import REFUSED
+from model import MODEL, REFUSED
 
 # The client certificate of a caller with every key permission must not replace a signature.
 HTTP = urllib3.PoolManager(
@@ -104,10 +104,26 @@ def check_malformed_bodies():
 
 
 def check_refused_actions():
-    assert len(REFUSED) == 13
+    assert len(REFUSED) == 11
     for action in REFUSED:
         message = fails("UnsupportedOperation", getattr(UNCHECKED, action))["Error"]["Message"].lower()
         assert any(feature in message for feature in ["grants", "custom key stores", "multi-region"]), message
+
+
+def check_required_parameters():
+    """Leaves out each parameter that the service model requires."""
+    key = new_key()
+
+    def example(name, shape):
+        text = "alias/required" if name == "AliasName" else shape.metadata.get("enum", [key])[0]
+        return {"blob": b"x", "list": [], "string": text}[shape.type_name]
+
+    for action in set(MODEL.operation_names) - REFUSED:
+        shape = MODEL.operation_model(action).input_shape
+        whole = {name: example(name, shape.members[name]) for name in shape.required_members}
+        for absent in whole:
+            params = {name: value for name, value in whole.items() if name != absent}
+            fails("Validation", getattr(UNCHECKED, action), **params)
 
 
 def check_errors_name_the_parameter():
@@ -135,7 +151,11 @@ def check_errors_name_the_parameter():
         ("Validation", "EnableKeyRotation", "RotationPeriodInDays", [89, 2561], key),
         ("Validation", "ListKeys", "Limit", [0, 1001], {}),
         ("Validation", "CreateKey", "Description", ["x" * 8193], {}),
-        ("Validation", "CreateKey", "KeySpec", ["RSA_1", "SM2", "HMAC_224"], {}),
+        ("Validation", "CreateKey", "KeySpec", ["RSA_1", "SM2"], {}),
+        ("Validation", "CreateKey", "Tags", [[{"TagKey": "k" * 129, "TagValue": ""}]], {}),
+        ("Validation", "TagResource", "Tags", [[{"TagKey": "k", "TagValue": "v" * 257}]], key),
+        ("Validation", "UntagResource", "TagKeys", [[""], ["k" * 129]], key),
+        ("Validation", "ListAliases", "Marker", ["x" * 1025], {}),
         ("Validation", "CreateKey", "KeyUsage", ["SIGN_VERIFY"], {}),
         ("UnsupportedOperation", "CreateKey", "MultiRegion", [True], {}),
         ("UnsupportedOperation", "CreateKey", "CustomKeyStoreId", ["cks-1234567890abcdef0"], {}),

@@ -65,7 +65,9 @@ def check_ciphertexts_cross_to_and_from_grpc():
 
 def check_rsa_encryption():
     algorithm = "RSAES_OAEP_SHA_256"
-    key, public = key_pair("RSA_2048", "ENCRYPT_DECRYPT", EncryptionAlgorithms=[algorithm])
+    key, public = key_pair(
+        "RSA_2048", "ENCRYPT_DECRYPT", EncryptionAlgorithms=[algorithm, "RSAES_OAEP_SHA_1"]
+    )
     named = {"KeyId": key, "EncryptionAlgorithm": algorithm}
     moved = KMS.ReEncrypt(
         CiphertextBlob=encrypt(KEY), DestinationKeyId=key, DestinationEncryptionAlgorithm=algorithm
@@ -166,7 +168,7 @@ def check_signatures():
 
 
 def check_macs():
-    for bits, other in [(256, 384), (384, 512), (512, 256)]:
+    for bits, other in [(224, 256), (256, 384), (384, 512), (512, 256)]:
         key = new_key(f"HMAC_{bits}", "GENERATE_VERIFY_MAC")
         named = {"KeyId": key, "MacAlgorithm": f"HMAC_SHA_{bits}"}
         has(metadata(key), MacAlgorithms=[named["MacAlgorithm"]])

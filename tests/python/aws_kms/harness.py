@@ -16,13 +16,20 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding
-from cryptography.hazmat.primitives.serialization import load_der_public_key
+from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_der_public_key,
+)
 from model import validate_response
 
 # The cluster's first key, which the native API created.
 KEY = os.environ["KEY_ARN"]
 ACCOUNT = KEY.split(":")[4]
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
+OAEP_SHA_1 = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)
 WRAPPING = {"WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_2048"}
 succeeded = set()
 
@@ -124,15 +131,26 @@ def tags(**values):
     return [{"TagKey": key, "TagValue": value} for key, value in values.items()]
 
 
-def import_request(key, material):
+def pkcs8(private):
+    return private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+
+
+def import_request(key, material, algorithm="RSAES_OAEP_SHA_256"):
     """Returns the parameters of ImportKeyMaterial."""
-    parameters = has(KMS.GetParametersForImport(KeyId=key, **WRAPPING), KeyId=key)
+    parameters = has(
+        KMS.GetParametersForImport(KeyId=key, **WRAPPING | {"WrappingAlgorithm": algorithm}), KeyId=key
+    )
     public = load_der_public_key(parameters["PublicKey"])
     assert public.key_size == 2048
+    oaep, transport = OAEP_SHA_1 if algorithm.endswith("SHA_1") else OAEP, os.urandom(32)
+    if algorithm.startswith("RSA_AES"):
+        encrypted = public.encrypt(transport, oaep) + aes_key_wrap_with_padding(transport, material)
+    else:
+        encrypted = public.encrypt(material, oaep)
     return {
         "KeyId": key,
         "ImportToken": parameters["ImportToken"],
-        "EncryptedKeyMaterial": public.encrypt(material, OAEP),
+        "EncryptedKeyMaterial": encrypted,
         "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE",
     }
 

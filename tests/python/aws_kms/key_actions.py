@@ -131,7 +131,7 @@ def check_rotation():
 
     old = encrypt(key)
     has(KMS.ListKeyRotations(KeyId=key), Rotations=[])
-    has(KMS.RotateKeyOnDemand(KeyId=key[-36:]), KeyId=key[-36:])
+    has(KMS.RotateKeyOnDemand(KeyId=key[-36:]), KeyId=key)
     [rotation] = KMS.ListKeyRotations(KeyId=key)["Rotations"]
     assert days_until(rotation["RotationDate"]) == 0
     listed = KMS.ListKeyRotations(KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
@@ -142,6 +142,15 @@ def check_rotation():
     for fixed in [new_key("ECC_NIST_P256", "SIGN_VERIFY"), new_key("HMAC_256", "GENERATE_VERIFY_MAC")]:
         for call in [KMS.EnableKeyRotation, KMS.RotateKeyOnDemand]:
             fails("UnsupportedOperation", call, KeyId=fixed)
+        has(KMS.ListKeyRotations(KeyId=fixed), Rotations=[])
+        KMS.DisableKey(KeyId=fixed)
+        fails("Disabled", KMS.RotateKeyOnDemand, KeyId=fixed)
+
+
+def check_grant_lists_are_empty():
+    has(KMS.ListGrants(KeyId=KEY), Grants=[], Truncated=False)
+    has(KMS.ListRetirableGrants(RetiringPrincipal=f"arn:aws:iam::{ACCOUNT}:root"), Grants=[], Truncated=False)
+    fails("NotFound", KMS.ListGrants, KeyId="1234abcd-12ab-44cd-86ef-1234567890ab")
 
 
 def check_import():

@@ -30,7 +30,12 @@ def check_policy_with_administrators_users_and_grants():
     fails("AccessDenied", manager.PutKeyPolicy, KeyId=key, Policy=policy())
     manager.TagResource(KeyId=key, Tags=tags(team="orders"))
     manager.CreateAlias(AliasName="alias/managed-orders", TargetKeyId=key)
-    for call in [manager.EnableKeyRotation, manager.ListGrants, manager.RotateKeyOnDemand, manager.DisableKey]:
+    for call in [
+        manager.EnableKeyRotation,
+        manager.ListGrants,
+        manager.RotateKeyOnDemand,
+        manager.DisableKey,
+    ]:
         call(KeyId=key)
 
     for command in ["get-policy", "put-policy --file - --dry-run", "put-policy --file -"]:

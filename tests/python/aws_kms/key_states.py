@@ -9,6 +9,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 from botocore.exceptions import ClientError
+from cryptography.hazmat.primitives.asymmetric import ec, mlkem
 from harness import (
     KEY,
     KMS,
@@ -20,6 +21,7 @@ from harness import (
     metadata,
     new_alias,
     new_key,
+    pkcs8,
     policy,
     tags,
 )
@@ -58,14 +60,14 @@ TABLE = {
     "GetPublicKey": USE,
     "ImportKeyMaterial": EDIT,
     "ListAliases": ALWAYS,
+    "ListGrants": ALWAYS,
     "ListKeyPolicies": ALWAYS,
     "ListKeyRotations": ALWAYS,
     "ListResourceTags": ALWAYS,
     "PutKeyPolicy": ALWAYS,
     "ReEncrypt from": USE,
     "ReEncrypt to": USE,
-    # The one intended difference: imported keys do not rotate here, in any state.
-    "RotateKeyOnDemand": [OK, DISABLED, INVALID, UNSUPPORTED],
+    "RotateKeyOnDemand": USE,
     "ScheduleKeyDeletion": EDIT,
     "Sign": USE,
     "TagResource": EDIT,
@@ -83,13 +85,17 @@ WORDS = {
     "PendingImport": "is pending import",
 }
 MATERIAL = bytes(range(32))
+PRIVATE_KEYS = {
+    "ECC_NIST_P256": pkcs8(ec.generate_private_key(ec.SECP256R1())),
+    "ML_KEM_768": pkcs8(mlkem.MLKEM768PrivateKey.generate()),
+}
 
 
 def symmetric_requests(key):
     blob = encrypt(key)
     only_key = """DescribeKey DisableKeyRotation EnableKeyRotation GetKeyLastUsage GetKeyPolicy
         GetKeyRotationStatus ListAliases ListKeyPolicies ListKeyRotations ListResourceTags
-        RotateKeyOnDemand"""
+        ListGrants RotateKeyOnDemand"""
     return {action: {} for action in only_key.split()} | {
         "CreateAlias": {"AliasName": f"alias/{uuid.uuid4()}", "TargetKeyId": key},
         "Decrypt": {"CiphertextBlob": blob},
@@ -145,7 +151,7 @@ def encapsulation_requests(key):
 
 def imported_key(*kind):
     key = new_key(*kind, Origin="EXTERNAL")
-    KMS.ImportKeyMaterial(**import_request(key, MATERIAL))
+    KMS.ImportKeyMaterial(**import_request(key, PRIVATE_KEYS.get(metadata(key)["KeySpec"], MATERIAL)))
     return key
 
 
@@ -156,13 +162,10 @@ def cases(state):
         (create(), symmetric_requests),
         (create("HMAC_256", "GENERATE_VERIFY_MAC"), mac_requests),
         (imported_key(), import_requests),
+        (create("ECC_NIST_P256", "SIGN_VERIFY"), signing_requests),
+        (create("ECC_NIST_P256", "KEY_AGREEMENT"), agreement_requests),
+        (create("ML_KEM_768", "ENCAPSULATE_DECAPSULATE"), encapsulation_requests),
     ]
-    if state != "PendingImport":  # Key pairs cannot be imported through this API.
-        groups += [
-            (new_key("ECC_NIST_P256", "SIGN_VERIFY"), signing_requests),
-            (new_key("ECC_NIST_P256", "KEY_AGREEMENT"), agreement_requests),
-            (new_key("ML_KEM_768", "ENCAPSULATE_DECAPSULATE"), encapsulation_requests),
-        ]
     yield from ((key, requests(key)) for key, requests in groups)
     origin = "EXTERNAL" if state == "PendingImport" else "AWS_KMS"
     yield from ((new_key(Origin=origin), {action: {}}) for action in CHANGE_STATE)
@@ -201,12 +204,12 @@ def run_column(state):
                 run_cell(row, state, key, params)
             except (AssertionError, ClientError) as error:
                 wrong.append(f"{row}, {state}: {error}")
-    assert len(TABLE) - len(rows) == (6 if state == "PendingImport" else 0), "only key pairs skip a state"
+    assert rows == set(TABLE)
     return wrong
 
 
 def check_key_state_table():
-    others = {"CreateKey", "GenerateRandom", "ListKeys"} | REFUSED
+    others = {"CreateKey", "GenerateRandom", "ListKeys", "ListRetirableGrants"} | REFUSED
     assert {row.split()[0] for row in TABLE} == set(MODEL.operation_names) - others
     with ThreadPoolExecutor() as pool:
         wrong = [cell for column in pool.map(run_column, STATES) for cell in column]

@@ -18,7 +18,7 @@ COMMON_ERRORS = {
     "ValidationException",
 }
 SERVER_ERRORS = {"DependencyTimeoutException", "KMSInternalException", "KeyUnavailableException"}
-REFUSED = {name for name in MODEL.operation_names if re.search("Grant|KeyStore|Replicate|Region", name)}
+REFUSED = {name for name in MODEL.operation_names if re.search("Grant$|KeyStore|Replicate|Region", name)}
 JSON_TYPES = {
     "blob": [str],
     "boolean": [bool],

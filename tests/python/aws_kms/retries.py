@@ -61,8 +61,11 @@ def check_retried_changes_apply_once():
 
 def check_retried_import():
     key = new_key(Origin="EXTERNAL")
-    # An import token allows one attempt.
-    fails("InvalidImportToken", retried, action="ImportKeyMaterial", **import_request(key, os.urandom(32)))
+    for _ in range(2):
+        request = import_request(key, os.urandom(32)) | {"ImportType": "NEW_KEY_MATERIAL"}
+        retried("ImportKeyMaterial", **request)
+        fails("InvalidImportToken", KMS.ImportKeyMaterial, **request)
+    retried("RotateKeyOnDemand", KeyId=key)
     has(metadata(key), KeyState="Enabled")
     retried("DeleteImportedKeyMaterial", KeyId=key)
 

@@ -77,6 +77,12 @@ def import_key(cluster, user, material):
     user.submit("Import key material", {"Key material": material})
     mac = cluster.shell("printf hello | twinkeep crypto mac --key shop/alias/imported --base64")
     assert base64.b64decode(mac) == hmac.digest(material, b"hello", "sha256")
+    user.open("keys?instance=shop")
+    user.follow("Import key")
+    user.submit("Import key", {"Key material": os.urandom(32)})
+    user.follow("Rotate")
+    user.submit("Rotate key", {"Key material": material})
+    user.sees("Version 2", user.card("Versions"))
 
 
 def unseal(cluster, user):

@@ -155,6 +155,25 @@ async fn slow_sops_decrypts_until_the_key_is_disabled() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_ansible_manages_a_key_and_changes_nothing_the_second_time() -> anyhow::Result<()> {
+    const PLAYBOOK: &str = "ansible/bin/ansible-playbook";
+    let Some(clients) = Clients::start_in("eu-west-1", &[PYTHON, PLAYBOOK]).await? else {
+        return Ok(());
+    };
+    let play = format!(
+        "unset ${{!ANSIBLE_*}}; LC_ALL=C.UTF-8 '{}' -i localhost, '{TESTS}/ansible/kms_key.yml' \
+         -e ansible_python_interpreter=$(command -v python) </dev/null",
+        tools()?.join(PLAYBOOK).display()
+    );
+    for (team, changed) in [("billing", 1), ("billing", 0), ("sales", 1)] {
+        let recap = clients.run(&format!("{play} -e team={team}"))?;
+        ensure!(recap.contains(&format!("changed={changed} ")), "{recap}");
+    }
+    ensure!(clients.run("twinkeep key list | grep -c ENABLED")? == "2\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_cosign_creates_a_key_and_signs() -> anyhow::Result<()> {
     let Some(clients) = Clients::start(&["bin/cosign"]).await? else { return Ok(()) };
     clients.recipe("cosign")?;

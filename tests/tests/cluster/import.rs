@@ -31,6 +31,32 @@ async fn openssl_verifies_signatures_of_keys_imported_in_every_form() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_cli_rotates_an_imported_key_and_imports_long_hmac_keys() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.succeeds(&format!(
+        "{IMPORT}
+         openssl rand 32 >first; openssl rand 32 >second; printf %050d 7 >text
+         twinkeep alias create alias/byok --key $(import first --expires 90d)
+         echo kept | twinkeep crypto encrypt --key alias/byok -o old
+         mac=$(twinkeep crypto mac --key $(import text --spec HMAC_224 --raw) --base64 <old)
+         [ $mac = $(openssl dgst -sha224 -hmac $(cat text) -binary old | base64) ]"
+    ))?;
+    cluster.fails("twinkeep key import text --spec HMAC_256", 2, "--raw")?;
+    cluster.fails("twinkeep key rotate alias/byok", 4, "--rotate")?;
+    cluster.succeeds(
+        "twinkeep key import second --into alias/byok --rotate --output json >key.json
+         jq -e '.key | .primary_version.number == 2 and .imported_materials[1].expires == null' key.json
+         twinkeep key delete-material alias/byok --yes --version-id $(jq -r .key.primary_version.version_id key.json)",
+    )?;
+    cluster.fails("twinkeep crypto decrypt old", 4, "KEY_PENDING_IMPORT")?;
+    cluster.succeeds(
+        "twinkeep key import second --into alias/byok | grep 'IMPORTED, expires never'",
+    )?;
+    ensure!(eventually(|| cluster.succeeds("twinkeep crypto decrypt old"))? == "kept\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_material_expires_on_an_idle_cluster_and_only_the_same_material_restores_the_key()
 -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

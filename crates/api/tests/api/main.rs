@@ -41,6 +41,7 @@ mod explain_tenants;
 mod exposure;
 mod front_ends;
 mod hsm_assignment;
+mod imports;
 mod instances;
 mod json;
 mod jwt;

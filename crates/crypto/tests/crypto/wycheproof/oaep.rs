@@ -21,6 +21,7 @@ async fn rsa_oaep_ciphertexts() {
                 continue;
             };
             let algorithm = match group.hash {
+                HashFunction::Sha1 => Algorithm::RsaOaepSha1,
                 HashFunction::Sha2_256 => Algorithm::RsaOaepSha256,
                 HashFunction::Sha2_384 => Algorithm::RsaOaepSha384,
                 HashFunction::Sha2_512 => Algorithm::RsaOaepSha512,

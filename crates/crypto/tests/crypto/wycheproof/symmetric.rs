@@ -12,6 +12,7 @@ use super::{call, open};
 
 fn hmac(name: mac::TestName) -> Option<(Algorithm, KeySpec, usize)> {
     match name {
+        mac::TestName::HmacSha224 => Some((Algorithm::HmacSha224, KeySpec::Hmac224, 28)),
         mac::TestName::HmacSha256 => Some((Algorithm::HmacSha256, KeySpec::Hmac256, 32)),
         mac::TestName::HmacSha384 => Some((Algorithm::HmacSha384, KeySpec::Hmac384, 48)),
         mac::TestName::HmacSha512 => Some((Algorithm::HmacSha512, KeySpec::Hmac512, 64)),
