@@ -192,11 +192,22 @@ async fn only_a_caller_that_may_decrypt_chooses_new_material() {
         key.node.bind(caller, &[Role::Admin, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
     }
     for caller in [OWNER, "denied-chief"] {
-        key.node.policy(json!({"caller": caller}), deny.clone()).await;
+        key.node.policy(json!({"caller": caller, "name": "p"}), deny.clone()).await;
     }
     for caller in ["key-admin", OWNER, "denied-chief"] {
         key.node.fails(caller, "ImportKey", request.clone(), "PERMISSION_DENIED", "DECRYPT").await;
     }
+    key.node.bind("user", &[Role::KeyAdmin, Role::KeyUser].map(|role| on_instance(role, MAIN)));
+    key.node
+        .policy(
+            json!({"caller": "app", "name": "p", "instanceId": "main"}),
+            json!([{"Effect": "Allow", "Action": "kms:*", "Resource": "*"}]),
+        )
+        .await;
+    key.node
+        .ok("app", "CreateSecret", json!({"name": "db", "keyId": key.id, "value": "eA=="}))
+        .await;
+    key.node.fails("user", "ImportKey", request.clone(), "PERMISSION_DENIED", "no secret").await;
     key.node.ok("chief", "ImportKey", request).await;
 }
 

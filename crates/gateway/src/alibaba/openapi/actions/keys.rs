@@ -60,8 +60,7 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
     let usage = params.choice("KeyUsage", USAGES)?.or(is_rsa.then_some(v1::KeyUsage::SignVerify));
     let await_import =
         params.choice("Origin", &[("Aliyun_KMS", false), ("EXTERNAL", true)])?.unwrap_or(false);
-    let is_pair =
-        is_rsa || spec == KeySpec::Ed25519 || spec.as_str_name().starts_with("KEY_SPEC_EC_");
+    let is_pair = is_rsa || matches!(spec, KeySpec::EcP256 | KeySpec::EcP256k1);
     if await_import && is_pair {
         return Err(invalid(
             "Origin",
