@@ -147,4 +147,5 @@ twinkeep_proto::database_service_rpcs!(service {});
 twinkeep_proto::policy_service_rpcs!(service {});
 twinkeep_proto::credential_service_rpcs!(service {});
 twinkeep_proto::login_service_rpcs!(service {});
+twinkeep_proto::approval_service_rpcs!(service {});
 twinkeep_proto::access_point_service_rpcs!(service {});

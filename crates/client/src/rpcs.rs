@@ -155,4 +155,5 @@ twinkeep_proto::database_service_rpcs!(methods { DatabaseServiceClient by contro
 twinkeep_proto::policy_service_rpcs!(methods { PolicyServiceClient by control });
 twinkeep_proto::credential_service_rpcs!(methods { CredentialServiceClient by control });
 twinkeep_proto::login_service_rpcs!(methods { LoginServiceClient by control });
+twinkeep_proto::approval_service_rpcs!(methods { ApprovalServiceClient by control });
 twinkeep_proto::access_point_service_rpcs!(methods { AccessPointServiceClient by control });

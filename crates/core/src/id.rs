@@ -175,6 +175,11 @@ random_id! {
     Accessor, "sid-", "a secret id's accessor"
 }
 
+random_id! {
+    /// Names a request for approval.
+    ApprovalId, "apr-", "an approval request id"
+}
+
 impl InstanceId {
     /// Stands for "the cluster itself" where a record belongs to no instance.
     pub const CLUSTER: Self = Self([0; 16]);

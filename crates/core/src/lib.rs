@@ -31,6 +31,7 @@ pub mod admin_recovery;
 pub mod admission;
 pub mod apply;
 mod approval;
+pub mod approvals;
 pub mod arn;
 pub mod audit;
 pub mod backup;

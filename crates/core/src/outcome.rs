@@ -2,6 +2,7 @@
 
 use crate::access_point::AccessPointRefusal;
 use crate::admission::AdmissionOrder;
+use crate::approvals::ApprovalRefusal;
 use crate::ca::CaRefusal;
 use crate::clock::{UnixMs, Utc};
 use crate::credential::CredentialRefusal;
@@ -70,6 +71,9 @@ pub enum Applied {
     /// A database connection was created, changed or deleted.
     #[n(11)]
     Connection(#[n(0)] Box<crate::secret::DatabaseConnection>),
+    /// A request for approval was stored or signed.
+    #[n(12)]
+    Approval(#[n(0)] Box<crate::approvals::Request>),
 }
 
 /// Why a command changed nothing.
@@ -490,6 +494,14 @@ pub enum Refusal {
         #[n(0)]
         #[from]
         RotationRefusal,
+    ),
+    /// The refusal concerns an approval rule or request.
+    #[error(transparent)]
+    #[n(80)]
+    Approval(
+        #[n(0)]
+        #[from]
+        ApprovalRefusal,
     ),
 }
 

@@ -353,12 +353,18 @@ fn commands_and_outcomes_keep_their_encoding() {
     let batch = Batch {
         not_after_ms: 1_800_000_030_000,
         commands: vec![
-            Proposal { actor: None, token: None, command: Command::Clock { unix_ms: 1 } },
-            Proposal { actor: Some(caller()), token: Some(token), command: create },
+            Proposal {
+                actor: None,
+                token: None,
+                command: Command::Clock { unix_ms: 1 },
+                guard: None,
+            },
+            Proposal { actor: Some(caller()), token: Some(token), command: create, guard: None },
             Proposal {
                 actor: Some(caller()),
                 token: None,
                 command: Command::MoveKey { key, event: KeyEvent::Disable, expected },
+                guard: None,
             },
         ],
     };

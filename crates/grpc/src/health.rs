@@ -12,6 +12,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_check_res
 use tonic_health::server::{HealthReporter, HealthService};
 use twinkeep_proto::v1::access_point_service_server::SERVICE_NAME as ACCESS_POINT;
 use twinkeep_proto::v1::access_service_server::SERVICE_NAME as ACCESS;
+use twinkeep_proto::v1::approval_service_server::SERVICE_NAME as APPROVAL;
 use twinkeep_proto::v1::audit_service_server::SERVICE_NAME as AUDIT;
 use twinkeep_proto::v1::cluster_service_server::SERVICE_NAME as CLUSTER;
 use twinkeep_proto::v1::credential_service_server::SERVICE_NAME as CREDENTIAL;
@@ -56,6 +57,7 @@ const SERVICES: &[(&str, bool)] = &[
     (SECRET, true),
     (DATABASE, true),
     (LOGIN, true),
+    (APPROVAL, true),
     (POLICY, true),
     (CREDENTIAL, true),
     // The node as a whole: where callers are sent.

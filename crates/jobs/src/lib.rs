@@ -64,6 +64,7 @@ const JOBS: &[(&str, JobFn)] = &[
     ("snapshots", |node| node.save_snapshots().boxed()),
     ("continuous-backup", |node| node.ship_log().boxed()),
     ("root-metrics", |node| node.report_root().boxed()),
+    ("approval-metrics", |node| node.report_approvals().boxed()),
     ("expiry-metrics", |node| node.report_expiry().boxed()),
     ("rotation-metrics", |node| node.report_rotation_problems().boxed()),
     ("backup-metrics", |node| node.report_backup_age().boxed()),

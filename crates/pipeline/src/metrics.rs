@@ -70,6 +70,8 @@ pub const ROOT_KEY_AGE_SECONDS: &str = "twinkeep_api_root_key_age_seconds";
 pub const REWRAP_PENDING_RECORDS: &str = "twinkeep_api_rewrap_pending_records";
 /// Whether a new root key waits for confirmations.
 pub const ROOT_CEREMONY_STAGED: &str = "twinkeep_api_root_ceremony_staged";
+/// Requests that wait for approval, or for their requester.
+pub const APPROVAL_PENDING_REQUESTS: &str = "twinkeep_api_approval_pending_requests";
 
 /// Fetches of JWT issuers' keys.
 pub const JWKS_FETCHES_TOTAL: &str = "twinkeep_api_jwks_fetches_total";
@@ -171,6 +173,10 @@ pub fn describe() {
     describe_gauge!(
         REWRAP_PENDING_RECORDS,
         "Records left to re-wrap after a root key rotation, by the leader's count"
+    );
+    describe_gauge!(
+        APPROVAL_PENDING_REQUESTS,
+        "Requests that wait for approval, or for the call to be repeated"
     );
     describe_gauge!(
         ROOT_CEREMONY_STAGED,

@@ -21,6 +21,7 @@ const PUBLIC: &str = "twinkeep.v1";
 const PUBLIC_FILES: &[&str] = &[
     "access",
     "access_point",
+    "approval",
     "audit",
     "cluster",
     "common",

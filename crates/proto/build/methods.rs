@@ -29,6 +29,21 @@ pub struct Method {
     pub is_write: bool,
     /// Whether it is served while the node's disk may be an old copy.
     pub allows_unconfirmed_disk: bool,
+    /// How approval rules treat it.
+    pub approval: ApprovalMode,
+}
+
+/// How approval rules treat a call. The options in the proto files give the reasons.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ApprovalMode {
+    /// It is a read, or has `approval_exempt`.
+    Exempt,
+    /// It has `approval_exempt_if`.
+    ExemptIf,
+    /// It has `approval_narrow`.
+    Narrow,
+    /// It is any other write.
+    Gated,
 }
 "#;
 
@@ -50,6 +65,7 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
         let returns_secret = with_secrets.contains(&method.output());
         let is_write =
             declared(pool, method, "retry").is_ok_and(|retry| retry != "Read" && retry != "Crypto");
+        let approval = if is_write { approval_mode(pool, method)? } else { "Exempt" };
         let allows_unconfirmed_disk =
             method.options().get_extension(&unconfirmed_disk).as_bool() == Some(true);
         write!(
@@ -66,6 +82,7 @@ pub const {constant}: Method = Method {{
     returns_secret: {returns_secret},
     is_write: {is_write},
     allows_unconfirmed_disk: {allows_unconfirmed_disk},
+    approval: ApprovalMode::{approval},
 }};
 "
         )
@@ -75,6 +92,22 @@ pub const {constant}: Method = Method {{
     write!(out, "\n/// All calls of the package.\npub const ALL: &[Method] = &[\n{all}];\n")
         .expect("a string grows");
     Ok(out)
+}
+
+/// Returns a write's `ApprovalMode`. An option counts only if it gives a reason.
+fn approval_mode(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<&'static str, String> {
+    let options = method.options();
+    for (name, mode) in [
+        ("approval_narrow", "Narrow"),
+        ("approval_exempt_if", "ExemptIf"),
+        ("approval_exempt", "Exempt"),
+    ] {
+        let reason = options.get_extension(&crate::option(pool, name)?);
+        if reason.as_str().is_some_and(|reason| !reason.is_empty()) {
+            return Ok(mode);
+        }
+    }
+    Ok("Gated")
 }
 
 /// Returns the value of a method's enum option as a Rust variant: `CreateKey` for `PERMISSION_CREATE_KEY`.

@@ -127,7 +127,7 @@ pub(crate) fn placed(node: u64, zone: &str) -> NodeRecord {
 
 /// A proposal of the administrator. With a token it is applied once, however often it is sent.
 pub(crate) fn proposal(command: Command, token: Option<Token>) -> Proposal {
-    Proposal { actor: Some("admin".parse().expect("a name")), token, command }
+    Proposal { actor: Some("admin".parse().expect("a name")), token, command, guard: None }
 }
 
 /// A batch that a node signs.

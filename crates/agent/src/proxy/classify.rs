@@ -196,6 +196,7 @@ pub(super) static RPCS: LazyLock<Table> = LazyLock::new(|| {
     twinkeep_proto::data_key_service_rpcs!(add { table });
     twinkeep_proto::database_service_rpcs!(add { table });
     twinkeep_proto::login_service_rpcs!(add { table });
+    twinkeep_proto::approval_service_rpcs!(add { table });
     twinkeep_proto::external_service_rpcs!(add { table });
     twinkeep_proto::hsm_service_rpcs!(add { table });
     twinkeep_proto::instance_service_rpcs!(add { table });

@@ -74,6 +74,8 @@ impl Handle<op::PutDatabaseConnection> for Connections {
                 if call.sees(Resource::Cluster) {
                     self.check_unshared(&put).await?;
                 }
+                // The test sends the administrator's password to the address.
+                self.changes.require_approval(call, Some(&command()?)).await?;
                 Box::pin(self.test(call, &put)).await?;
                 // A copy of this request may have been applied during the test.
                 self.changes.propose_on_latest(call, token, &command).await?

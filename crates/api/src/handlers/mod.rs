@@ -4,6 +4,7 @@ mod access;
 mod access_keys;
 mod access_points;
 mod accounts;
+mod approvals;
 mod audit;
 mod backup_chain;
 mod bucket;

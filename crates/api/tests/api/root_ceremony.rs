@@ -238,7 +238,10 @@ async fn invalid_requests_and_older_clusters_change_nothing() {
             .contains("confirmations")
     );
 
+    assert_eq!(node.control.applied(), applied);
+
     change_cluster(&node, |cluster| cluster.version = ClusterVersion::SCALING);
+    let applied = node.control.applied();
     let switch = json!({"commandKey": base64([1; 32])});
     for (rpc, body) in [("StageRoot", request), ("SwitchRoot", switch), ("CancelRoot", json!({}))] {
         assert_eq!(node.reason("admin", rpc, body).await, "CLUSTER_VERSION_TOO_LOW", "{rpc}");

@@ -164,6 +164,13 @@ impl Permission {
             Self::ListLoginRoles | Self::ListSecretIds => {
                 (Administer, &[Admin, Auditor], ClusterVersion::LOGINS)
             }
+            Self::PutApprovalRule | Self::DeleteApprovalRule => {
+                (Administer, &[Admin], ClusterVersion::APPROVALS)
+            }
+            Self::ListApprovalRules => (Administer, &[Admin, Auditor], ClusterVersion::APPROVALS),
+            Self::ListApprovals | Self::ApproveChange | Self::RejectChange => {
+                (Basic, Role::ALL, ClusterVersion::APPROVALS)
+            }
             Self::SetDefaultInstances => (Administer, &[Admin], ClusterVersion::TENANTS),
             Self::AssignHsm => (Administer, &[Admin], ClusterVersion::TENANTS),
             Self::ConnectHsm => (Administer, &[Admin], UNGATED),
@@ -271,6 +278,9 @@ impl Permission {
         matches!(
             self,
             Self::GetCallerIdentity
+                | Self::ListApprovals
+                | Self::ApproveChange
+                | Self::RejectChange
                 | Self::Login
                 | Self::CreateChildToken
                 | Self::RenewOwnToken

@@ -77,6 +77,7 @@ impl Apply<'_> {
             self.sweep_credentials(now, has_stepped)?;
         }
         self.continue_rewind(now)?;
+        self.sweep_requests()?;
         Ok(Applied::Cluster)
     }
 
@@ -93,6 +94,7 @@ impl Apply<'_> {
         }
         self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
         self.start_rewind(unix_ms, cluster)?;
+        self.void_requests()?;
         // Revocations are reported as pending until the grace period after each removal has passed.
         for node in NodeRecord::all(self.state)? {
             if node.removed_ms.is_some_and(|removed_ms| removed_ms > unix_ms) {

@@ -10,6 +10,7 @@ mod access_keys;
 mod access_point_rows;
 mod access_points;
 mod aliases;
+mod approvals;
 mod audit;
 mod backup;
 mod ca;
@@ -189,7 +190,7 @@ impl Apply<'_> {
     }
 
     fn outcome(&mut self, proposal: Proposal) -> Result<Outcome, Fault> {
-        match self.command(proposal) {
+        match self.guarded(proposal) {
             Ok(applied) => Ok(Outcome::Applied(applied)),
             Err(Stop::Refused(refusal)) => Ok(Outcome::Refused(refusal)),
             Err(Stop::Fault(fault)) => Err(fault),
@@ -295,6 +296,7 @@ impl Apply<'_> {
             (Command::RestoreRecorded { begins }, Some(cluster)) => {
                 self.restore_recorded(begins, &cluster)
             }
+            (Command::Approval(change), Some(cluster)) => self.change_approvals(*change, &cluster),
             (Command::Ca(change), Some(cluster)) => self.change_cas(*change, cluster),
             (Command::Root(change), Some(cluster)) => self.change_root(*change, cluster),
             (Command::Audit(change), Some(cluster)) => self.audit(*change, actor, &cluster),

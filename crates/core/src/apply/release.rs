@@ -72,6 +72,7 @@ impl Apply<'_> {
         self.state
             .delete(crate::record::SealedRecord::TABLE, &super::hsm::credential_row(instance.id));
         self.disable_delivery(instance.id, None)?;
+        self.delete_approval_rule(instance.id)?;
         self.state.delete(ScopeSettings::TABLE, &ScopeSettings::row(&instance.id));
         JournalEntry::clear(self.state, instance.id)?;
         KeyCount { instance: instance.id, keys: 0 }.store(self.state);

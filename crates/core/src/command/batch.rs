@@ -14,6 +14,7 @@
 //! | the batch, exactly as proposed | m |
 
 use super::Command;
+use crate::approvals::Guard;
 use crate::cbor::decode_exact;
 use crate::clock::UnixMs;
 use crate::id::{ClusterId, Epoch, Incarnation, NodeId};
@@ -138,13 +139,17 @@ pub struct Proposal {
     /// What to change.
     #[n(2)]
     pub command: Command,
+    /// Makes the command depend on the approval rules. Needs cluster version 25.
+    #[n(3)]
+    pub guard: Option<Guard>,
 }
 
 impl Proposal {
-    /// Returns the cluster version that the command and its token need.
+    /// Returns the cluster version that the command, its token and its guard need.
     #[must_use]
     pub fn min_version(&self) -> ClusterVersion {
         let command = self.command.min_version();
+        let command = self.guard.map_or(command, |_| command.max(ClusterVersion::APPROVALS));
         self.token.as_ref().map_or(command, |token| command.max(token.operation.min_version()))
     }
 }

@@ -15,6 +15,7 @@ use crate::access::Grant;
 use crate::access_key::AccessKeyChange;
 use crate::access_point::AccessPointChange;
 use crate::admission::Approval;
+use crate::approvals::ApprovalChange;
 use crate::audit::AuditChange;
 use crate::backup::{BackupChange, BackupEdit, LogReport};
 use crate::ca::CaChange;
@@ -242,6 +243,9 @@ pub enum Command {
     /// A change to login roles, secret ids or short-lived tokens.
     #[n(56)]
     Login(#[n(0)] Box<LoginChange>),
+    /// A change to approval rules or pending requests.
+    #[n(70)]
+    Approval(#[n(0)] Box<ApprovalChange>),
     /// A change to access points, their policies, network rules or client keys.
     #[n(27)]
     AccessPoint(#[n(0)] Box<AccessPointChange>),
@@ -367,6 +371,7 @@ impl Command {
             Self::Login(change) => change.min_version(),
             Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
             Self::MoveNodes { .. } => V::ADDRESSES,
+            Self::Approval(_) => V::APPROVALS,
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
             Self::SetRateLimits { .. } => V::SCALING,
@@ -449,6 +454,7 @@ impl Command {
             Self::Credential(change) => change.summary(),
             Self::Login(change) => change.summary(),
             Self::AccessPoint(change) => change.summary(),
+            Self::Approval(change) => change.summary(),
         }
     }
 }
@@ -467,6 +473,7 @@ macro_rules! from_change {
 from_change! {
     AccessKey(AccessKeyChange),
     AccessPoint(AccessPointChange),
+    Approval(ApprovalChange),
     Audit(AuditChange),
     Backup(BackupChange),
     Binding(BindingChange),

@@ -74,6 +74,7 @@ impl Command {
             | Self::SetTimingProfile { .. }
             | Self::RenameNode { .. }
             | Self::Binding(_)
+            | Self::Approval(_)
             | Self::LogShipped(_)
             | Self::RestoreRecorded { .. }
             | Self::SetRateLimits { .. } => Vec::new(),

@@ -56,6 +56,7 @@ impl StoredOutcome {
             | Applied::Admission(_)
             | Applied::Nodes(_)
             | Applied::Reserved(_)
+            | Applied::Approval(_)
             | Applied::AccessKey(_)
             | Applied::Credentials(_) => return Self::Applied(applied),
         }

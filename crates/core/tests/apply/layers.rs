@@ -35,6 +35,7 @@ fn imports_point_to_lower_layers() {
         "access_point",
         "address",
         "admission",
+        "approvals",
         "audit",
         "backup",
         "ca",

@@ -138,6 +138,7 @@ impl Node {
             actor: Some(caller("admin")),
             token: None,
             command,
+            guard: None,
         });
         self.sign(signer, key, commands.collect())
     }
@@ -486,6 +487,7 @@ fn repeated_token_returns_the_first_outcome_and_a_reused_one_is_refused() {
             actor: Some(caller("admin")),
             token: Some(token(digest)),
             command: create_key(id),
+            guard: None,
         };
         node.sign(1, &node.key, vec![proposal])
     };
@@ -522,6 +524,7 @@ fn late_repetition_does_not_undo_what_was_done_since() {
             actor: Some(caller("admin")),
             token: Some(token),
             command: move_key(KeyEvent::Enable, expected),
+            guard: None,
         };
         node.sign(1, &node.key, vec![proposal])
     };

@@ -79,6 +79,7 @@ impl Code {
             (R::InvalidPageToken, _) | (R::InvalidField, "ListKeys" | "ListAliases") => {
                 Self::MARKER
             }
+            (R::ApprovalRequired, _) => Self::DENIED,
             (R::IncorrectKeyMaterial, _) => Self::MATERIAL,
             (R::ImportFailed, _) => Self::IMPORT_TOKEN,
             (R::InstanceNotEnabled | R::InstanceExpired | R::InstanceReleased, _) => Self::DENIED,

@@ -17,7 +17,7 @@
 mod action;
 mod retry;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,8 +29,9 @@ use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::{
-    EncryptMode, Failure, FrontEnd, Peer, Principal, RequestAudit, RequestContext,
+    EncryptMode, Failure, FrontEnd, Peer, Plan, Principal, RequestAudit, RequestContext,
 };
+use twinkeep_proto::v1::Tag;
 use twinkeep_proto::v1::method::{self, Method};
 use zeroize::Zeroizing;
 
@@ -102,6 +103,7 @@ pub(crate) struct LocalClient<'a> {
     tries_earlier_versions: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
+    plan: OnceLock<Arc<Plan>>,
 }
 
 impl<'a> LocalClient<'a> {
@@ -116,6 +118,7 @@ impl<'a> LocalClient<'a> {
             tries_earlier_versions: false,
             report: None,
             request_audit: None,
+            plan: OnceLock::new(),
         }
     }
 
@@ -151,6 +154,18 @@ impl<'a> LocalClient<'a> {
     ) -> Self {
         self.details.extend(details);
         self
+    }
+
+    /// Declares the changes that follow the next write, so that one approval covers them all. Settings
+    /// without a value are left out.
+    pub(crate) fn plan(&self, tags: &[Tag], settings: &[(&str, Option<String>)]) {
+        let tags = tags.iter().map(|tag| (format!("tag[{:?}]", tag.key), tag.value.clone()));
+        let settings =
+            settings.iter().filter_map(|(name, value)| Some(((*name).to_owned(), value.clone()?)));
+        let fields: Vec<_> = tags.chain(settings).collect();
+        if !fields.is_empty() {
+            self.plan.get_or_init(|| Arc::new(Plan::new(fields)));
+        }
     }
 
     pub(crate) fn operations(&self) -> &'a Operations {
@@ -225,5 +240,6 @@ impl<'a> LocalClient<'a> {
             .with_encrypt_mode(self.encrypt_mode)
             .with_earlier_versions(self.tries_earlier_versions)
             .with_request_audit(self.request_audit)
+            .with_plan(self.plan.into_inner())
     }
 }

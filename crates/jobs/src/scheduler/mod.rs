@@ -4,6 +4,7 @@
 //! Each command names the key's revision, and `apply` checks again that a destruction is due. Work
 //! therefore happens once, whichever nodes believe that they lead.
 
+mod approvals;
 mod expiry;
 mod instances;
 mod log_backup;

@@ -178,7 +178,7 @@ impl Scheduler {
     async fn propose_root(&self, epoch: Epoch, change: RootChange) -> Result<(), CallError> {
         let (control, deadline) =
             (&self.ports.control, std::time::Instant::now() + DEADLINE_DEFAULT);
-        let proposal = Proposal { actor: None, token: None, command: change.into() };
+        let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
         let committed = control.propose_in(epoch, proposal, deadline).await?;
         control.wait_applied(committed.reached.index, deadline).await?;
         match committed.outcome {

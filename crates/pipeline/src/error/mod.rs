@@ -14,7 +14,7 @@ use twinkeep_audit::{AppendError, Outage, TailError};
 use twinkeep_core::access::{Permission, Role};
 use twinkeep_core::external::ExternalRefusal;
 use twinkeep_core::hsm::HsmRefusal;
-use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId};
+use twinkeep_core::id::{ApprovalId, InstanceId, KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::instance::InstanceRefusal;
 use twinkeep_core::key::{KeyState, KeyUsage};
 use twinkeep_core::lifecycle::{AliasName, LifecycleRefusal};
@@ -63,6 +63,17 @@ pub enum CallError {
     /// The change would remove the caller's own ability to manage access.
     #[error("this would lock you out: {0}")]
     OwnLockout(&'static str),
+    /// An approval rule gates the call, and its request lacks signatures.
+    #[error(
+        "this change needs approval; have the approvers run `twinkeep approval approve {id}`, then \
+         repeat the identical call before {expires}"
+    )]
+    ApprovalRequired {
+        /// The pending request.
+        id: ApprovalId,
+        /// When it expires.
+        expires: String,
+    },
     /// The step does not suit the phase of the CA rotation.
     #[error("{0}")]
     CaPhase(&'static str),

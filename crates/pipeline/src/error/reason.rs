@@ -5,6 +5,7 @@
 
 use tonic::Code;
 use twinkeep_core::access_point::AccessPointRefusal;
+use twinkeep_core::approvals::ApprovalRefusal;
 use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::external::ExternalRefusal;
 use twinkeep_core::hsm::HsmRefusal;
@@ -94,6 +95,7 @@ pub const fn code_of(reason: R) -> Code {
         | R::DatabaseRejected
         | R::RotationState
         | R::RotationFailed
+        | R::ApprovalRequired
         | R::CaRotationState
         | R::CeremonyState
         | R::OldCertificatesInUse
@@ -173,6 +175,7 @@ impl Coded for CallError {
             Self::NotRotatable { .. } => R::KeyNotRotatable,
             Self::KeyExposed(_) => R::KeyExposed,
             Self::OwnAdmin | Self::OwnLockout(_) => R::LastAdmin,
+            Self::ApprovalRequired { .. } => R::ApprovalRequired,
             Self::CaPhase(_) => R::CaRotationState,
             Self::OldCertificatesInUse(_) => R::OldCertificatesInUse,
             Self::ClocksDisagree { .. } | Self::UnsuitableTiming(_) => R::ClusterState,
@@ -217,6 +220,18 @@ impl Coded for AccessPointRefusal {
             Self::Missing(..) => R::NotFound,
             Self::Exists(..) | Self::OwnPolicy(..) => R::AlreadyExists,
             Self::PolicyInUse(..) | Self::RuleInUse(..) | Self::Managed(..) => R::InUse,
+        }
+    }
+}
+
+impl Coded for ApprovalRefusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::Outdated => R::ConcurrentChange,
+            Self::NoRule | Self::NoRequest(_) => R::NotFound,
+            Self::OwnRequest(_) | Self::NotApprover(_) | Self::WrongSignature(_) => {
+                R::InvalidApproval
+            }
         }
     }
 }
@@ -294,6 +309,7 @@ impl Coded for Refusal {
             Self::Credential(
                 CredentialRefusal::LoginNameTaken | CredentialRefusal::SecretIdExists,
             ) => R::AlreadyExists,
+            Self::Approval(refusal) => refusal.reason(),
             Self::AccessPoint(refusal) => refusal.reason(),
             Self::Secret(refusal) => refusal.reason(),
             Self::Rotation(refusal) => refusal.reason(),

@@ -172,7 +172,13 @@ impl Caller {
         source: Option<IpAddr>,
     ) -> Option<Matched<'_>> {
         if permission.class().has_resource()
-            || matches!(permission, Permission::GetCallerIdentity | Permission::RevokeOwnToken)
+            || matches!(
+                permission,
+                Permission::GetCallerIdentity
+                    | Permission::RevokeOwnToken
+                    | Permission::ListApprovals
+                    | Permission::ApproveChange
+            )
         {
             return None;
         }

@@ -21,6 +21,7 @@ use twinkeep_proto::v1::method::Method;
 use super::attempt::Actor;
 use super::context::{EncryptMode, RequestContext};
 use super::holder::Holder;
+use super::plan::Plan;
 use super::principal::Peer;
 use super::refusals::{Refusals, is_countable};
 use super::request_audit::RequestAudit;
@@ -55,6 +56,8 @@ pub struct PendingRecord {
     /// See [`RequestContext::with_earlier_versions`].
     pub tries_earlier_versions: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
+    /// The other changes of the front end's action.
+    pub(super) plan: Option<Arc<Plan>>,
     pub(super) shedding: Shedding,
     inner: Mutex<Inner>,
 }
@@ -131,6 +134,7 @@ impl PendingRecord {
             may_shed,
             tries_earlier_versions,
             request_audit,
+            plan,
         } = context;
         request_audit.iter().for_each(|request| request.settle());
         meter.began();
@@ -145,6 +149,7 @@ impl PendingRecord {
             encrypt_mode,
             tries_earlier_versions,
             request_audit,
+            plan,
             shedding: Shedding::new(method, may_shed),
             class,
             client_trace: trace,
@@ -174,6 +179,7 @@ impl PendingRecord {
             encrypt_mode: self.encrypt_mode,
             tries_earlier_versions: self.tries_earlier_versions,
             request_audit: None,
+            plan: None,
             shedding: self.shedding,
             clock: Arc::clone(&self.clock),
             meter: self.meter.clone(),

@@ -17,6 +17,7 @@ use twinkeep_core::secret::Secret;
 use twinkeep_envelope::{Context, Randomness};
 use twinkeep_proto::v1::method::ENCRYPT;
 
+use super::approval::Gating;
 use super::audit::PendingRecord;
 use super::authenticate::{Authenticated, Proof};
 use super::batch::BatchState;
@@ -45,6 +46,8 @@ pub struct AdmittedCall {
     pub(super) managed_keys: Mutex<Vec<KeyId>>,
     /// The access that the call has used. A change of the caller's other access does not affect it.
     pub(super) used_access: Mutex<Vec<(Permission, Resource)>>,
+    /// `None` for calls that no approval rule gates.
+    pub(super) gating: Mutex<Option<Box<Gating>>>,
     /// The secret whose key the call uses.
     pub(super) read_secret: Mutex<Option<Cached<Secret>>>,
     /// `None` for calls that are not counted: streams, and calls that repair a node.
@@ -89,6 +92,7 @@ impl AdmittedCall {
             authenticated: self.authenticated.clone(),
             managed_keys: Mutex::default(),
             used_access: Mutex::default(),
+            gating: Mutex::default(),
             read_secret: Mutex::default(),
             caller: self.caller.clone(),
             // The batch has one, for all of its items.
@@ -269,6 +273,7 @@ impl AdmittedCall {
             None => {
                 self.audit_record.set_authorized(true);
                 self.used_access.lock().push((request.permission, request.subject.resource()));
+                self.note_reached(request.subject.resource());
                 Ok(())
             }
         }

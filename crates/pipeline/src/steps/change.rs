@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use twinkeep_core::access::Permission;
+use twinkeep_core::approvals::ApprovalRefusal;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::id::Epoch;
 use twinkeep_core::idempotency::TokenRecord;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
@@ -18,6 +20,7 @@ use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;
 use crate::ports::{ControlPlane, Freshness, KeyCustody, Ports, Reached};
 use crate::steps::AdmittedCall;
+use crate::steps::approval::Verdict;
 use crate::steps::bearer::sha256;
 use crate::steps::message::Tokened;
 
@@ -50,6 +53,8 @@ const INDEXED: &[Permission] = &[
     Permission::UpdateAlias,
     Permission::DeleteAlias,
     Permission::UpdateSecret,
+    Permission::PutApprovalRule,
+    Permission::DeleteApprovalRule,
 ];
 
 /// Proposes changes of the replicated state.
@@ -150,8 +155,8 @@ impl Changes {
         if call.roles_unchanged()? { call.reauthorize() } else { Err(CallError::ConcurrentChange) }
     }
 
-    /// Checks that the caller is still authorized, proposes a change on its behalf, and waits for
-    /// the outcome.
+    /// Checks that the caller is still authorized and that no approval is missing, proposes a change
+    /// on its behalf, and waits for the outcome.
     pub async fn propose(
         &self,
         call: &AdmittedCall,
@@ -168,16 +173,39 @@ impl Changes {
         if is_indexed && let Some(earlier) = Box::pin(self.earlier(call, token.as_ref())).await? {
             return Ok(earlier);
         }
-        let proposal = Proposal { actor: Some(call.caller().clone()), token, command };
-        let committed = self.control.propose_in(epoch, proposal, call.deadline()).await?;
-        if is_indexed && matches!(committed.outcome, Outcome::Applied(_)) {
-            let index = committed.reached.index;
-            call.audit_record().annotate(|fields| fields.detail("state-index", index));
+        let guard = match Box::pin(self.verdict(call, token.as_ref(), &command)).await? {
+            Verdict::Pass(guard) => guard,
+            Verdict::Repeat(earlier) => return Ok(*earlier),
+        };
+        let proposal = Proposal { actor: Some(call.caller().clone()), token, command, guard };
+        let done = self.submit(call, epoch, proposal).await?;
+        if let Done::Applied(_, reached) = &done {
+            if is_indexed {
+                call.audit_record().annotate(|fields| fields.detail("state-index", reached.index));
+            }
+            if guard.is_some_and(|guard| guard.spends.is_some()) {
+                call.note_spent();
+            }
         }
-        Ok(match committed.outcome {
-            Outcome::Applied(applied) => Done::Applied(applied, committed.reached),
-            Outcome::Refused(refusal) => Done::Refused(refusal, committed.reached),
-        })
+        Ok(done)
+    }
+
+    /// Sends a proposal to the leader. If its guard is outdated, the gate runs the handler again.
+    pub(super) async fn submit(
+        &self,
+        call: &AdmittedCall,
+        epoch: Epoch,
+        proposal: Proposal,
+    ) -> Result<Done, CallError> {
+        let committed = self.control.propose_in(epoch, proposal, call.deadline()).await?;
+        match committed.outcome {
+            Outcome::Applied(applied) => Ok(Done::Applied(applied, committed.reached)),
+            Outcome::Refused(Refusal::Approval(ApprovalRefusal::Outdated)) => {
+                self.caught_up(call, committed.reached).await?;
+                Err(CallError::ConcurrentChange)
+            }
+            Outcome::Refused(refusal) => Ok(Done::Refused(refusal, committed.reached)),
+        }
     }
 
     /// Runs a change once for its token: [`Self::replay`], then [`Self::propose_with_retries`].

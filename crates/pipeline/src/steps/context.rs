@@ -7,6 +7,7 @@ use twinkeep_audit::Text;
 use twinkeep_audit::call::Surface;
 
 use super::deadline;
+use super::plan::Plan;
 use super::principal::Peer;
 use super::request_audit::RequestAudit;
 use crate::limits::TRACE_BYTES_MAX;
@@ -59,6 +60,7 @@ pub struct RequestContext {
     pub(super) may_shed: bool,
     pub(super) tries_earlier_versions: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
+    pub(super) plan: Option<Arc<Plan>>,
 }
 
 impl RequestContext {
@@ -81,6 +83,7 @@ impl RequestContext {
             may_shed: false,
             tries_earlier_versions: false,
             request_audit: None,
+            plan: None,
         }
     }
 
@@ -106,6 +109,12 @@ impl RequestContext {
     #[must_use]
     pub fn with_request_audit(self, request_audit: Option<Arc<RequestAudit>>) -> Self {
         Self { request_audit, ..self }
+    }
+
+    /// Names the changes that the same action makes besides this call.
+    #[must_use]
+    pub fn with_plan(self, plan: Option<Arc<Plan>>) -> Self {
+        Self { plan, ..self }
     }
 
     /// Says whether the caller allows the node to shed the call.

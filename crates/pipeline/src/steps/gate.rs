@@ -14,7 +14,7 @@ use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::name::CallerName;
-use twinkeep_proto::v1::method::Method;
+use twinkeep_proto::v1::method::{ApprovalMode, Method};
 use twinkeep_proto::v1::{ErrorReason, ItemError, LoginRequest};
 
 use super::audit::PendingRecord;
@@ -349,6 +349,7 @@ impl Gate {
             caller,
             managed_keys: Mutex::default(),
             used_access: Mutex::default(),
+            gating: Mutex::default(),
             read_secret: Mutex::default(),
             _permit: permit,
             caches: Arc::clone(&self.caches),
@@ -468,6 +469,9 @@ impl Gate {
     {
         let mut attempt = 1;
         loop {
+            if call.operation.method.approval != ApprovalMode::Exempt {
+                Box::pin(call.read_approval_rules(message)).await?;
+            }
             let result = handler.handle(call, message).await;
             match call.recheck(result) {
                 Err(CallError::ConcurrentChange) if attempt < RECHECK_ATTEMPTS_MAX => {

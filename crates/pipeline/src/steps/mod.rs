@@ -7,6 +7,7 @@
 //! its request.
 
 mod admission;
+mod approval;
 mod attempt;
 mod audit;
 mod authenticate;
@@ -27,6 +28,7 @@ mod names;
 pub mod operation;
 mod paging;
 mod permits;
+mod plan;
 mod principal;
 pub mod propagation;
 mod rate_limit;
@@ -53,6 +55,7 @@ pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
 pub use login::INVALID_SECRET_ID;
 pub use names::{has_access_to, home_instance, namespace_candidates};
 pub use permits::CallerPermits;
+pub use plan::Plan;
 pub use refusals::WINDOW as REFUSAL_WINDOW;
 pub use request_audit::{Credentials, RequestAudit, RequestNotes, UNKNOWN_OPERATION};
 pub use session::{CallOptions, Session};

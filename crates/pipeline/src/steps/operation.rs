@@ -169,6 +169,7 @@ twinkeep_proto::database_service_rpcs!(service {});
 twinkeep_proto::policy_service_rpcs!(service {});
 twinkeep_proto::credential_service_rpcs!(service {});
 twinkeep_proto::login_service_rpcs!(service {});
+twinkeep_proto::approval_service_rpcs!(service {});
 twinkeep_proto::access_point_service_rpcs!(service {});
 
 /// `CryptoStream`: the opening. Each call on the stream is an operation of its own.

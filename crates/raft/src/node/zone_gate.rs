@@ -343,7 +343,7 @@ impl Shared {
     /// Proposes an internal command, and returns whether it was applied. Pauses briefly after a
     /// failure, so that the caller can retry at once.
     pub(super) async fn propose_internal(&self, command: Command) -> bool {
-        let proposal = Proposal { actor: None, token: None, command };
+        let proposal = Proposal { actor: None, token: None, command, guard: None };
         let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.replicated_ms());
         let batch = Batch { not_after_ms, commands: vec![proposal] };
         let Some(signed) = sign_batch(self.me, &*self.signer, &batch) else {

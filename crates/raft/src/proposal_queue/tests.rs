@@ -60,7 +60,7 @@ impl Proposer for Arc<Leader> {
 }
 
 fn clock_command(unix_ms: u64) -> Proposal {
-    Proposal { actor: None, token: None, command: Command::Clock { unix_ms } }
+    Proposal { actor: None, token: None, command: Command::Clock { unix_ms }, guard: None }
 }
 
 fn queue(leader: &Arc<Leader>) -> (ProposalQueue, Arc<TestSigner>) {

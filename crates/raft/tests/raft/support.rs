@@ -141,7 +141,7 @@ fn signed_for(
     let actor = caller.map(|caller| caller.parse().unwrap());
     let commands = commands
         .into_iter()
-        .map(|command| Proposal { actor: actor.clone(), token: None, command })
+        .map(|command| Proposal { actor: actor.clone(), token: None, command, guard: None })
         .collect();
     let batch = Batch { not_after_ms: u64::MAX, commands }.to_bytes();
     let signature = sign_with(key, id(node), Purpose::Command, &batch);

@@ -439,7 +439,7 @@ async fn propose(
     let command = Command::Genesis(Box::new(genesis));
     let batch = Batch {
         not_after_ms: now_ms.saturating_add(Batch::TTL_MS),
-        commands: vec![Proposal { actor: None, token: None, command }],
+        commands: vec![Proposal { actor: None, token: None, command, guard: None }],
     };
     let signed = keyring.sign_batch(me.incarnation, me.node, &batch);
     let deadline = Instant::now() + GENESIS_MAX;

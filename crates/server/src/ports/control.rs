@@ -55,7 +55,7 @@ impl Control {
         command: Command,
         deadline: Instant,
     ) -> Result<(Applied, Reached), ClusterError> {
-        let proposal = Proposal { actor: Some(actor.clone()), token: None, command };
+        let proposal = Proposal { actor: Some(actor.clone()), token: None, command, guard: None };
         let committed = self.propose_in(epoch, proposal, deadline).await?;
         match committed.outcome {
             Outcome::Applied(applied) => Ok((applied, committed.reached)),

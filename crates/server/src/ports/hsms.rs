@@ -203,7 +203,7 @@ impl NodeHsms {
             event: InstanceEvent::Disconnect,
             reason,
         };
-        let proposal = Proposal { actor: None, token: None, command: change.into() };
+        let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
         if self.control.propose(proposal, Instant::now() + REPORT_TIMEOUT).await.is_ok() {
             tracing::error!(instance = %instance.id, %response, "the HSM refused the credential; see `twinkeep instance hsm status`");
         }

@@ -34,6 +34,8 @@ impl Handle<op::AcknowledgeLostNode> for AuditLog {
         self.changes.still_allowed(call).await?;
         let cluster = self.changes.cluster_from(ClusterVersion::CONTINUOUS_BACKUP)?;
         self.check_lost(node, &request.restore_id)?;
+        self.changes.require_approval(call, None).await?;
+        self.changes.spend_approval(call).await?;
 
         let lost = LostNode {
             scope: if scope == InstanceId::CLUSTER {

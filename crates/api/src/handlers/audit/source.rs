@@ -143,6 +143,7 @@ impl Cluster for Source {
                 actor: None,
                 token: None,
                 command: AuditChange::Drained(id, self.me).into(),
+                guard: None,
             };
             if let Err(error) = self.control.propose(proposal, Instant::now() + PROPOSAL_MAX).await
             {

@@ -99,9 +99,10 @@ impl Handle<op::RemoveNode> for Cluster {
     ) -> Result<v1::RemoveNodeResponse, CallError> {
         let node = node("node_id", request.node_id)?;
         call.on_cluster()?;
-        self.changes.still_allowed(call).await?;
+        self.changes.require_approval(call, None).await?;
         let committed = self.cluster.remove(call.caller(), node, call.deadline()).await?;
         let reached = self.settled(call, committed).await?;
+        self.changes.discard_approval(call).await;
         let (members, durability) = (self.members()?, convert::durability(reached));
         Ok(v1::RemoveNodeResponse { members, durability, state_index: reached.index })
     }

@@ -26,8 +26,9 @@ impl Handle<op::RaiseClusterVersion> for Cluster {
                 return Err(Invalid::OutOfRange { field, number, range }.into());
             }
         };
-        self.changes.still_allowed(call).await?;
+        self.changes.require_approval(call, None).await?;
         let raised = self.cluster.raise_version(call.caller(), to, call.deadline()).await?;
+        self.changes.discard_approval(call).await;
         let RaisedVersion { from, to, reached } = raised;
         Ok(v1::RaiseClusterVersionResponse {
             from: from.0,

@@ -95,6 +95,10 @@ impl Hardware {
         let access = access::access(&self.ports, instance, request)?;
         self.changes.still_allowed(call).await?;
         self.check_assigned(call, instance.id, &access)?;
+        // One approval allows one attempt, because wrong passwords lock the HSM's user.
+        let connect = transition(instance, InstanceEvent::Connect, None).into();
+        self.changes.require_approval(call, Some(&connect)).await?;
+        self.changes.spend_approval(call).await?;
         let instance = match instance.status {
             // The instance keeps serving with its old password, whether or not the new one works.
             InstanceStatus::Connected => instance.clone(),

@@ -233,6 +233,7 @@ impl Hardware {
                     && reservation.expires_ms > self.ports.clock.unix_ms()
             })
             .ok_or(HsmRefusal::NotReserved(import))?;
+        self.changes.require_approval(call, None).await?;
         // One attempt only, whatever its outcome: a series of failures could reveal the wrapped key
         // (Manger, CRYPTO 2001).
         let (wrapping_key, hsm) = (factory.claim(reservation).await?, Arc::clone(&factory.hsm));

@@ -58,9 +58,10 @@ impl Handle<op::DestroyHsmOrphan> for Hardware {
         let objects =
             orphans(&self.ports, instance.resource(), Call::until(call.deadline())).await?;
         let missing = || CallError::NotFound { what: "orphan", id: id.to_string() };
-        factory
-            .discard(objects.into_iter().find(|object| object.id == id).ok_or_else(missing)?)
-            .await?;
+        let orphan = objects.into_iter().find(|object| object.id == id).ok_or_else(missing)?;
+        self.changes.require_approval(call, None).await?;
+        factory.discard(orphan).await?;
+        self.changes.discard_approval(call).await;
         Ok(v1::DestroyHsmOrphanResponse { state_index: 0 })
     }
 }

@@ -19,6 +19,8 @@ impl Handle<op::SetHsmSeal> for Hardware {
         call.on_cluster()?;
         self.changes.still_allowed(call).await?;
         let cluster = self.changes.cluster_from(ClusterVersion::HARDWARE)?;
+        let planned = HsmChange::SetSeal { seal: None, expected: cluster.revision }.into();
+        self.changes.require_approval(call, Some(&planned)).await?;
         let mut seal = None;
         if !request.remove {
             call.audit_record()

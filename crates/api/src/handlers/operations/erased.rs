@@ -70,6 +70,10 @@ impl RequestMessage for ErasedRequest {
         self.0.message().login()
     }
 
+    fn encoded(&self) -> Option<Vec<u8>> {
+        self.0.message().encoded()
+    }
+
     fn wipe(&mut self) {
         self.0.message_mut().wipe();
     }

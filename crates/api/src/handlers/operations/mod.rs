@@ -21,6 +21,7 @@ pub use self::rpc::{EncodedRpc, EncodedStreamRpc, Rpc};
 use self::rpc::{Outcome, Routed, ServiceRpcs};
 use super::access::Access;
 use super::access_points::AccessPoints;
+use super::approvals::Approvals;
 use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::credentials::Credentials;
@@ -58,6 +59,7 @@ pub struct Operations {
     policies: Policies,
     credentials: Credentials,
     logins: Logins,
+    approvals: Approvals,
 }
 
 /// The lookups that a front end needs to authenticate or route a request. They are not audited.
@@ -82,6 +84,7 @@ impl Operations {
             policies: Policies::new(&ports),
             credentials: Credentials::new(&ports),
             logins: Logins::new(&ports),
+            approvals: Approvals::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
             records_https: AtomicBool::new(false),
             access: Access::new(&ports),
@@ -282,6 +285,7 @@ twinkeep_proto::database_service_rpcs!(route { DATABASE to connections: Connecti
 twinkeep_proto::policy_service_rpcs!(route { POLICY to policies: Policies, start_erased });
 twinkeep_proto::credential_service_rpcs!(route { CREDENTIAL to credentials: Credentials, start_erased });
 twinkeep_proto::login_service_rpcs!(route { LOGIN to logins: Logins, start_erased });
+twinkeep_proto::approval_service_rpcs!(route { APPROVAL to approvals: Approvals, start_erased });
 twinkeep_proto::access_point_service_rpcs!(route { ACCESS_POINT to access_points: AccessPoints, start_erased });
 
 const SERVICES: &[ServiceRpcs] = &[
@@ -300,5 +304,6 @@ const SERVICES: &[ServiceRpcs] = &[
     POLICY,
     CREDENTIAL,
     LOGIN,
+    APPROVAL,
     ACCESS_POINT,
 ];

@@ -167,7 +167,7 @@ impl MemoryControl {
     }
 
     pub(crate) fn apply(&self, actor: Option<&str>, command: Command) -> Committed {
-        self.commit(Proposal { actor: actor.map(caller), token: None, command })
+        self.commit(Proposal { actor: actor.map(caller), token: None, command, guard: None })
     }
 
     /// Writes rows directly, where commands would take too long.

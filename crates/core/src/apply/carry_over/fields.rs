@@ -9,6 +9,7 @@ use super::review::NOT_DELETED;
 use crate::access::{Grant, Scope};
 use crate::access_key::AccessKey;
 use crate::access_point::{AccessPoint, ClientKey, NamedPolicy, NetworkRule};
+use crate::approvals::Rule;
 use crate::audit::{Destination, Disabled, ScopeSettings, Settings as AuditSettings};
 use crate::backup::{Backups, Plan, Schedule};
 use crate::ca::CaRecord;
@@ -48,6 +49,7 @@ compared! {
     SealRecord { kind | kcv: access "key", id: ignored }
     Network { vpcs: access "VPCs", endpoint_services: access, region: other, revision: ignored }
     RateLimitsRecord { limits: access, revision: ignored }
+    Rule { required | approvers: access "approvers", lifetime_s: access "lifetime", scope: ignored }
     Backups { schedule: optional, revision: ignored }
     Schedule { plan: nested, enabled_ms | enabled_index | is_paused | success | failure: ignored }
     Plan {

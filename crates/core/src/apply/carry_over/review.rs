@@ -12,11 +12,12 @@ use super::rows::unknown_rows;
 use super::{Effect, Item};
 use crate::access_key::AccessKey;
 use crate::access_point::{AccessPoint, ClientKey, Definition, NamedPolicy, NetworkRule};
+use crate::approvals::Rule;
 use crate::audit::{Destination, ScopeSettings, Settings};
 use crate::backup::Backups;
 use crate::ca::CaRecord;
 use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
-use crate::id::hex_into;
+use crate::id::{InstanceId, hex_into};
 use crate::key::KeyState::Destroyed;
 use crate::lifecycle::KeyCertificate;
 use crate::login::{LoginRole, SecretId};
@@ -103,6 +104,15 @@ impl Review<'_> {
         self.named("access point", all_definitions::<AccessPoint>)?;
         self.named("access point policy", all_definitions::<NamedPolicy>)?;
         self.named("network rule", all_definitions::<NetworkRule>)?;
+        for change in self.changes::<Rule>(Rule::PREFIX)? {
+            let scope = change.record().scope;
+            let name = if scope == InstanceId::CLUSTER { "cluster" } else { "instance" };
+            let item = Item::new("approval rule", &name).within(scope);
+            match change {
+                Added(_) => self.add(&item, Effect::Access, LOST),
+                _ => self.list(&item, &change, ""),
+            }
+        }
         self.records(LoginRole::PREFIX, role_item)?;
         for change in self.changes::<SecretId>(SecretId::PREFIX)? {
             if change.record().is_valid(crate::clock::now_ms(self.branch.state)?) {

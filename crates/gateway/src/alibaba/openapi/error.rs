@@ -90,6 +90,7 @@ impl Code {
             (R::InstanceNotEnabled | R::InstanceReleased, _) => {
                 Self(403, "Forbidden.KmsServiceNotEnabled")
             }
+            (R::ApprovalRequired, _) => Self(403, "Forbidden.ApprovalRequired"),
             (R::InstanceExpired, _) => Self(403, "Forbidden.InDebtOverdue"),
             (R::Throttled | R::RateLimited, _) => Self(429, "Rejected.Throttling"),
             (R::RequestTooLarge | R::NetworkConflict, _) | (_, Grpc::InvalidArgument) => {

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use twinkeep_core::key::KeySpec;
+use twinkeep_pipeline::Plan;
 use twinkeep_proto::v1;
 
 use super::metadata::{key_metadata, load, refuse_pending_deletion, uuid};
@@ -12,6 +13,7 @@ use crate::aws::params::{NO_KEY_STORES, NO_REGIONS};
 pub(super) async fn create(session: &Session<'_>, params: &Params) -> Reply {
     let (request, tags) = (new_key(params)?, params.tags()?);
     let policy = policies::for_new_key(session, params).await?;
+    session.signer.client.plan(&tags, &[(Plan::POLICY, policy.map(str::to_owned))]);
     let key = session.rpc(request).await?.key.unwrap_or_default();
     let Err(mut error) = complete(session, &key.key_id, tags, policy).await else {
         return Ok(key_metadata(&key));

@@ -163,6 +163,13 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
     min_decryption_version.take_if(|new| *new == 1 && now.min_decryption_version <= 1);
     min_encryption_version.take_if(|new| *new == 0 && now.min_encryption_version == 0);
     let id = || now.key_id.clone();
+    call.client.plan(
+        &[],
+        &[
+            ("rotation_period_days", days.map(|days| days.to_string())),
+            ("deletion_allowed", deletion_allowed.map(|allowed| allowed.to_string())),
+        ],
+    );
     let mut warning = None;
     if min_decryption_version.or(min_encryption_version).is_some() {
         let done = rpc!(
@@ -199,6 +206,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let key = Key::of(call, 0)?;
     let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
     if now.state() != v1::KeyState::PendingDeletion {
+        call.client.plan(&[], &[("delete_alias", Some(key.alias.to_string()))]);
         let scheduled = rpc!(
             key,
             ScheduleKeyDeletionRequest { key_id: now.key_id, pending_window_days: DELETION_DAYS }

@@ -2,6 +2,7 @@
 
 mod access;
 mod access_points;
+mod approvals;
 mod control;
 mod crypto;
 mod details;
@@ -42,6 +43,11 @@ pub trait RequestMessage: Send + Sync + 'static {
 
     /// Wipes secrets that must not stay in memory after the call.
     fn wipe(&mut self) {}
+
+    /// Returns the request as protobuf. Without it, an approval rule fails the call.
+    fn encoded(&self) -> Option<Vec<u8>> {
+        None
+    }
 
     /// Returns the request if it is a login, which carries its own credential.
     fn login(&self) -> Option<&twinkeep_proto::v1::LoginRequest> {
@@ -294,6 +300,10 @@ macro_rules! request {
             fn annotate(&self, $fields: &mut super::AuditFields) {
                 let $message = self;
                 $annotate
+            }
+
+            fn encoded(&self) -> Option<Vec<u8>> {
+                Some(prost::Message::encode_to_vec(self))
             }
 
             $(fn wipe(&mut self) {

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use twinkeep_core::lifecycle::{DELETION_DAYS, ROTATION_DAYS};
+use twinkeep_pipeline::Plan;
 use twinkeep_proto::v1::{self, KeySpec};
 
 use super::key_metadata::{
@@ -76,6 +77,10 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
         );
     }
     check_protection(session, params).await?;
+    let rotation = ("rotation_period_days", (period_days != 0).then(|| period_days.to_string()));
+    session
+        .client
+        .plan(&tags, &[rotation, (Plan::POLICY, params.get("Policy").map(str::to_owned))]);
     let created = rpc!(
         session,
         CreateKeyRequest {

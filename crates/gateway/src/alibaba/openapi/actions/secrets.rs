@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use twinkeep_core::secret::RECOVERY_DAYS;
+use twinkeep_pipeline::Plan;
 use twinkeep_proto::v1;
 
 use super::values::time;
@@ -79,6 +80,7 @@ fn content(params: &Params<'_>) -> Result<v1::CreateSecretRequest, Error> {
 
 pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let v1::CreateSecretRequest { value, binary, custom_metadata, rotation, .. } = content(params)?;
+    session.client.plan(&[], &[(Plan::POLICY, params.get("Policy").map(str::to_owned))]);
     let created = rpc!(
         session,
         CreateSecretRequest {

@@ -109,6 +109,7 @@ pub(super) async fn list_of_key(session: &Session<'_>, params: &Params<'_>) -> R
 
 pub(super) async fn tag_many(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let ((kind, ids), tags) = (resources(params)?, not_empty("Tag", numbered_tags(params)?)?);
+    session.client.plan(&[], &[("resources", Some(format!("{ids:?}")))]);
     for id in not_empty("ResourceId", ids)? {
         kind.tag(session, id, tags.clone()).await?;
     }
@@ -122,6 +123,10 @@ pub(super) async fn untag_many(session: &Session<'_>, params: &Params<'_>) -> Re
     if !params.flag("All")? && named.is_empty() {
         return Err(missing("TagKey or All"));
     }
+    let removed = if named.is_empty() { "all".to_owned() } else { format!("{named:?}") };
+    session
+        .client
+        .plan(&[], &[("resources", Some(format!("{ids:?}"))), ("tag_keys", Some(removed))]);
     for id in not_empty("ResourceId", ids)? {
         // TagKey takes precedence over All, as at Alibaba.
         let tag_keys = match named.is_empty() {

@@ -1,0 +1,93 @@
+//! Commands that change rules and requests, and their refusals.
+
+use super::rule::Rule;
+use super::statement::GatedCall;
+use crate::approval::Approval;
+use crate::id::{ApprovalId, InstanceId};
+use crate::name::CallerName;
+
+/// A node's decision that a command may pass the approval rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Guard {
+    /// The revision of the rules that the node saw.
+    #[n(0)]
+    pub rules: u64,
+    /// The approved request that the command spends; `None` if no rule applies.
+    #[n(1)]
+    pub spends: Option<ApprovalId>,
+}
+
+/// A change to a rule or request. Numbers are stored and signed; they are not reused.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum ApprovalChange {
+    /// Creates or replaces a rule. The proposal's [`Guard`] prevents a replay.
+    #[n(1)]
+    PutRule(#[n(0)] Rule),
+    /// Deletes the rule of a scope.
+    #[n(2)]
+    DeleteRule(#[n(0)] InstanceId),
+    /// Stores a request, unless the same one is pending.
+    #[n(3)]
+    Request {
+        /// The same for identical calls, whatever their targets' revisions. A series has at most
+        /// one request.
+        #[cbor(n(0), with = "minicbor::bytes")]
+        series: [u8; 8],
+        /// The call.
+        #[n(1)]
+        call: GatedCall,
+    },
+    /// Adds a signature to a request.
+    #[n(4)]
+    Approve(#[n(0)] ApprovalId, #[n(1)] Approval),
+    /// Deletes a request.
+    #[n(5)]
+    Reject(#[n(0)] ApprovalId),
+    /// Only carries a [`Guard`], for a call that has no command of its own.
+    #[n(6)]
+    Spend,
+}
+
+impl ApprovalChange {
+    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+        match self {
+            Self::PutRule(rule) => ("set an approval rule", Some(rule.scope.to_string())),
+            Self::DeleteRule(scope) => ("delete an approval rule", Some(scope.to_string())),
+            Self::Request { call, .. } => ("request approval", Some(call.operation.clone())),
+            Self::Approve(id, _) => ("approve a request", Some(id.to_string())),
+            Self::Reject(id) => ("reject a request", Some(id.to_string())),
+            Self::Spend => ("spend an approval", None),
+        }
+    }
+}
+
+/// Why a rule or request was not changed, or a guarded command not applied.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+pub enum ApprovalRefusal {
+    /// The [`Guard`] does not hold.
+    #[error("an approval rule or request changed while the call was in progress; try again")]
+    #[n(1)]
+    Outdated,
+    /// There is no rule to delete.
+    #[error("this scope has no approval rule")]
+    #[n(2)]
+    NoRule,
+    /// The request is not pending.
+    #[error(
+        "approval request {0} is not pending: it may have been used, rejected or replaced, or have expired; see `twinkeep approval list`"
+    )]
+    #[n(3)]
+    NoRequest(#[n(0)] ApprovalId),
+    /// The signer is the requester.
+    #[error("{0} made this request and cannot approve it; ask the other approvers")]
+    #[n(4)]
+    OwnRequest(#[n(0)] CallerName),
+    /// No rule of the request names the signer.
+    #[error("{0} is not an approver of this request; `twinkeep approval show` lists them")]
+    #[n(5)]
+    NotApprover(#[n(0)] CallerName),
+    /// The signature is over something else, or by another key.
+    #[error("the signature is invalid: sign exactly this request with the registered key of {0}")]
+    #[n(6)]
+    WrongSignature(#[n(0)] CallerName),
+}

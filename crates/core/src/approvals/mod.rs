@@ -1,0 +1,15 @@
+//! Approval rules and pending requests (ADR 98). Needs cluster version 25.
+//!
+//! The proposing node decides whether a call needs approval, and says so in a [`Guard`]. `apply`
+//! verifies the signatures, and checks that the node decided by the current rules.
+
+mod change;
+mod request;
+mod rule;
+mod statement;
+
+pub use self::change::{ApprovalChange, ApprovalRefusal, Guard};
+pub use self::request::{Quorums, Request};
+pub use self::rule::{Approver, Rule, RuleIndex};
+pub use self::statement::{GatedCall, Generation, Statement};
+pub use crate::id::ApprovalId;

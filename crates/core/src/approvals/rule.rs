@@ -1,0 +1,126 @@
+//! Who must approve the changes in a scope.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use crate::id::InstanceId;
+use crate::name::CallerName;
+use crate::record::{ClusterRecord, Operator, Record};
+use crate::state::{Fault, Read, Table};
+
+/// A person who can approve changes.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Approver {
+    /// The caller whose requests this key cannot approve.
+    #[n(0)]
+    pub caller: CallerName,
+    /// The Ed25519 public key.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub key: [u8; 32],
+}
+
+/// A rule. Row of the cluster table: `approval-rule/`, the scope.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Rule {
+    /// Its instance, or [`InstanceId::CLUSTER`].
+    #[n(0)]
+    pub scope: InstanceId,
+    /// How many approvers must sign.
+    #[n(1)]
+    pub required: u32,
+    /// The approvers.
+    #[n(2)]
+    pub approvers: Vec<Approver>,
+    /// How long a request can be approved and used.
+    #[n(3)]
+    pub lifetime_s: u32,
+}
+
+impl Rule {
+    /// The start of its row.
+    pub const PREFIX: &'static [u8] = b"approval-rule/";
+    /// Most rules of a cluster. A cluster-wide change needs them all.
+    pub const MAX: usize = 64;
+    /// The lifetime of requests unless a rule sets another.
+    pub const LIFETIME_S_DEFAULT: u32 = 86_400;
+    /// Most approvers of a rule.
+    pub const APPROVERS_MAX: usize = 16;
+    const LIFETIME_S: RangeInclusive<u32> = 60..=604_800;
+
+    /// Returns the field that makes the rule invalid, and the remedy.
+    #[must_use]
+    pub fn problem(&self) -> Option<(&'static str, &'static str)> {
+        let count = self.approvers.len();
+        let names: BTreeSet<_> = self.approvers.iter().map(|one| &one.caller).collect();
+        let keys: BTreeSet<_> = self.approvers.iter().map(|one| one.key).collect();
+        if !(2..=Self::APPROVERS_MAX).contains(&count) {
+            Some(("approvers", "give 2 to 16 approvers"))
+        } else if names.len() < count || keys.len() < count {
+            Some(("approvers", "a name or key appears twice; give each person once"))
+        } else if !(2..=count).contains(&(self.required as usize)) {
+            Some(("required", "give at least 2, and at most the number of approvers"))
+        } else if !Self::LIFETIME_S.contains(&self.lifetime_s) {
+            Some(("lifetime_s", "give 60 to 604800 seconds"))
+        } else {
+            None
+        }
+    }
+
+    /// Returns the operators' quorum in the form of a rule.
+    pub(super) fn of_operators(cluster: &ClusterRecord) -> Self {
+        let approver = |one: &Operator| Approver { caller: one.name.clone(), key: one.signing_key };
+        Self {
+            scope: InstanceId::CLUSTER,
+            required: cluster.approvals_min.into(),
+            approvers: cluster.operators.iter().map(approver).collect(),
+            lifetime_s: Self::LIFETIME_S_DEFAULT,
+        }
+    }
+}
+
+impl Record for Rule {
+    const TABLE: Table = Table::Cluster;
+    type Id = InstanceId;
+
+    fn row(id: &InstanceId) -> Vec<u8> {
+        [Self::PREFIX, id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.scope)
+    }
+}
+
+/// Which scopes have a rule. Row of the cluster table: `approval-rules`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct RuleIndex {
+    /// Counts the changes of all rules; 0 before the first rule.
+    #[n(0)]
+    pub revision: u64,
+    /// The scopes.
+    #[n(1)]
+    pub scopes: BTreeSet<InstanceId>,
+}
+
+impl RuleIndex {
+    /// Reads the index.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn current(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
+        Ok(Self::load(state, &())?.unwrap_or_default())
+    }
+}
+
+impl Record for RuleIndex {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"approval-rules".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}

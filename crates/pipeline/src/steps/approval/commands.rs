@@ -1,0 +1,192 @@
+//! What approval rules need to know about a command. A command that is not named here is gated.
+
+use std::fmt::Display;
+
+use twinkeep_core::access_point::{
+    AccessPoint, AccessPointEdit, Definition, NamedPolicy, NetworkRule,
+};
+use twinkeep_core::audit::AuditChange;
+use twinkeep_core::backup::Backups;
+use twinkeep_core::command::Command;
+use twinkeep_core::credential::CredentialChange;
+use twinkeep_core::external::ExternalChange;
+use twinkeep_core::hsm::HsmChange;
+use twinkeep_core::id::Revision;
+use twinkeep_core::instance::InstanceChange;
+use twinkeep_core::lifecycle::LifecycleChange;
+use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
+use twinkeep_core::policy::{Effect, Policy, PolicyChange};
+use twinkeep_core::record::{Origin, Record as _};
+use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange, SecretEdit};
+use twinkeep_core::state::{Fault, Read};
+
+use crate::steps::bearer::sha256;
+
+/// What a command changes, and the state that it expects there, for people.
+pub(super) type Revised = (String, String);
+
+/// Tells whether a command only creates a key that nobody knows. Some calls do so on the way.
+pub(super) fn generates_key(command: &Command) -> bool {
+    match command {
+        Command::CreateKey(new) => new.setup.as_ref().is_none_or(|setup| setup.history.is_none()),
+        Command::Hsm(change) => matches!(**change, HsmChange::AddKey { origin: Origin::Hsm, .. }),
+        Command::Login(change) => matches!(**change, LoginChange::CreateKey(_)),
+        _ => false,
+    }
+}
+
+/// Tells whether a command only writes a secret's value, or removes Allow statements.
+pub(super) fn is_harmless(state: &dyn Read, command: &Command) -> Result<bool, Fault> {
+    Ok(match command {
+        Command::Secret(change) => matches!(
+            **change,
+            SecretChange::Create(_)
+                | SecretChange::CreateWith(..)
+                | SecretChange::Edit { edit: SecretEdit::Put(..), .. }
+        ),
+        Command::Policy(change) => only_removes_allows(state, change)?,
+        _ => false,
+    })
+}
+
+/// The state is no older than the revision that the command expects. If it is newer, `apply`
+/// refuses the command.
+fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault> {
+    let stored = change.place.stored(state)?.0;
+    let [old, new] = [&stored, &change.policy]
+        .map(|policy| policy.as_ref().map(Policy::statements).unwrap_or_default());
+    Ok(new.iter().all(|one| old.contains(one))
+        && old.iter().all(|one| one.effect == Effect::Allow || new.contains(one)))
+}
+
+/// Tells whether a command uses up a wrapping key. That needs the import's approval, but the command
+/// with the material spends it.
+pub(super) fn is_step_of_import(command: &Command) -> bool {
+    let Command::Lifecycle(change) = command else { return false };
+    matches!(
+        **change,
+        LifecycleChange::ReserveImport { .. }
+            | LifecycleChange::ClaimImport { .. }
+            | LifecycleChange::EndImport { .. }
+    )
+}
+
+/// Tells whether a cluster admin's command can change the instance in which a caller's names or
+/// logins resolve.
+pub(super) const fn may_redirect_callers(command: &Command) -> bool {
+    matches!(command, Command::Binding(_) | Command::Policy(_) | Command::Login(_))
+}
+
+/// Returns the existing record that a command changes. Where the command expects a revision that
+/// routine work also raises, the record's own state counts instead.
+pub(super) fn target(state: &dyn Read, command: &Command) -> Result<Option<Revised>, Fault> {
+    Ok(Some(match command {
+        Command::MoveKey { key, expected, .. }
+        | Command::DescribeKey { key, expected, .. }
+        | Command::RotateKey { key, expected, .. } => revised(key, *expected),
+        Command::Lifecycle(change) => match &**change {
+            LifecycleChange::Edit { key, expected, .. } => revised(key, *expected),
+            _ => return Ok(None),
+        },
+        Command::Hsm(change) => match &**change {
+            HsmChange::Move { instance, expected, .. }
+            | HsmChange::Connected { instance, expected, .. }
+            | HsmChange::Assign { instance, expected, .. } => revised(instance, *expected),
+            HsmChange::AddVersion { reserved, expected, .. } => revised(reserved.key, *expected),
+            HsmChange::SetSeal { expected, .. } => revised("cluster", *expected),
+            _ => return Ok(None),
+        },
+        Command::Instance(change) => match &**change {
+            InstanceChange::Edit { instance, expected, .. } => revised(instance, *expected),
+            _ => return Ok(None),
+        },
+        Command::External(change) => match &**change {
+            ExternalChange::Edit { instance, expected, .. } => revised(instance, *expected),
+            ExternalChange::AddKey(..) => return Ok(None),
+        },
+        Command::Secret(change) => match &**change {
+            SecretChange::Edit { name, expected: (origin, revision), .. } => {
+                revised(format!("secret {name} ({origin})"), *revision)
+            }
+            _ => return Ok(None),
+        },
+        Command::Binding(change) => {
+            revised(format!("access of {}", change.caller), change.expected)
+        }
+        Command::Policy(change) => {
+            let origin = change.origin.map(|origin| format!(" ({origin})")).unwrap_or_default();
+            revised(format!("policy {}{origin}", change.place.target), change.expected)
+        }
+        _ => return setting(state, command),
+    }))
+}
+
+/// As [`target`], for the settings of the cluster and its instances.
+fn setting(state: &dyn Read, command: &Command) -> Result<Option<Revised>, Fault> {
+    Ok(Some(match command {
+        Command::Network { expected, .. } => revised("network", *expected),
+        Command::SetRateLimits { expected, .. } => revised("rate limits", *expected),
+        Command::RenameNode { expected, .. } => revised("node names", *expected),
+        Command::SetTimingProfile { expected, .. } => revised("cluster", *expected),
+        Command::Ca(change) => revised("CAs", change.expected),
+        Command::Backup(_) => fingerprinted(
+            "snapshot schedule",
+            Backups::current(state)?.schedule.map(|one| one.plan),
+        ),
+        Command::Audit(change) => match &**change {
+            AuditChange::Edit { expected, .. } | AuditChange::EditScope { expected, .. } => {
+                revised("audit settings", *expected)
+            }
+            AuditChange::Drained(..) => return Ok(None),
+        },
+        Command::Credential(change) => match &**change {
+            CredentialChange::SetIssuer(_, _, expected) => revised("JWT issuers", *expected),
+            _ => return Ok(None),
+        },
+        Command::Rotation(change) => match &**change {
+            RotationChange::Connection { instance, name, .. } => {
+                let stored = DatabaseConnection::load(state, &(*instance, name.clone()))?;
+                fingerprinted(format!("connection {name}"), stored.map(|one| one.database))
+            }
+            RotationChange::Step { .. } => return Ok(None),
+        },
+        Command::Login(change) => match &**change {
+            LoginChange::PutRole { key, .. }
+            | LoginChange::AddSecret(SecretId { key: (key, _), .. }, _) => {
+                let stored = LoginRole::load(state, key)?;
+                let caller =
+                    stored.as_ref().map(|role| format!(" of caller {}", role.settings.caller));
+                let name = format!("login role {key}{}", caller.unwrap_or_default());
+                fingerprinted(name, stored.map(|role| (role.id, role.settings)))
+            }
+            _ => return Ok(None),
+        },
+        Command::AccessPoint(change) => match &change.edit {
+            AccessPointEdit::AccessPoint(name, _) => definition::<AccessPoint>(state, name)?,
+            AccessPointEdit::Policy(name, _) => definition::<NamedPolicy>(state, name)?,
+            AccessPointEdit::NetworkRule(name, _) => definition::<NetworkRule>(state, name)?,
+            AccessPointEdit::AddClientKey(key) => {
+                definition::<AccessPoint>(state, &key.access_point)?
+            }
+            AccessPointEdit::DeleteClientKey(_) => return Ok(None),
+        },
+        _ => return Ok(None),
+    }))
+}
+
+pub(super) fn revised(name: impl Display, revision: impl Into<Option<Revision>>) -> Revised {
+    let revision: Option<Revision> = revision.into();
+    (name.to_string(), revision.map_or_else(|| "new".to_owned(), |one| format!("revision {one}")))
+}
+
+fn definition<T: Definition>(state: &dyn Read, name: &T::Name) -> Result<Revised, Fault> {
+    Ok(fingerprinted(name, T::named(state, name)?))
+}
+
+fn fingerprinted<T: minicbor::Encode<()>>(name: impl Display, stored: Option<T>) -> Revised {
+    let fingerprint = |stored: T| {
+        let bytes = minicbor::to_vec(stored).expect("a Vec takes every byte");
+        format!("state {}", hex::encode(&sha256(bytes)[..16]))
+    };
+    (name.to_string(), stored.map_or_else(|| "new".to_owned(), fingerprint))
+}

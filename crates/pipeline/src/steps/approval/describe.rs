@@ -1,0 +1,139 @@
+//! Finds the rules that a call needs, and describes the call for its approvers.
+
+use std::collections::BTreeSet;
+
+use twinkeep_core::access::Resource;
+use twinkeep_core::approvals::{ApprovalChange, GatedCall};
+use twinkeep_core::command::Command;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::record::Digest;
+use twinkeep_proto::v1::method::ApprovalMode;
+use zeroize::Zeroizing;
+
+use super::commands::{Revised, may_redirect_callers, revised};
+use super::{Gating, fields};
+use crate::error::CallError;
+use crate::limits::check;
+use crate::steps::AdmittedCall;
+use crate::steps::change::Changes;
+
+/// Separates these digests from those of idempotency tokens. No protobuf message starts with 0.
+const LABEL: &[u8] = b"\0twinkeep-approval-request-v1\0";
+
+/// How far a call reaches.
+pub(super) struct Reach {
+    /// Its only instance, or [`InstanceId::CLUSTER`].
+    scope: InstanceId,
+    /// The scopes whose rules it needs.
+    pub(super) rules: Vec<InstanceId>,
+}
+
+pub(super) fn reach(call: &AdmittedCall, gating: &Gating, command: &Command) -> Reach {
+    let (instances, ruled) = (gating.instances(), &gating.rules.scopes);
+    // A new rule lets its approvers block cluster-wide changes, so it concerns all others.
+    let adds_rule = matches!(command, Command::Approval(change)
+        if matches!(&**change, ApprovalChange::PutRule(rule) if !ruled.contains(&rule.scope)));
+    let plans_policy = call.audit_record.plan.as_ref().is_some_and(|plan| plan.sets_policy());
+    let is_wide = match call.operation.method.approval {
+        ApprovalMode::Narrow => adds_rule,
+        _ => {
+            instances.is_empty()
+                || gating.reached.contains(&Resource::Cluster)
+                || call.binding().is_cluster_admin()
+                    && (plans_policy || may_redirect_callers(command))
+        }
+    };
+    let applies =
+        |scope: &InstanceId| is_wide || *scope == InstanceId::CLUSTER || instances.contains(scope);
+    let only = instances.first().filter(|_| instances.len() == 1 && !is_wide);
+    Reach {
+        scope: only.copied().unwrap_or(InstanceId::CLUSTER),
+        rules: ruled.iter().copied().filter(applies).collect(),
+    }
+}
+
+impl Gating {
+    fn instances(&self) -> BTreeSet<InstanceId> {
+        let instance = |resource: &Resource| match resource {
+            Resource::Cluster => None,
+            Resource::Instance(id) | Resource::Key(id, _) => Some(*id),
+        };
+        self.reached.iter().filter_map(instance).collect()
+    }
+}
+
+impl Changes {
+    /// Returns the call's series and description.
+    pub(super) fn describe(
+        &self,
+        call: &AdmittedCall,
+        gating: &Gating,
+        Reach { scope, rules }: Reach,
+        target: Option<&Revised>,
+    ) -> Result<([u8; 8], GatedCall), CallError> {
+        let method = call.operation.method;
+        let request = gating.request.clone().and_then(|bytes| fields::read(method, bytes));
+        let (mut fields, bare) =
+            request.ok_or_else(|| CallError::Missing("the encoded request".to_owned()))?;
+        let planned = call.audit_record.plan.iter().flat_map(|plan| &plan.fields);
+        fields.extend(planned.map(|(name, value)| (format!("also.{name}"), value.clone())));
+        let mut described = GatedCall {
+            requester: call.caller().clone(),
+            operation: method.name.to_owned(),
+            scope,
+            rules,
+            fields,
+            targets: resolved(call, gating)?,
+            digest: Digest([0; 32]),
+        };
+        // It covers the requester, so nobody else can test guesses of a secret with calls of their own.
+        let digest = |described: &GatedCall| {
+            let input = Zeroizing::new([LABEL, &described.to_bytes(), &bare].concat());
+            self.vault().request_digest(&*self.control().view(), &input)
+        };
+        let Digest(series) = digest(&described)?;
+        described.targets.extend(match target {
+            Some(target) => vec![target.clone()],
+            None => current_revisions(call, gating)?,
+        });
+        described.digest = digest(&described)?;
+        let (field, hint) = ("bytes of a change that needs approval", "split the change");
+        check(field, described.to_bytes().len(), GatedCall::BYTES_MAX, hint)?;
+        Ok((std::array::from_fn(|at| series[at]), described))
+    }
+}
+
+/// Returns what the request's names and omitted instance stand for.
+fn resolved(call: &AdmittedCall, gating: &Gating) -> Result<Vec<(String, String)>, CallError> {
+    let mut found = Vec::new();
+    // An instance's admin chooses the name in such a token, so it is not the caller of that name.
+    if let Some(instance) = call.authenticated.instance() {
+        found.push(("requester signed in to".to_owned(), instance.to_string()));
+    }
+    for id in gating.instances() {
+        let instance = call.records().instance(id)?;
+        found.extend(instance.map(|one| ("instance".to_owned(), format!("{} ({id})", one.name))));
+    }
+    for resource in &gating.reached {
+        if let Resource::Key(_, id) = resource {
+            found.push(("key".to_owned(), id.to_string()));
+            // An approver may have no role with which to look the id up.
+            let key = call.records().key(*id)?;
+            let aliases = key.iter().flat_map(|key| key.lifecycle.aliases.keys());
+            found.extend(aliases.map(|alias| ("alias of that key".to_owned(), alias.to_string())));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the revisions of the call's keys, for a command that names no revision.
+fn current_revisions(call: &AdmittedCall, gating: &Gating) -> Result<Vec<Revised>, CallError> {
+    let mut found = Vec::new();
+    for resource in &gating.reached {
+        if let Resource::Key(_, id) = resource {
+            let key = call.records().key(*id)?;
+            found.extend(key.map(|key| revised(id, key.revision)));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,93 @@
+//! Lists the fields of any request for its approvers, so that a new field cannot be forgotten.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, ReflectMessage as _, Value};
+use twinkeep_proto::v1::method::Method;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use crate::steps::bearer::sha256;
+
+/// Longer byte strings are shown by their digest.
+const SHOWN_BYTES_MAX: usize = 64;
+
+static POOL: OnceLock<DescriptorPool> = OnceLock::new();
+
+type Fields = Vec<(String, String)>;
+
+/// Decodes the descriptors on another thread, so that the first gated call stalls no connection.
+pub(super) async fn prepare() {
+    if POOL.get().is_none() {
+        // If the task is cancelled, `read` decodes them.
+        drop(tokio::task::spawn_blocking(pool).await);
+    }
+}
+
+/// Returns the paths and values of a request with its secrets hidden, and its complete encoding.
+/// Both lack the fields that differ between identical calls.
+pub(super) fn read(method: Method, request: Bytes) -> Option<(Fields, Zeroizing<Vec<u8>>)> {
+    let service = pool().get_service_by_name(&format!("twinkeep.v1.{}", method.service))?;
+    let input = service.methods().find(|one| one.name() == method.name)?.input();
+    let mut message = DynamicMessage::decode(input, request).ok()?;
+    message.clear_field_by_name("idempotency_token");
+    message.clear_field_by_name("min_state_index");
+    let (mut fields, bare) = (Fields::new(), Zeroizing::new(message.encode_to_vec()));
+    add_message(&mut fields, "", &mut message);
+    Some((fields, bare))
+}
+
+fn add_message(fields: &mut Fields, prefix: &str, message: &mut DynamicMessage) {
+    for field in message.descriptor().fields() {
+        let path = format!("{prefix}{}", field.name());
+        // `enabled: false` is a change too, although protobuf leaves it out.
+        let is_switch = field.name() == "enabled" && !field.supports_presence();
+        if message.has_field(&field) || is_switch {
+            add_value(fields, path, &field, message.get_field_mut(&field));
+        }
+    }
+}
+
+fn add_value(fields: &mut Fields, path: String, field: &FieldDescriptor, value: &mut Value) {
+    if is_secret(field) {
+        // Bytes share the request's buffer, which is wiped. Text is a copy.
+        if let Value::String(text) = value {
+            text.zeroize();
+        }
+        return fields.push((path, "(secret)".to_owned()));
+    }
+    let text = match value {
+        Value::Message(message) if message.encoded_len() == 0 => "(empty)".to_owned(),
+        Value::Message(message) => return add_message(fields, &format!("{path}."), message),
+        Value::List(items) => {
+            for (at, item) in items.iter_mut().enumerate() {
+                add_value(fields, format!("{path}[{at}]"), field, item);
+            }
+            return;
+        }
+        Value::String(text) => text.clone(),
+        Value::Bytes(bytes) if bytes.len() <= SHOWN_BYTES_MAX => hex::encode(&bytes[..]),
+        Value::Bytes(bytes) => {
+            format!("{} bytes with SHA-256 {}", bytes.len(), hex::encode(sha256(&bytes[..])))
+        }
+        Value::EnumNumber(number) => {
+            let named = field.kind().as_enum().and_then(|set| set.get_value(*number));
+            named.map_or_else(|| number.to_string(), |one| one.name().to_owned())
+        }
+        other => other.to_string(),
+    };
+    fields.push((path, text));
+}
+
+fn is_secret(field: &FieldDescriptor) -> bool {
+    let option = pool().get_extension_by_name("twinkeep.v1.secret").expect("options.proto has it");
+    field.options().get_extension(&option).as_bool() == Some(true)
+}
+
+fn pool() -> &'static DescriptorPool {
+    POOL.get_or_init(|| {
+        DescriptorPool::decode(twinkeep_proto::FILE_DESCRIPTOR_SET)
+            .expect("our own descriptors decode")
+    })
+}
