@@ -6,6 +6,7 @@ mod crash;
 mod distant_witness;
 mod exactly_once;
 mod jobs;
+mod pkcs11_module;
 mod recovery;
 mod revocation;
 mod rollback;

@@ -1,0 +1,135 @@
+//! Calls the JSON API through the agent's Unix socket. The agent does the zone failover.
+//!
+//! Each call has its own connection, so a fork, a closed descriptor or a restart of the agent
+//! leaves nothing to repair. Every call that the module makes is safe to repeat.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use cryptoki_sys::*;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use socket2::{Domain, SockAddr, Socket, Type};
+use zeroize::Zeroizing;
+
+use crate::{Result, explain};
+
+/// systemd restarts the agent after one second.
+const RECONNECT_FOR: Duration = Duration::from_secs(3);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+/// The agent retries for 5 s, and a node gives a call 10 s.
+const TIMEOUT: Duration = Duration::from_secs(16);
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+/// Holds any response with a plaintext, so that no reallocation leaves a copy.
+const RESPONSE_CAPACITY: usize = 2048;
+
+/// A bearer token of printable ASCII.
+pub(crate) type Bearer = Zeroizing<String>;
+
+pub(crate) struct Agent {
+    pub(crate) socket: PathBuf,
+    pub(crate) bearer: Bearer,
+}
+
+#[derive(Deserialize)]
+struct Refusal {
+    code: String,
+    reason: String,
+    message: String,
+}
+
+impl Agent {
+    /// Makes a call. `subject` names the key or instance in an error message.
+    pub(crate) fn call<T: DeserializeOwned>(
+        &self,
+        rpc: &str,
+        subject: &str,
+        body: &Value,
+    ) -> Result<T> {
+        let fail = |code, cause: &str| explain(code, format!("{rpc} {subject}: {cause}"));
+        let body = body.to_string();
+        let head = format!(
+            "POST /v1/{rpc} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+             User-Agent: twinkeep-pkcs11/{}\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\nAuthorization: Bearer ",
+            env!("CARGO_PKG_VERSION"),
+            body.len()
+        );
+        let request = Zeroizing::new([&head, self.bearer.as_str(), "\r\n\r\n", &body].concat());
+        let (status, body) = self.send(request.as_bytes()).map_err(|error| {
+            let socket = self.socket.display();
+            let advice = "check that `twinkeep agent` runs with this proxy.socket";
+            fail(CKR_DEVICE_ERROR, &format!("no response from {socket}: {error}; {advice}"))
+        })?;
+        let malformed = |_| fail(CKR_DEVICE_ERROR, &format!("unexpected response (HTTP {status})"));
+        if status == 200 {
+            return serde_json::from_slice(&body).map_err(malformed);
+        }
+        let refusal: Refusal = serde_json::from_slice(&body).map_err(malformed)?;
+        Err(fail(refusal.return_code(), &refusal.message))
+    }
+
+    fn send(&self, request: &[u8]) -> io::Result<(u16, Zeroizing<Vec<u8>>)> {
+        use ErrorKind::{InvalidInput, PermissionDenied, WouldBlock};
+        let mut first_failure = None;
+        loop {
+            let error = match self.exchange(request) {
+                Ok(response) => return Ok(response),
+                Err(error) if error.kind() == WouldBlock => return Err(ErrorKind::TimedOut.into()),
+                Err(error) => error,
+            };
+            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if waited > RECONNECT_FOR || matches!(error.kind(), InvalidInput | PermissionDenied) {
+                return Err(error);
+            }
+            std::thread::sleep(RECONNECT_PAUSE);
+        }
+    }
+
+    fn exchange(&self, request: &[u8]) -> io::Result<(u16, Zeroizing<Vec<u8>>)> {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        // This also limits `connect`, which blocks while the agent's backlog is full.
+        socket.set_write_timeout(Some(TIMEOUT))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.connect(&SockAddr::unix(&self.socket)?)?;
+        // `UnixStream` writes with MSG_NOSIGNAL. The program may not ignore SIGPIPE.
+        let mut stream = UnixStream::from(socket);
+        stream.write_all(request)?;
+        let mut response = Zeroizing::new(Vec::with_capacity(RESPONSE_CAPACITY));
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
+        let (status, body) = split_response(&response).ok_or(ErrorKind::UnexpectedEof)?;
+        Ok((status, body.to_vec().into()))
+    }
+}
+
+impl Refusal {
+    fn return_code(&self) -> CK_RV {
+        match (self.code.as_str(), self.reason.as_str()) {
+            (_, "INVALID_CIPHERTEXT") => CKR_ENCRYPTED_DATA_INVALID,
+            ("UNAUTHENTICATED", _) => CKR_PIN_INCORRECT,
+            ("PERMISSION_DENIED" | "NOT_FOUND" | "FAILED_PRECONDITION", _) => CKR_FUNCTION_REJECTED,
+            ("INVALID_ARGUMENT", _) => CKR_FUNCTION_FAILED,
+            _ => CKR_DEVICE_ERROR,
+        }
+    }
+}
+
+/// Returns the status and body of a complete response. The agent always sends a length.
+pub(crate) fn split_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
+    let mut headers = [httparse::EMPTY_HEADER; 32];
+    let mut head = httparse::Response::new(&mut headers);
+    let httparse::Status::Complete(start) = head.parse(bytes).ok()? else { return None };
+    let length = head.headers.iter().find(|one| one.name.eq_ignore_ascii_case("content-length"))?;
+    let length: usize = str::from_utf8(length.value).ok()?.parse().ok()?;
+    Some((head.code?, bytes[start..].get(..length)?))
+}
+
+/// Deserializes a `bytes` field.
+pub(crate) fn base64<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
+    STANDARD.decode(<&str>::deserialize(input)?).map_err(D::Error::custom)
+}

@@ -1,0 +1,77 @@
+//! The credential of a slot: the PIN after a login, and otherwise the token file.
+
+use std::sync::Arc;
+
+use cryptoki_sys::*;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use crate::agent::{Agent, Bearer};
+use crate::config::read_file;
+use crate::state::with_session;
+use crate::{Result, ensure, explain};
+
+pub(crate) const PIN_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8]) -> Result<()> {
+    let (socket, instance, inherited) = with_session(session, |_, slot| {
+        ensure(user != CKU_CONTEXT_SPECIFIC, CKR_OPERATION_NOT_INITIALIZED)?;
+        ensure(user == CKU_USER, CKR_USER_TYPE_INVALID)?;
+        ensure(slot.pin.is_none(), CKR_USER_ALREADY_LOGGED_IN)?;
+        Ok((slot.socket.clone(), Arc::clone(&slot.instance), slot.inherited_pin.take()))
+    })?;
+    if pin.is_empty() && instance.token_file.is_some() {
+        return Ok(());
+    }
+    let bearer =
+        bearer(pin).ok_or_else(|| explain(CKR_PIN_INCORRECT, "the PIN must be a bearer token"))?;
+    let agent = Agent { socket, bearer };
+    // libp11 tries only once after a fork, so a short outage would disable a worker permanently.
+    if inherited.as_ref() != Some(&agent.bearer) {
+        agent.call::<IgnoredAny>("GetCallerIdentity", "with the PIN", &json!({}))?;
+    }
+    with_session(session, |_, slot| {
+        ensure(slot.pin.is_none(), CKR_USER_ALREADY_LOGGED_IN)?;
+        slot.pin = Some(agent.bearer);
+        Ok(())
+    })
+}
+
+pub(crate) fn log_out(session: CK_SESSION_HANDLE) -> Result<()> {
+    with_session(session, |_, slot| {
+        ensure(slot.has_credential(), CKR_USER_NOT_LOGGED_IN)?;
+        slot.pin = None;
+        Ok(())
+    })
+}
+
+/// Reads the token file for each call, so that it can be replaced. If that fails, as it may after
+/// the program drops its privileges, the last token stays in use.
+pub(crate) fn agent(session: CK_SESSION_HANDLE) -> Result<Agent> {
+    with_session(session, |_, slot| {
+        let socket = slot.socket.clone();
+        if let Some(bearer) = slot.pin.clone() {
+            return Ok(Agent { socket, bearer });
+        }
+        let path = slot.instance.token_file.as_ref().ok_or(CKR_USER_NOT_LOGGED_IN)?;
+        let bearer = read_file(path)
+            .map_err(|error| error.to_string())
+            .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()))
+            .or_else(|cause| slot.file_token.take().ok_or(cause))
+            .map_err(|cause| {
+                let label = slot.instance.label();
+                // Not the path, which may be a misplaced token.
+                explain(CKR_FUNCTION_FAILED, format!("the token-file of {label}: {cause}"))
+            })?;
+        slot.file_token = Some(bearer.clone());
+        Ok(Agent { socket, bearer })
+    })
+}
+
+/// Accepts only what is safe in an HTTP header.
+pub(crate) fn bearer(text: &[u8]) -> Option<Bearer> {
+    let text = Some(text).filter(|text| text.len() <= PIN_BYTES_MAX)?;
+    let token = str::from_utf8(text).ok()?.trim_start_matches('\u{feff}').trim();
+    let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    is_token.then(|| token.to_owned().into())
+}

@@ -1,0 +1,186 @@
+//! The PKCS#11 module, loaded into this process and into other projects' programs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
+use cryptoki::error::{Error, RvError};
+use cryptoki::mechanism::Mechanism;
+use cryptoki::object::{Attribute, AttributeType, ObjectClass, ObjectHandle};
+use cryptoki::session::{Session, UserType};
+use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
+use twinkeep_tests::agent::Agent;
+use twinkeep_tests::{Cluster, in_private_network, program, tools};
+
+const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/agent/pkcs11.py");
+const CONFIG: &str = "socket = 'agent.sock'
+    instance = [
+        { name = 'main', keys = ['web', 'web@1', 'next', 'missing'] },
+        { name = 'main', label = 'listed', token-file = 'app.token' },
+    ]";
+
+fn library() -> anyhow::Result<PathBuf> {
+    const NAME: &str = "libtwinkeep_pkcs11_module.so";
+    // Cargo leaves the library of a dependency beside the tests.
+    let beside = std::env::current_exe()?.with_file_name(NAME);
+    if beside.exists() { Ok(beside) } else { program(NAME) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_nginx_ssh_openssl_gnutls_and_jarsigner_follow_the_guide() -> anyhow::Result<()> {
+    if !rustix::process::geteuid().is_root()
+        || !Path::new("/usr/share/doc/libengine-pkcs11-openssl").exists()
+    {
+        println!("skipped: needs root and libengine-pkcs11-openssl");
+        return Ok(());
+    }
+    let nginx = format!("'{}/nginx/usr/sbin/nginx'", tools()?.display());
+    if !in_private_network(&[&nginx, "ssh-keygen", "certtool", "jarsigner"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&["--topology", "1+1+1"]).await?;
+    let (node, library) = (cluster.node("a1")?, library()?);
+    let (grpc, https) =
+        (node.client_address.port(), node.https_address.context("no HTTPS")?.port());
+    let ran = cluster.shell(&format!("python3 -B '{CHECKS}' {library:?} {grpc} {https}"))?;
+    print!("{}", ran.out);
+    ensure!(ran.code == 0, "{}", ran.err);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() -> anyhow::Result<()>
+{
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    cluster.succeeds(
+        "twinkeep key create --spec EC_P256 --transit --alias web
+         twinkeep key create --spec EC_P256 --alias next
+         twinkeep --as admin access grant web --role KEY_USER --key main/alias/web
+         twinkeep --as admin access create-token web --ttl 1h -o web.token
+         twinkeep --as admin access create-token app --ttl 1h -o app.token",
+    )?;
+    let (agent, module) = (start_agent(&cluster)?, load(&cluster)?);
+    let (slots, pin) =
+        (module.get_slots_with_token()?, fs::read_to_string(cluster.path("web.token"))?);
+    let log_in = |session: &Session, pin: &str| session.login(UserType::User, Some(&pin.into()));
+    let label = |text: &str| Attribute::Label(text.into());
+
+    let session = module.open_ro_session(slots[0])?;
+    assert_eq!(session.find_objects(&[])?, []);
+    assert_eq!(code(log_in(&session, "1234")), Some(RvError::PinIncorrect));
+    log_in(&session, &pin)?;
+    assert_eq!(session.find_objects(&[])?.len(), 4, "the caller may not use `next`");
+    let key = find(&session, label("web"))?;
+    let (first, id) =
+        (signs_as(&session, key)?, session.get_attributes(key, &[AttributeType::Id])?);
+    assert_eq!(code(session.destroy_object(key)), Some(RvError::TokenWriteProtected));
+    assert_eq!(
+        code(session.sign(&Mechanism::RsaPkcs, key, b"a")),
+        Some(RvError::KeyTypeInconsistent)
+    );
+
+    cluster.succeeds("twinkeep key rotate web")?;
+    assert_ne!(signs_as(&session, find(&session, label("web"))?)?, first);
+    assert_eq!(signs_as(&session, find(&session, label("web@1"))?)?, first);
+    cluster.succeeds("twinkeep alias update web --key next")?;
+    drop(agent);
+    let _agent = std::thread::scope(|scope| {
+        let restart = scope.spawn(|| start_agent(&cluster));
+        // On a busy machine, the agent may start later than one call waits.
+        assert_eq!(twinkeep_tests::eventually(|| signs_as(&session, key))?, first);
+        restart.join().expect("no panic")
+    })?;
+
+    // Another thread holds the module's lock for much of the time.
+    std::thread::scope(|scope| {
+        let (_running, ended) = std::sync::mpsc::channel::<()>();
+        let (module, slot) = (&module, slots[0]);
+        scope.spawn(move || {
+            while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                module.get_token_info(slot).expect("the slot exists");
+            }
+        });
+        for _ in 0..10 {
+            in_child(|| {
+                signs_as(&session, key)?;
+                module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
+                let own = module.open_ro_session(slot)?;
+                log_in(&own, &pin)?;
+                Ok(signs_as(&own, find(&own, id[0].clone())?)? == first)
+            });
+        }
+    });
+
+    let listed = module.open_ro_session(slots[1])?;
+    assert_eq!(listed.find_objects(&[Attribute::Sign(true)])?.len(), 2);
+    let next = find(&listed, label("next"))?;
+    signs_as(&listed, next)?;
+    let refusal = |session: &Session, key| code(session.sign(&Mechanism::EcdsaSha256, key, b"a"));
+    fs::write(cluster.path("app.token"), &pin)?;
+    assert_eq!(refusal(&listed, next), Some(RvError::FunctionRejected));
+    cluster.succeeds("twinkeep --as admin access revoke web --all")?;
+    assert_eq!(refusal(&session, key), Some(RvError::FunctionRejected));
+    session.logout()?;
+    assert_eq!(refusal(&session, key), Some(RvError::UserNotLoggedIn));
+    Ok(())
+}
+
+fn start_agent(cluster: &Cluster) -> anyhow::Result<Agent> {
+    let node = &cluster.nodes()[0];
+    let config = format!(
+        "[cluster]\nendpoints = [{{ zone = '{}', address = '{}' }}]\n\
+         root = 'callers/endpoint-root.pem'\n[proxy]\nsocket = 'agent.sock'\nnode-port = {}\n",
+        node.zone,
+        node.client_address,
+        node.https_address.context("no HTTPS")?.port()
+    );
+    fs::write(cluster.path("agent.toml"), config)?;
+    Agent::start(cluster.path("agent.toml"))
+}
+
+#[expect(unsafe_code, reason = "the module finds its configuration in the environment")]
+fn load(cluster: &Cluster) -> anyhow::Result<Pkcs11> {
+    fs::write(cluster.path("pkcs11.toml"), CONFIG)?;
+    // SAFETY: nextest runs each test in its own process, and other threads are idle.
+    unsafe { std::env::set_var("TWINKEEP_PKCS11_CONFIG", cluster.path("pkcs11.toml")) };
+    let module = Pkcs11::new(library()?)?;
+    module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
+    Ok(module)
+}
+
+#[expect(unsafe_code, reason = "the module must survive a fork")]
+fn in_child(check: impl FnOnce() -> anyhow::Result<bool>) {
+    let mut status = -1;
+    // SAFETY: the child uses only the module and glibc's allocator, and runs no exit handler.
+    unsafe {
+        let pid = libc::fork();
+        if pid == 0 {
+            libc::alarm(60);
+            libc::_exit(i32::from(!check().unwrap_or(false)));
+        }
+        assert!(pid > 0);
+        libc::waitpid(pid, &raw mut status, 0);
+    }
+    assert_eq!(status, 0, "the child failed or hung");
+}
+
+fn find(session: &Session, attribute: Attribute) -> anyhow::Result<ObjectHandle> {
+    let found = session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY), attribute])?;
+    ensure!(found.len() == 1, "found {found:?}");
+    Ok(found[0])
+}
+
+/// Signs a message, and returns the object's public key after verifying the signature with it.
+fn signs_as(session: &Session, key: ObjectHandle) -> anyhow::Result<Vec<u8>> {
+    let signature = session.sign(&Mechanism::EcdsaSha256, key, b"message")?;
+    let point = session.get_attributes(key, &[AttributeType::EcPoint])?.pop();
+    let Some(Attribute::EcPoint(point)) = point else { anyhow::bail!("no point") };
+    let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &point[2..]);
+    ensure!(public.verify(b"message", &signature).is_ok(), "wrong signature");
+    Ok(point)
+}
+
+fn code<T>(result: Result<T, Error>) -> Option<RvError> {
+    if let Err(Error::Pkcs11(code, _)) = result { Some(code) } else { None }
+}
