@@ -49,7 +49,7 @@ test-upgrade: programs ## Builds the previous release, then upgrades and rolls b
 build: ## Builds release binaries, statically linked with the bundled RocksDB
 	@scripts/setup
 	@rocksdb=$$(scripts/rocksdb bundled) && ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 AWS_LC_SYS_NO_JITTER_ENTROPY=0 \
-		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-sim --bins
+		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-sim --bins --lib
 
 package: build ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image
 	@scripts/setup package

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import quote
 
 ROOT = Path(__file__).resolve().parent.parent
-SHIPPED = ["twinkeep-cli", "twinkeep-server", "twinkeep-pkcs11"]
+SHIPPED = ["twinkeep-cli", "twinkeep-server", "twinkeep-pkcs11", "twinkeep-pkcs11-module"]
 # The selection of `make build`, which decides the features of dependencies.
 BUILT = ["--workspace", "--exclude=twinkeep-features", "--exclude=twinkeep-sim"]
 LICENSE_FILE = re.compile(r"(un)?licen[cs]e(?!.*\.rs$)|copying|copyright|notice", re.IGNORECASE)
