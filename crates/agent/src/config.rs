@@ -1,5 +1,6 @@
 //! The configuration file. `docs/guides/agent.md` describes its keys.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -79,6 +80,7 @@ impl Config {
             let state_file = self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file);
             secrets.check(files.chain([root]).chain(state_file))?;
         }
+        self.check_listeners()?;
         let needs_credential = self.secrets.is_some() || self.kubernetes.is_some();
         ensure!(
             !needs_credential || self.cluster.has_credential(),
@@ -90,6 +92,41 @@ impl Config {
         );
         Ok(())
     }
+
+    /// Refuses two listeners on one address or socket.
+    fn check_listeners(&self) -> anyhow::Result<()> {
+        let mut addresses: Vec<_> = self.proxy.iter().flat_map(proxy::Config::addresses).collect();
+        addresses
+            .extend(self.monitoring.as_ref().map(|section| ("monitoring.listen", section.listen)));
+        while let Some((key, address)) = addresses.pop() {
+            for &(other_key, other) in &addresses {
+                ensure!(
+                    !covers(address, other) && !covers(other, address),
+                    "{other_key} ({other}) and {key} ({address}) overlap; change one of the ports"
+                );
+            }
+        }
+        if let (Some(proxy), Some(kubernetes)) = (&self.proxy, &self.kubernetes) {
+            ensure!(
+                proxy.socket.as_deref().map(real_path) != Some(real_path(&kubernetes.socket)),
+                "proxy.socket and kubernetes.socket are the same file; change one of them"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Tells whether a listener on one address also takes the other. By default, `[::]` includes IPv4.
+fn covers(one: SocketAddr, other: SocketAddr) -> bool {
+    let (ip, other_ip) = (one.ip().to_canonical(), other.ip().to_canonical());
+    let is_wildcard = ip.is_unspecified() && (ip.is_ipv6() || other_ip.is_ipv4());
+    one.port() != 0 && one.port() == other.port() && (ip == other_ip || is_wildcard)
+}
+
+/// Resolves the directory of a file that may not exist yet.
+fn real_path(path: &Path) -> PathBuf {
+    let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    resolved().unwrap_or_else(|| path.to_owned())
 }
 
 impl Cluster {
@@ -177,6 +214,26 @@ mod tests {
         let text = format!("\u{feff}{CLUSTER}[proxy]\nsocket = 's'\n").replace('\n', "\r\n");
         std::fs::write(&path, text).unwrap();
         assert_eq!(Config::read(&path).unwrap().cluster.root, dir.path().join("root.pem"));
+    }
+
+    #[test]
+    fn two_listeners_on_one_address_are_refused() {
+        let parse = |rest: String| Config::parse(&format!("{CLUSTER}{rest}"), Path::new("/"));
+        for (proxy, monitoring, is_valid) in [
+            ("127.0.0.1:1", "127.0.0.1:1", false),
+            ("127.0.0.1:1", "0.0.0.0:1", false),
+            ("127.0.0.1:1", "[::]:1", false),
+            ("[::1]:1", "0.0.0.0:1", true),
+            ("127.0.0.1:1", "127.0.0.2:1", true),
+            ("127.0.0.1:0", "127.0.0.1:0", true),
+        ] {
+            let rest =
+                format!("[proxy]\nlisten = '{proxy}'\n[monitoring]\nlisten = '{monitoring}'");
+            assert_eq!(parse(rest).is_ok(), is_valid, "{proxy} and {monitoring}");
+        }
+        let plugin = format!("key = 'key-{}'\nstate-file = 'f'\nsocket = './s'", "1".repeat(32));
+        let error = parse(format!("[proxy]\nsocket = 's'\n[kubernetes]\n{plugin}")).unwrap_err();
+        assert!(error.to_string().contains("same file"), "{error}");
     }
 
     #[test]

@@ -25,7 +25,7 @@ const CONNECTIONS_MAX: usize = 64;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
-    listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
 }
 
 pub(crate) struct Monitoring {

@@ -39,7 +39,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
-    socket: PathBuf,
+    pub(crate) socket: PathBuf,
     key: String,
     pub(crate) state_file: PathBuf,
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct Config {
     pub(super) listen: Option<SocketAddr>,
-    pub(super) socket: Option<PathBuf>,
+    pub(crate) socket: Option<PathBuf>,
     pub(super) tls_listen: Option<SocketAddr>,
     pub(super) tls_certificate: Option<PathBuf>,
     pub(super) tls_key: Option<PathBuf>,
@@ -45,6 +45,12 @@ impl Config {
         let Self { socket, tls_certificate, tls_key, node_root, .. } = self;
         let paths = [socket, tls_certificate, tls_key, node_root];
         paths.into_iter().flatten().for_each(|path| *path = dir.join(&path));
+    }
+
+    /// Returns the TCP addresses with their keys.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        let keys = [("proxy.listen", self.listen), ("proxy.tls-listen", self.tls_listen)];
+        keys.into_iter().filter_map(|(key, address)| Some((key, address?)))
     }
 
     pub(crate) fn check(&self) -> anyhow::Result<()> {
