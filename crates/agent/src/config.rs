@@ -9,7 +9,7 @@ use twinkeep_client::{BuildError, Builder, Client};
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
-use crate::{kubernetes, monitoring, proxy, renewal, secrets};
+use crate::{kmip, kubernetes, monitoring, proxy, renewal, secrets};
 
 /// The agent's configuration.
 #[derive(Debug, Deserialize)]
@@ -19,6 +19,7 @@ pub struct Config {
     pub(crate) proxy: Option<proxy::Config>,
     pub(crate) secrets: Option<secrets::Config>,
     pub(crate) kubernetes: Option<kubernetes::Config>,
+    pub(crate) kmip: Option<kmip::Config>,
     #[serde(default)]
     pub(crate) renewal: renewal::Config,
     pub(crate) monitoring: Option<monitoring::Config>,
@@ -67,12 +68,14 @@ impl Config {
         self.proxy.iter_mut().for_each(|proxy| proxy.resolve(dir));
         self.secrets.iter_mut().for_each(|secrets| secrets.resolve(dir));
         self.kubernetes.iter_mut().for_each(|kubernetes| kubernetes.resolve(dir));
+        self.kmip.iter_mut().for_each(|kmip| kmip.resolve(dir));
     }
 
     fn check(&self) -> anyhow::Result<()> {
         self.cluster.check()?;
         self.proxy.iter().try_for_each(proxy::Config::check)?;
         self.kubernetes.iter().try_for_each(kubernetes::Config::check)?;
+        self.kmip.iter().try_for_each(kmip::Config::check)?;
         if let Some(secrets) = &self.secrets {
             let Cluster { root, certificate, private_key, token_file, memory_file, .. } =
                 &self.cluster;
@@ -87,8 +90,8 @@ impl Config {
             "[secrets] and [kubernetes] need cluster.certificate or cluster.token-file"
         );
         ensure!(
-            self.proxy.is_some() || needs_credential,
-            "the agent has nothing to do; add [proxy], [[secrets.file]] or [kubernetes]"
+            self.proxy.is_some() || self.kmip.is_some() || needs_credential,
+            "the agent has nothing to do; add [proxy], [kmip], [[secrets.file]] or [kubernetes]"
         );
         Ok(())
     }
@@ -98,6 +101,7 @@ impl Config {
         let mut addresses: Vec<_> = self.proxy.iter().flat_map(proxy::Config::addresses).collect();
         addresses
             .extend(self.monitoring.as_ref().map(|section| ("monitoring.listen", section.listen)));
+        addresses.extend(self.kmip.as_ref().map(|section| ("kmip.listen", section.listen)));
         while let Some((key, address)) = addresses.pop() {
             for &(other_key, other) in &addresses {
                 ensure!(
@@ -143,7 +147,8 @@ impl Cluster {
         self.build(Client::builder().follow_topology(false).health_probes(false))
     }
 
-    fn build(&self, builder: Builder) -> anyhow::Result<Client> {
+    /// Adds the nodes to a builder, but not the agent's credential.
+    pub(crate) fn nodes(&self, builder: Builder) -> Builder {
         let mut builder = builder.root_file(&self.root);
         for Endpoint { zone, address } in &self.endpoints {
             builder = match zone {
@@ -154,14 +159,19 @@ impl Cluster {
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
         }
+        if let Some(path) = &self.memory_file {
+            builder = builder.memory_file(path);
+        }
+        builder
+    }
+
+    fn build(&self, builder: Builder) -> anyhow::Result<Client> {
+        let mut builder = self.nodes(builder);
         if let (Some(certificate), Some(key)) = (&self.certificate, &self.private_key) {
             builder = builder.identity_files(certificate, key);
         }
         if let Some(path) = &self.token_file {
             builder = builder.token_file(path);
-        }
-        if let Some(path) = &self.memory_file {
-            builder = builder.memory_file(path);
         }
         builder.build().map_err(|error| {
             let key = match &error {

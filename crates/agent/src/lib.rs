@@ -1,10 +1,11 @@
 //! `twinkeep agent`, which runs beside an application.
 //!
 //! Each section of the [`Config`] starts a module. The modules share one client, and so one view of
-//! the nodes' health.
+//! the nodes' health. KMIP has a client for each caller instead.
 
 mod atomic_file;
 mod config;
+mod kmip;
 mod kubernetes;
 mod listener;
 mod metrics;
@@ -27,6 +28,7 @@ use twinkeep_client::Client;
 use twinkeep_sysmem::signal::Signals;
 
 pub use crate::config::Config;
+use crate::kmip::Kmip;
 use crate::kubernetes::Plugin;
 use crate::module::Module;
 use crate::monitoring::Monitoring;
@@ -84,6 +86,7 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     let (cluster, client) = (&config.cluster, config.cluster.offline_client()?);
     config.proxy.iter().try_for_each(|proxy| Proxy::check(proxy, &cluster.root, &client))?;
     config.kubernetes.iter().try_for_each(Plugin::check)?;
+    config.kmip.iter().try_for_each(|kmip| Kmip::check(kmip, cluster))?;
     config.secrets.iter().try_for_each(SecretFiles::check)?;
     if let (Some(certificate), Some(key)) = (&cluster.certificate, &cluster.private_key) {
         Renewal::new(&config.renewal, certificate, key, &client)?;
@@ -98,6 +101,9 @@ fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Modul
     }
     if let Some(kubernetes) = &config.kubernetes {
         modules.push(Arc::new(Plugin::new(kubernetes, client)?));
+    }
+    if let Some(kmip) = &config.kmip {
+        modules.push(Arc::new(Kmip::new(kmip, &config.cluster)?));
     }
     if let Some(secrets) = &config.secrets {
         modules.push(Arc::new(SecretFiles::new(secrets, client)?));

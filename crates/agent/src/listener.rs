@@ -32,7 +32,7 @@ pub(crate) const HEADER_BYTES_MAX: usize = 64 << 10;
 /// Longest wait for a TLS handshake or a request's headers, and so the longest idle time.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failed accept, usually for lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) type Handler =
     Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync>;
@@ -46,18 +46,12 @@ pub(crate) enum Listener {
 }
 
 impl Listener {
-    /// Binds the address of a configuration key, and logs it, since its port may be 0.
     pub(crate) fn tcp(
         key: &str,
         address: SocketAddr,
         tls: Option<TlsAcceptor>,
     ) -> anyhow::Result<Self> {
-        let listener = std::net::TcpListener::bind(address)
-            .with_context(|| format!("cannot listen on {address}; change {key}"))?;
-        listener.set_nonblocking(true)?;
-        let address = listener.local_addr()?;
-        tracing::info!(%key, %address, "listening");
-        Ok(Self::Tcp(TcpListener::from_std(listener)?, tls))
+        Ok(Self::Tcp(bind(key, address)?, tls))
     }
 
     /// Serves until `stop`, then finishes the requests in progress. A connection waits until it
@@ -102,6 +96,16 @@ impl Listener {
             Self::Unix(socket) => Ok((Box::new(socket.accept().await?), None)),
         }
     }
+}
+
+/// Binds the address of a configuration key, and logs it, since its port may be 0.
+pub(crate) fn bind(key: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
+    let listener = std::net::TcpListener::bind(address)
+        .with_context(|| format!("cannot listen on {address}; change {key}"))?;
+    listener.set_nonblocking(true)?;
+    let address = listener.local_addr()?;
+    tracing::info!(%key, %address, "listening");
+    Ok(TcpListener::from_std(listener)?)
 }
 
 async fn serve(

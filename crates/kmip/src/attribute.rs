@@ -78,6 +78,13 @@ impl Attribute {
         self.value.get::<Fields<'_>>().filter(|_| self.name == NAME)?.one(Tag::NameValue).ok()
     }
 
+    /// Returns the text of a Name that must be unique. PyKMIP names every unnamed object after its
+    /// type, so those two names may repeat.
+    #[must_use]
+    pub fn as_unique_name(&self) -> Option<&str> {
+        self.as_name().filter(|name| !matches!(*name, "Symmetric Key" | "Secret Data"))
+    }
+
     /// Checks that a client may set this attribute, and that the value has the right type.
     pub(crate) fn rule(&self) -> Result<Rule> {
         let (name, value) = (self.name.as_str(), &self.value);

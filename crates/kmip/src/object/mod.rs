@@ -68,10 +68,10 @@ impl Object {
         self.value(STATE).and_then(State::of).unwrap_or(State::PreActive)
     }
 
-    /// Returns the object's names.
+    /// Returns the object's unique names.
     #[must_use]
     pub fn names(&self) -> Vec<&str> {
-        self.attributes.iter().filter_map(Attribute::as_name).collect()
+        self.attributes.iter().filter_map(Attribute::as_unique_name).collect()
     }
 
     /// Tells whether the object has all attributes of a Locate request.

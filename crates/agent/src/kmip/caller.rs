@@ -1,0 +1,186 @@
+//! Runs the requests of one `[[kmip.client]]`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use twinkeep_client::Client;
+use twinkeep_kmip::message::{self, BatchItem, Request, Version};
+use twinkeep_kmip::object::Object;
+use twinkeep_kmip::spec::{Operation, Reason, Tag};
+use twinkeep_kmip::ttlv::{Fields, Item};
+use twinkeep_kmip::{Error, Result, cipher, discovery};
+
+use super::config::ClientConfig;
+use super::folder::Folder;
+use super::store::Store;
+use super::tls::Fingerprint;
+use super::{Throttle, locate, now_unix};
+
+pub(super) const CONNECTIONS_MAX: usize = 256;
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Caller {
+    pub(super) name: String,
+    pub(super) fingerprints: Vec<Fingerprint>,
+    pub(super) connections: Semaphore,
+    /// Counts by operation and outcome.
+    pub(super) counts: Mutex<BTreeMap<(Option<Operation>, &'static str), u64>>,
+    store: Store,
+    warnings: Throttle,
+}
+
+impl Caller {
+    pub(super) fn new(config: &ClientConfig, client: &Client) -> Self {
+        Self {
+            name: config.name.clone(),
+            fingerprints: config.fingerprints.clone(),
+            connections: Semaphore::new(CONNECTIONS_MAX),
+            counts: Mutex::default(),
+            store: Store { folder: Folder::new(config, client) },
+            warnings: Throttle::default(),
+        }
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        self.store.folder.is_working.load(Relaxed)
+    }
+
+    /// Lets an operator verify the token and policy before a client depends on them.
+    pub(super) async fn check_while_failing(&self) {
+        loop {
+            if !self.is_working() {
+                match self.store.check().await {
+                    Ok(()) => self.store.folder.is_working.store(true, Relaxed),
+                    Err(error) => {
+                        tracing::warn!(client = self.name, %error, "cannot read kmip.client.folder")
+                    }
+                }
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the response to a request message.
+    pub(super) async fn respond(&self, bytes: &[u8]) -> Item {
+        match Item::decode(bytes) {
+            Ok(message) => match Request::parse(&message) {
+                Ok(request) => self.run_batch(&request).await,
+                Err(error) => self.reject(Version::of(&message).ok(), &error),
+            },
+            Err(error) => self.reject(None, &error),
+        }
+    }
+
+    pub(super) fn reject(&self, version: Option<Version>, error: &Error) -> Item {
+        self.record(None, Some(error));
+        message::rejection(version, now_unix(), error)
+    }
+
+    async fn run_batch(&self, request: &Request<'_>) -> Item {
+        let (mut results, mut placeholder) = (Vec::new(), None);
+        for item in &request.items {
+            let result = Box::pin(self.run(item, request.version, &mut placeholder)).await;
+            let result = result.map(|payload| item.success(payload));
+            let result = result.and_then(|done| request.check_size(&results, &done).map(|()| done));
+            self.record(item.operation().ok(), result.as_ref().err());
+            let has_failed = result.is_err();
+            results.push(result.unwrap_or_else(|error| item.failure(&error)));
+            if has_failed && !request.continues {
+                break;
+            }
+        }
+        message::response(request.version, now_unix(), results)
+    }
+
+    /// Runs one operation. `placeholder` is the id for the batch's later items that name no object.
+    async fn run(
+        &self,
+        item: &BatchItem<'_>,
+        version: Version,
+        placeholder: &mut Option<String>,
+    ) -> Result<Vec<Item>> {
+        use Operation::*;
+        // Cleared first: after a failed Create or Locate, a Destroy must not reach an earlier object.
+        if matches!(item.operation(), Ok(Create | Register | Locate) | Err(_)) {
+            *placeholder = None;
+        }
+        let (operation, payload, store) = (item.operation()?, item.payload, &self.store);
+        let id = match operation {
+            Query => return discovery::query(payload, version),
+            DiscoverVersions => return discovery::versions(payload),
+            Locate => return self.locate(payload, version, placeholder).await,
+            Create | Register => return self.create(operation, payload, placeholder).await,
+            _ => payload.optional::<&str>(Tag::UniqueIdentifier)?.or(placeholder.as_deref()),
+        };
+        let id = id.ok_or_else(|| Reason::MissingData.error("UniqueIdentifier is missing"))?;
+        let mut fields = match operation {
+            Get => return store.get(id).await?.0.get(id, payload),
+            GetAttributes => store.get(id).await?.0.get_attributes(id, payload)?,
+            GetAttributeList => store.get(id).await?.0.attribute_list(),
+            Encrypt => cipher::encrypt(&store.get(id).await?.0, payload)?,
+            Decrypt => cipher::decrypt(&store.get(id).await?.0, payload)?,
+            Destroy => store.destroy(id).await.map(|()| Vec::new())?,
+            _ => Vec::from_iter(store.change(id, operation, payload).await?),
+        };
+        fields.insert(0, Tag::UniqueIdentifier.is(id));
+        Ok(fields)
+    }
+
+    async fn create(
+        &self,
+        operation: Operation,
+        payload: Fields<'_>,
+        placeholder: &mut Option<String>,
+    ) -> Result<Vec<Item>> {
+        let generates = operation == Operation::Create;
+        let object = match generates {
+            true => Object::create(payload, now_unix())?,
+            false => Object::register(payload, now_unix())?,
+        };
+        let id = placeholder.insert(self.store.create(&object).await?);
+        let kind = generates.then(|| Tag::ObjectType.is(object.object_type()));
+        Ok(kind.into_iter().chain([Tag::UniqueIdentifier.is(id.as_str())]).collect())
+    }
+
+    async fn locate(
+        &self,
+        payload: Fields<'_>,
+        version: Version,
+        placeholder: &mut Option<String>,
+    ) -> Result<Vec<Item>> {
+        // Offset Items belongs to KMIP 1.3, but Percona sends it in 1.0 and pages until it gets nothing.
+        let offset = payload.count(Tag::OffsetItems)?.unwrap_or(0);
+        let max = payload.count(Tag::MaximumItems)?.filter(|max| *max > 0).unwrap_or(usize::MAX);
+        let ids = locate::matching(&self.store, payload).await?;
+        let total = (version >= Version(3)).then(|| Tag::LocatedItems.is(ids.len() as i32));
+        let page: Vec<_> = ids.into_iter().skip(offset).take(max).collect();
+        if let [only] = page.as_slice() {
+            *placeholder = Some(only.clone());
+        }
+        Ok(total
+            .into_iter()
+            .chain(page.iter().map(|id| Tag::UniqueIdentifier.is(id.as_str())))
+            .collect())
+    }
+
+    /// Counts a result. Failures are also logged, because appliances rarely show their message.
+    fn record(&self, operation: Option<Operation>, error: Option<&Error>) {
+        let outcome = match error.map(|error| error.reason) {
+            None => "ok",
+            Some(Reason::GeneralFailure | Reason::AuthenticationNotSuccessful) => "error",
+            Some(_) => "refused",
+        };
+        *self.counts.lock().entry((operation, outcome)).or_default() += 1;
+        if let Some(error) = error.filter(|_| self.warnings.allows()) {
+            let (operation, error) = (label(operation), format!("{:.500}", error.message));
+            tracing::warn!(client = self.name, operation, error, "a KMIP operation failed");
+        }
+    }
+}
+
+pub(super) fn label(operation: Option<Operation>) -> String {
+    operation.map_or_else(|| "other".to_owned(), |operation| format!("{operation:?}"))
+}

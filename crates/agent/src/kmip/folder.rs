@@ -1,0 +1,219 @@
+//! The secrets under one prefix, read and written with one caller's token.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use twinkeep_client::v1::{self, ErrorReason};
+use twinkeep_client::{Client, Error, Outcome};
+use twinkeep_kmip::spec::Reason;
+use twinkeep_kmip::{Result, require};
+
+use super::config::ClientConfig;
+
+/// KMIP clients rarely retry, so a read outlasts an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A deletion waits for the lease of an unreachable node.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) struct Folder {
+    reader: Client,
+    writer: Client,
+    instance: String,
+    pub(super) prefix: String,
+    key: String,
+    /// Set by a check. A refused token or an unavailable cluster clears it.
+    pub(super) is_working: AtomicBool,
+}
+
+/// What a read found.
+pub(super) enum Entry {
+    Value {
+        bytes: Bytes,
+        revision: u64,
+    },
+    /// The secret does not exist, or has never had a value.
+    Missing,
+    PendingDeletion,
+}
+
+impl Folder {
+    pub(super) fn new(config: &ClientConfig, client: &Client) -> Self {
+        Self {
+            reader: client.with_deadline(READ_ATTEMPT_TIMEOUT),
+            writer: client.with_deadline(WRITE_TIMEOUT),
+            instance: config.instance.clone(),
+            prefix: format!("{}/", config.folder),
+            key: config.key.clone(),
+            is_working: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes later reads see every write that was acknowledged before this call. The client sends
+    /// the list's `state_index` with them.
+    pub(super) async fn catch_up(&self) -> Result<()> {
+        self.page("catch-up", String::new()).await.map(drop)
+    }
+
+    /// Returns a page of a linearizable list.
+    pub(super) async fn page(
+        &self,
+        path: &str,
+        page_token: String,
+    ) -> Result<v1::ListSecretsResponse> {
+        let (name_prefix, instance_id) = self.named(path);
+        let request = v1::ListSecretsRequest {
+            instance_id,
+            name_prefix,
+            page_token,
+            page_size: 1000,
+            linearizable: true,
+            ..Default::default()
+        };
+        let page = retried(|| self.reader.list_secrets(request.clone())).await;
+        let page = page.map_err(|error| self.failure(&error))?;
+        require!(
+            page.linearizable,
+            GeneralFailure,
+            "KMIP needs release 0.4.0 or later on all nodes"
+        );
+        Ok(page)
+    }
+
+    pub(super) async fn read(&self, path: &str) -> Result<Entry> {
+        let (name, instance_id) = self.named(path);
+        let request = v1::GetSecretValueRequest {
+            name,
+            instance_id,
+            allow_deleted: true,
+            ..Default::default()
+        };
+        match retried(|| self.reader.get_secret_value(request.clone())).await {
+            Ok(v1::GetSecretValueResponse { value: bytes, revision, name, .. }) => {
+                // A client that is told "not found" may replace its key.
+                require!(
+                    !bytes.is_empty(),
+                    GeneralFailure,
+                    "the current version of {name} is deleted"
+                );
+                Ok(Entry::Value { bytes, revision })
+            }
+            Err(Error::NotFound(_)) => Ok(Entry::Missing),
+            Err(error) if is_pending_deletion(&error) => Ok(Entry::PendingDeletion),
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
+    /// Creates a secret, without a value if `value` is empty. Returns `false` if the secret exists.
+    pub(super) async fn create(
+        &self,
+        path: &str,
+        value: Bytes,
+        custom_metadata: Vec<v1::Tag>,
+    ) -> Result<bool> {
+        let (name, instance_id) = self.named(path);
+        let request = v1::CreateSecretRequest {
+            name,
+            instance_id,
+            without_value: value.is_empty(),
+            value,
+            binary: true,
+            key_id: self.key.clone(),
+            custom_metadata,
+            ..Default::default()
+        };
+        match Box::pin(self.writer.create_secret(request)).await {
+            Ok(created) => check_lasting(created.version).map(|()| true),
+            Err(error) if matches!(error, Error::Exists(_)) || is_pending_deletion(&error) => {
+                Ok(false)
+            }
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
+    /// Replaces a value. Returns `false` if the secret has changed since that revision.
+    pub(super) async fn replace(
+        &self,
+        path: &str,
+        value: Bytes,
+        expected_revision: u64,
+    ) -> Result<bool> {
+        let (name, instance_id) = self.named(path);
+        let request = v1::PutSecretValueRequest {
+            name,
+            instance_id,
+            value,
+            binary: true,
+            expected_revision,
+            ..Default::default()
+        };
+        match Box::pin(self.writer.put_secret_value(request)).await {
+            Ok(written) => check_lasting(written.version).map(|()| true),
+            Err(error) if matches!(error, Error::Aborted(_)) || is_pending_deletion(&error) => {
+                Ok(false)
+            }
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
+    /// Schedules a deletion with the default recovery window.
+    pub(super) async fn delete(&self, path: &str) -> Result<()> {
+        let (name, instance_id) = self.named(path);
+        let request = v1::DeleteSecretRequest { name, instance_id, ..Default::default() };
+        let deleted = Box::pin(self.writer.delete_secret(request)).await;
+        deleted.map(drop).map_err(|error| self.failure(&error))
+    }
+
+    fn named(&self, path: &str) -> (String, String) {
+        (format!("{}{path}", self.prefix), self.instance.clone())
+    }
+
+    fn failure(&self, error: &Error) -> twinkeep_kmip::Error {
+        let reason = match error {
+            Error::Unauthenticated(_) => Reason::AuthenticationNotSuccessful,
+            Error::Denied(_) => Reason::PermissionDenied,
+            _ => Reason::GeneralFailure,
+        };
+        if matches!(
+            error,
+            Error::Unauthenticated(_) | Error::Unavailable { .. } | Error::DeadlineExceeded { .. }
+        ) {
+            self.is_working.store(false, Relaxed);
+        }
+        match error.outcome() {
+            Outcome::NotDone => reason.error(error.to_string()),
+            Outcome::Unknown => reason.error(format!("the change may have been applied: {error}")),
+        }
+    }
+}
+
+fn is_pending_deletion(error: &Error) -> bool {
+    error.reason() == Some(ErrorReason::SecretPendingDeletion)
+        && error.outcome() == Outcome::NotDone
+}
+
+/// Keeps a client from relying on a key that the instance's defaults will delete.
+fn check_lasting(version: Option<v1::SecretVersion>) -> Result<()> {
+    require!(
+        version.is_none_or(|version| version.deletion_unix_ms == 0),
+        GeneralFailure,
+        "the stored value will expire; turn off --delete-versions-after with `twinkeep secret defaults`"
+    );
+    Ok(())
+}
+
+async fn retried<T, F>(read: impl Fn() -> F) -> std::result::Result<T, Error>
+where
+    F: Future<Output = std::result::Result<T, Error>>,
+{
+    let started = Instant::now();
+    loop {
+        match Box::pin(read()).await {
+            Err(error) if error.is_retryable() && started.elapsed() < READ_TIMEOUT => {}
+            result => return result,
+        }
+        tokio::time::sleep(READ_RETRY_DELAY).await;
+    }
+}

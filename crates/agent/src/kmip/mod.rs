@@ -1,0 +1,158 @@
+//! A KMIP server whose objects are secrets (ADR 103). The agent keeps no state of its own, so any
+//! number of agents can serve one client.
+//!
+//! | module         | contents                                       |
+//! |----------------|------------------------------------------------|
+//! | [`tls`]        | pinned client certificates                     |
+//! | [`connection`] | framing, and the limits of connections         |
+//! | [`caller`]     | one client's batches and operations            |
+//! | [`locate`]     | searches                                       |
+//! | [`store`]      | objects and unique names                       |
+//! | [`folder`]     | calls to the cluster, with that client's token |
+
+mod caller;
+mod config;
+mod connection;
+mod folder;
+mod locate;
+mod store;
+mod tls;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+
+use anyhow::Context as _;
+use futures::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use twinkeep_client::Client;
+use twinkeep_pki::supplied::SuppliedCertificate;
+
+use self::caller::{CONNECTIONS_MAX, Caller, label};
+pub(crate) use self::config::Config;
+use crate::config::Cluster;
+use crate::metrics::Exposition;
+use crate::module::Module;
+use crate::{listener, renewal};
+
+pub(crate) struct Kmip {
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    certificate: Arc<SuppliedCertificate>,
+    callers: Vec<Arc<Caller>>,
+    failed_connections: AtomicU64,
+    warnings: Throttle,
+}
+
+impl Kmip {
+    pub(crate) fn new(config: &Config, cluster: &Cluster) -> anyhow::Result<Self> {
+        let certificate = Arc::new(certificate(config)?);
+        let pinned = config.clients.iter().flat_map(|client| client.fingerprints.clone());
+        Ok(Self {
+            callers: callers(config, cluster, true)?,
+            acceptor: tls::acceptor(Arc::clone(&certificate), pinned.collect())?,
+            listener: listener::bind("kmip.listen", config.listen)?,
+            certificate,
+            failed_connections: AtomicU64::new(0),
+            warnings: Throttle::default(),
+        })
+    }
+
+    /// Reads the files that [`Self::new`] needs, but uses no network.
+    pub(crate) fn check(config: &Config, cluster: &Cluster) -> anyhow::Result<()> {
+        certificate(config)?;
+        callers(config, cluster, false).map(drop)
+    }
+}
+
+impl Module for Kmip {
+    fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        for caller in self.callers.clone() {
+            let checks = async move { caller.check_while_failing().await };
+            tokio::spawn(stop.clone().run_until_cancelled_owned(checks));
+        }
+        Box::pin(async move {
+            self.serve(&stop).await;
+            Ok(())
+        })
+    }
+
+    /// One client's expired token must not take the agent out of a load balancer.
+    fn problem(&self) -> Option<String> {
+        let problem = "no kmip.client can read its folder; see the agent's log";
+        (!self.callers.iter().any(|caller| caller.is_working())).then(|| problem.to_owned())
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        out.counter("kmip_operations_total", "KMIP operations.");
+        for caller in &self.callers {
+            for (&(operation, outcome), count) in &*caller.counts.lock() {
+                let (client, operation) = (caller.name.as_str(), label(operation));
+                out.sample(
+                    &[("client", client), ("operation", operation.as_str()), ("outcome", outcome)],
+                    count,
+                );
+            }
+        }
+        out.gauge("kmip_client_ready", "Whether a KMIP client's token and folder work.");
+        for caller in &self.callers {
+            out.sample(&[("client", caller.name.as_str())], u8::from(caller.is_working()));
+        }
+        out.gauge("kmip_connections", "Open connections of a KMIP client.");
+        for caller in &self.callers {
+            let open = CONNECTIONS_MAX - caller.connections.available_permits();
+            out.sample(&[("client", caller.name.as_str())], open);
+        }
+        out.counter(
+            "kmip_failed_connections_total",
+            "KMIP connections that were refused or broke.",
+        )
+        .sample(&[], self.failed_connections.load(Relaxed));
+        let expiry_unix = self.certificate.not_after_unix().unwrap_or(0);
+        out.gauge("kmip_certificate_left_seconds", "Time until kmip.tls-certificate expires.")
+            .sample(&[], expiry_unix.saturating_sub(renewal::now_unix()));
+    }
+
+    fn reload(&self) {
+        if let Err(error) = self.certificate.reload() {
+            tracing::error!(%error, "the old kmip.tls-certificate stays in use");
+        }
+    }
+}
+
+fn certificate(config: &Config) -> anyhow::Result<SuppliedCertificate> {
+    SuppliedCertificate::from_files(config.tls_certificate.clone(), config.tls_key.clone())
+        .context("kmip.tls-certificate and kmip.tls-key cannot be used")
+}
+
+fn callers(
+    config: &Config,
+    cluster: &Cluster,
+    is_online: bool,
+) -> anyhow::Result<Vec<Arc<Caller>>> {
+    let mut callers = Vec::new();
+    for entry in &config.clients {
+        let builder = Client::builder().follow_topology(is_online).health_probes(is_online);
+        let client = cluster.nodes(builder).token_file(&entry.token_file).build();
+        let client = client
+            .with_context(|| format!("cannot use kmip.client.token-file of {:?}", entry.name))?;
+        callers.push(Arc::new(Caller::new(entry, &client)));
+    }
+    Ok(callers)
+}
+
+fn now_unix() -> i64 {
+    renewal::now_unix().cast_signed()
+}
+
+/// Allows one log line per second.
+#[derive(Default)]
+struct Throttle(AtomicI64);
+
+impl Throttle {
+    fn allows(&self) -> bool {
+        let now = now_unix();
+        self.0.swap(now, Relaxed) != now
+    }
+}

@@ -1,0 +1,140 @@
+//! Mutual TLS 1.2 or 1.3 with pinned client certificates, whose issuer does not matter.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+use serde::Deserialize;
+use tokio_rustls::TlsAcceptor;
+use twinkeep_pki::supplied::SuppliedCertificate;
+use x509_parser::certificate::X509Certificate;
+
+/// The SHA-256 of a certificate, in lower-case hex.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Fingerprint(String);
+
+impl Fingerprint {
+    pub(super) fn of(certificate: &CertificateDer<'_>) -> Self {
+        Self(hex::encode(digest(&SHA256, certificate)))
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = &'static str;
+
+    /// Also accepts the whole line that OpenSSL prints.
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let digits = text.rsplit('=').next().unwrap_or_default().trim().replace([':', ' '], "");
+        match hex::decode(digits) {
+            Ok(hash) if hash.len() == 32 => Ok(Self(hex::encode(hash))),
+            _ => Err("expected a SHA-256 fingerprint, from openssl x509 -fingerprint -sha256"),
+        }
+    }
+}
+
+pub(super) fn acceptor(
+    certificate: Arc<SuppliedCertificate>,
+    clients: BTreeSet<Fingerprint>,
+) -> Result<TlsAcceptor, Error> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = Verifier { clients, algorithms: provider.signature_verification_algorithms };
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(Arc::new(verifier))
+        .with_cert_resolver(certificate);
+    // Every connection proves its identity.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config).into())
+}
+
+#[derive(Debug)]
+struct Verifier {
+    clients: BTreeSet<Fingerprint>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// The parser of rustls refuses X.509 version 1, which `openssl x509 -req` writes before OpenSSL 3.2.
+fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
+    Ok(x509_parser::parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?.1)
+}
+
+fn public_key(der: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
+    Ok(parse(der)?.public_key().raw.to_vec().into())
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let fingerprint = Fingerprint::of(certificate);
+        if !self.clients.contains(&fingerprint) {
+            return Err(Error::General(format!(
+                "no kmip.client has the fingerprint {}",
+                fingerprint.0
+            )));
+        }
+        let validity = parse(certificate)?.validity().clone();
+        match now.as_secs().cast_signed() {
+            now if now < validity.not_before.timestamp() => {
+                Err(CertificateError::NotValidYet.into())
+            }
+            now if now > validity.not_after.timestamp() => Err(CertificateError::Expired.into()),
+            _ => Ok(ClientCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = public_key(certificate)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&key)
+            .map_err(|_| CertificateError::BadEncoding)?;
+        // A scheme of TLS 1.2 does not name the curve, so it has several algorithms.
+        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        for algorithm in schemes.flat_map(|(_, algorithms)| *algorithms) {
+            if key.verify_signature(*algorithm, message, signed.signature()).is_ok() {
+                return Ok(HandshakeSignatureValid::assertion());
+            }
+        }
+        Err(CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature_with_raw_key(
+            message,
+            &public_key(certificate)?,
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
