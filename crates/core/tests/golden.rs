@@ -2167,3 +2167,57 @@ fn logins_keep_their_encoding() {
     check("sts", &(Method::Callers(vec![caller()]), session));
     check("logins", &(commands.map(Command::from), role, token, usage, rows));
 }
+
+#[test]
+fn approvals_keep_their_bytes() {
+    use twinkeep_core::approvals::{
+        ApprovalChange, ApprovalId, Approver, GatedCall, Generation, Guard, Request, Rule,
+        RuleIndex, Statement,
+    };
+    let (id, scope, digest) =
+        (ApprovalId::from_bytes([1; 16]), new_key().instance, Digest([2; 32]));
+    let signers = vec![Approver { caller: name("dee"), key: [3; 32] }];
+    let rule = Rule { scope, required: 2, approvers: signers.clone(), lifetime_s: 60 };
+    let call = GatedCall {
+        requester: caller(),
+        operation: "EnableKey".into(),
+        scope,
+        rules: vec![scope],
+        fields: vec![("a".into(), "b".into())],
+        targets: vec![("c".into(), "d".into())],
+        digest,
+    };
+    let changes = [
+        ApprovalChange::PutRule(rule),
+        ApprovalChange::DeleteRule(scope),
+        ApprovalChange::Request { series: [4; 8], call: call.clone() },
+        ApprovalChange::Approve(id, name(&format!("dee:{}", "05".repeat(64)))),
+        ApprovalChange::Reject(id),
+        ApprovalChange::Spend,
+    ];
+    let guard = Some(Guard { rules: 6, spends: Some(id) });
+    let proposal = |change: ApprovalChange| Proposal {
+        actor: None,
+        token: None,
+        command: change.into(),
+        guard,
+    };
+    check("approval-changes", &changes.map(proposal).to_vec());
+    let ClusterRecord { id: cluster, incarnation, epoch, .. } = cluster();
+    let generation = Generation { incarnation, epoch, rules: 6 };
+    let GatedCall { requester, operation, rules, .. } = call.clone();
+    let request = Request {
+        id,
+        generation,
+        expires_ms: 8,
+        requester,
+        operation,
+        scope,
+        rules,
+        digest,
+        signers,
+    };
+    check("approval-rows", &(RuleIndex { revision: 6, scopes: [scope].into() }, request));
+    let statement = Statement { cluster, id, generation, created_ms: 7, expires_ms: 8, call };
+    check_bytes("approval-statement", &statement.message());
+}

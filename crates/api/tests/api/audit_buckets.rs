@@ -17,7 +17,7 @@ const ENABLE: &str = "EnableAuditDelivery";
 const DISABLE: &str = "DisableAuditDelivery";
 
 /// Returns a node on which `eve` manages `other`, and the directory that it may write to.
-async fn start() -> (Json, TempDir) {
+pub(crate) async fn start() -> (Json, TempDir) {
     let (node, root) = (Json::start().await, tempfile::tempdir().unwrap());
     node.bind("eve", &[on_instance(Role::Admin, OTHER)]);
     node.outbound.set(AllowList { directories: vec![root.path().into()], ..AllowList::default() });

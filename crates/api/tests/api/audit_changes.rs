@@ -28,6 +28,8 @@ const READS: &[&str] = &[
     "ListJwtIssuers",
     "ListLoginRoles",
     "ListSecretIds",
+    "ListApprovalRules",
+    "ListApprovals",
     "GetCallerIdentity",
     "DescribeExternal",
     "ListAccessKeys",
@@ -280,6 +282,10 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "ImportKey" ImportKeyRequest { instance_id: main.clone(), import_id: "ver-02", spec: KeySpec::Aes256 }
             => format!("{main} import/ver-02 spec/AES_256");
         "SetHsmSeal" SetHsmSealRequest { remove: true } => "action/remove";
+        "PutApprovalRule" PutApprovalRuleRequest { required: 2_u32, approvers: vec![v1::Approver { caller: "dee".into(), public_key: vec![7; 32].into() }] } => "required/2 lifetime-s/0 approver/dee public-key/0707*";
+        "DeleteApprovalRule" DeleteApprovalRuleRequest { instance_id: main.clone() } => main;
+        "ApproveChange" ApproveChangeRequest { approval_id: format!("apr-{serial}"), approver: "dee" } => format!("approval/apr-{serial} approver/dee");
+        "RejectChange" RejectChangeRequest { approval_id: format!("apr-{serial}") } => format!("approval/apr-{serial}");
         "Seal" SealRequest {} => "state/sealed";
         "Unseal" UnsealRequest { forget_shares: true } => "action/forget-shares state/sealed";
     }

@@ -29,7 +29,7 @@ fn request(method: Method, fields: &Value) -> Value {
 fn needs_no_resource(operation: &str) -> bool {
     let method = method::ALL.iter().find(|method| method.name == operation).unwrap();
     let permission = Permission::ALL.iter().find(|one| **one as i32 == method.permission as i32);
-    permission.unwrap().class() == Class::Basic
+    permission.unwrap().class() == Class::Basic || operation == "ListApprovalRules"
 }
 
 #[tokio::test]

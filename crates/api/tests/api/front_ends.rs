@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// Calls an action of Alibaba's OpenAPI, and returns the response or the error.
-    async fn openapi(&self, action: &str, params: &[(&str, &str)]) -> Value {
+    pub(crate) async fn openapi(&self, action: &str, params: &[(&str, &str)]) -> Value {
         let access_key = (self.access_key_id.as_str(), self.secret.as_str());
         let request = Request::get(signed_uri(access_key, "1", action, params));
         serde_json::from_str(&self.send(request, "").await.1).unwrap()

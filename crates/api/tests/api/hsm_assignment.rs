@@ -12,7 +12,7 @@ use twinkeep_core::record::{
 use crate::node::{Json, MAIN, OTHER, on_instance};
 
 /// Valid from 2026-12-31 to 2036.
-const SECURITY_DOMAIN: &str = "\
+pub(crate) const SECURITY_DOMAIN: &str = "\
 -----BEGIN CERTIFICATE-----
 MIIBPDCB76ADAgECAhRXz1H0J/TuHzUr5U1JW2DHtM02TjAFBgMrZXAwFDESMBAG
 A1UEAwwJSFNNIG93bmVyMB4XDTI2MTIzMTExMDIwNFoXDTM2MTIyODExMDIwNFow
@@ -28,7 +28,7 @@ const TRIED: &str = "HSM_REJECTED";
 
 /// Both instances are hardware instances. `main` was connected to `hsm-main` before, and `eve`
 /// manages `other`. Zone b has two vSwitches.
-async fn start() -> Json {
+pub(crate) async fn start() -> Json {
     let node = Json::start().await;
     node.bind("bob", &[on_instance(Role::Admin, MAIN)]);
     node.bind("eve", &[on_instance(Role::Admin, OTHER)]);
@@ -82,7 +82,7 @@ fn connection(endpoint: &str) -> HsmCluster {
 }
 
 /// Returns an AssignHsm request with the same endpoints in both zones.
-fn login(instance: &str, endpoints: &[&str], user: &str) -> Value {
+pub(crate) fn login(instance: &str, endpoints: &[&str], user: &str) -> Value {
     json!({"instanceId": instance, "user": user, "zones": [
         {"zone": "zone-a", "endpoints": endpoints},
         {"zone": "zone-b", "vswitch": "vsw-b", "endpoints": endpoints},

@@ -15,6 +15,7 @@ mod access_points;
 mod access_rules;
 mod aliases;
 mod alibaba_lists;
+mod approval_rules;
 mod audit;
 mod audit_buckets;
 mod audit_changes;

@@ -76,7 +76,10 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
             .await
             .map_err(|status| (status.code(), status.message().to_owned()));
         match method.name {
-            "GetCallerIdentity" => stranger.unwrap(),
+            "GetCallerIdentity" | "ListApprovals" => stranger.unwrap(),
+            "ApproveChange" | "RejectChange" => {
+                assert!(stranger.unwrap_err().1.contains("approval_id"))
+            }
             "CreateChildToken" | "RenewOwnToken" | "RevokeOwnToken" => {
                 assert!(stranger.unwrap_err().1.contains("only a token"))
             }
@@ -125,6 +128,7 @@ fn outcome(name: &str) -> i32 {
     match name {
         "OK" => 0,
         "INVALID_ARGUMENT" => 3,
+        "NOT_FOUND" => 5,
         "PERMISSION_DENIED" => 7,
         "FAILED_PRECONDITION" => 9,
         "UNAUTHENTICATED" => 16,

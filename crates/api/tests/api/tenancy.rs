@@ -9,7 +9,11 @@ use twinkeep_proto::v1::{self, KeySpec, method, method::Method};
 use crate::node::{Json, MAIN, OTHER, ROLES, base64, on_instance, reason_of};
 
 /// RPCs that name no resource. They show only what the caller may see.
-const WITHOUT_RESOURCE: [&str; 10] = [
+const WITHOUT_RESOURCE: [&str; 14] = [
+    "ListApprovalRules",
+    "ListApprovals",
+    "ApproveChange",
+    "RejectChange",
     "Login",
     "CreateChildToken",
     "RenewOwnToken",

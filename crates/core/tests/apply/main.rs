@@ -5,6 +5,7 @@
 mod access_point_rows;
 mod access_points;
 mod addresses;
+mod approval_rules;
 mod approvals;
 mod backup;
 mod bounded;
