@@ -128,6 +128,7 @@ pub struct Client {
     pinned: Option<Arc<Node>>,
     any_state: bool,
     trace: Option<Trace>,
+    pub(crate) on_approval_wait: Option<fn(&str)>,
 }
 
 impl fmt::Debug for Client {
@@ -147,13 +148,29 @@ impl Client {
     }
 
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, limit: None, pinned: None, any_state: false, trace: None }
+        Self {
+            shared,
+            limit: None,
+            pinned: None,
+            any_state: false,
+            trace: None,
+            on_approval_wait: None,
+        }
     }
 
     /// Returns a client whose calls have this deadline, including retries. The maximum is one day.
     #[must_use]
     pub fn with_deadline(&self, limit: Duration) -> Self {
         Self { limit: Some(limit), ..self.clone() }
+    }
+
+    /// Returns a client whose calls wait if they need approval, and are then sent again unchanged.
+    /// `notify` gets the id of each approval request. The wait does not count against the deadline,
+    /// and fails with [`Error::Precondition`](crate::Error::Precondition) if the request is
+    /// rejected or expires.
+    #[must_use]
+    pub fn waiting_for_approval(&self, notify: fn(&str)) -> Self {
+        Self { on_approval_wait: Some(notify), ..self.clone() }
     }
 
     /// Returns a client that is pinned to one node, and neither retries nor hedges. Use it for

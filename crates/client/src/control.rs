@@ -131,8 +131,14 @@ impl Client {
         };
         Box::pin(async move {
             let (options, check) = (self.options(safety), |response: &Response| response.checked);
-            call(&self.shared, &options, Instant::now(), FirstAttempt::NotStarted, &sending, &check)
-                .await
+            loop {
+                let (now, first) = (Instant::now(), FirstAttempt::NotStarted);
+                let result = call(&self.shared, &options, now, first, &sending, &check).await;
+                let id = result.as_ref().err().and_then(Error::approval_id);
+                let Some((id, notify)) = id.zip(self.on_approval_wait) else { return result };
+                notify(id);
+                self.until_approved(id).await?;
+            }
         })
     }
 }

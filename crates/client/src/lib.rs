@@ -65,7 +65,7 @@
 //! The client does not wipe the buffers of tonic and h2. Call [`wipe`] on a returned plaintext
 //! after using it.
 
-mod access_points;
+mod approvals;
 pub mod audit;
 mod budget;
 mod builder;
@@ -82,6 +82,7 @@ mod fence;
 pub mod file;
 mod jitter;
 mod latency;
+mod lists;
 mod message;
 mod metrics;
 mod node;

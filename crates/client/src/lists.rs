@@ -1,4 +1,4 @@
-//! Complete lists of access points, their policies, network rules and client keys.
+//! Complete results of the RPCs that return pages.
 
 use twinkeep_proto::v1;
 
@@ -33,4 +33,7 @@ all_pages! {
         list_access_point_policies(ListAccessPointPoliciesRequest) -> policies: AccessPointPolicy;
     all_network_rules: list_network_rules(ListNetworkRulesRequest) -> network_rules: NetworkRule;
     all_client_keys: list_client_keys(ListClientKeysRequest) -> client_keys: ClientKey;
+    all_approvals: list_approvals(ListApprovalsRequest) -> approvals: PendingApproval;
+    all_credentials: list_credentials(ListCredentialsRequest) -> credentials: Credential;
+    all_login_roles: list_login_roles(ListLoginRolesRequest) -> roles: LoginRole;
 }

@@ -1,0 +1,72 @@
+//! Calls that an approval rule has stopped.
+
+use std::time::Duration;
+
+use twinkeep_core::approvals::ApprovalId;
+use twinkeep_proto::v1;
+
+use crate::client::Client;
+use crate::error::Error;
+
+/// Each poll is an audit record, so the interval grows with the wait.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+impl Error {
+    /// Returns the id of the approval request that the call has opened. After that request is
+    /// approved, the identical call succeeds once.
+    #[must_use]
+    pub fn approval_id(&self) -> Option<&str> {
+        let message =
+            self.message().filter(|_| self.reason() == Some(v1::ErrorReason::ApprovalRequired))?;
+        let mut words = message.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());
+        words.find(|word| word.parse::<ApprovalId>().is_ok())
+    }
+}
+
+impl Client {
+    /// Returns a pending approval request.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if the request was used, rejected or replaced, or has expired.
+    pub async fn approval(&self, id: &str) -> Result<v1::PendingApproval, Error> {
+        let request = v1::ListApprovalsRequest { approval_id: id.to_owned(), ..Default::default() };
+        let mut listed = self.list_approvals(request).await?.approvals.into_iter();
+        let found = listed.find(|one| one.approval_id == id);
+        found.ok_or_else(|| Error::NotFound(format!("approval request `{id}` is not pending")))
+    }
+
+    /// Waits until a request is approved, also through an outage of the cluster.
+    pub(crate) async fn until_approved(&self, id: &str) -> Result<(), Error> {
+        let mut interval = POLL_INTERVAL_MIN;
+        loop {
+            tokio::time::sleep(interval).await;
+            interval = (interval * 5 / 4).min(POLL_INTERVAL_MAX);
+            match self.approval(id).await {
+                Ok(request) if request.approved => return Ok(()),
+                // The caller of a deletion would take `NotFound` for success.
+                Err(Error::NotFound(_)) => {
+                    return Err(Error::Precondition(format!(
+                        "approval request {id} was rejected, has expired, or was used or replaced \
+                         by another call"
+                    )));
+                }
+                Err(error) if !error.is_retryable() => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_gated_call_has_an_approval_id() {
+        let id = format!("apr-{}", "1a".repeat(16));
+        let error = |reason| Error::Precondition(format!("run `approve {id}`, then [{reason}]"));
+        assert_eq!(error("APPROVAL_REQUIRED").approval_id(), Some(id.as_str()));
+        assert_eq!(error("KEY_DISABLED").approval_id(), None);
+    }
+}
