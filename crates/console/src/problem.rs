@@ -69,6 +69,9 @@ impl From<Error> for Problem {
             let code = reason.as_str_name().trim_start_matches("ERROR_REASON_");
             message = message.replace(&format!(" [{code}]"), "");
         }
+        if let Some(id) = error.approval_id() {
+            message = t!("approvals-needed", id = id);
+        }
         if error.outcome() == Outcome::Unknown {
             message = t!("problem-maybe-applied", error = message);
         }

@@ -1,5 +1,6 @@
-//! Files that users give to both the CLI and the console, so that both accept the same ones.
+//! Formats that both the CLI and the console read, so that both treat them alike.
 
+pub mod approval;
 pub mod jwt_rules;
 pub mod key_material;
 pub mod unseal_secret;

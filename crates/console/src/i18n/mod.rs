@@ -38,6 +38,7 @@ macro_rules! catalogs {
 /// In the order of `Language::ALL`.
 const CATALOGS: [&str; 2] = catalogs!(
     "access",
+    "approvals",
     "audit",
     "common",
     "connect",

@@ -238,6 +238,9 @@ impl From<&Problem> for Block {
         let text = sentence(&problem.message);
         let remedy = match (&problem.need, problem.reason) {
             (Some(need), _) => Action::link(t!("get-access"), need.href()),
+            (_, Some(ErrorReason::ApprovalRequired)) => {
+                Action::link(t!("approvals"), "access/approvals")
+            }
             (_, Some(ErrorReason::NetworkDenied)) => Action::link(t!("networks"), "networks"),
             _ if problem.status == StatusCode::FORBIDDEN => {
                 Action::link(t!("access-your-access"), "access/me")

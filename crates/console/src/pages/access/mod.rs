@@ -1,6 +1,7 @@
 //! Roles, policies and credentials.
 
 pub(super) mod access_points;
+pub(super) mod approvals;
 pub(super) mod caller;
 pub(super) mod callers;
 pub(super) mod credentials;
@@ -32,6 +33,7 @@ fn page(r: &Request<'_>, path: &str, action: Option<Action>, cards: Vec<Card>) -
         (t!("logins"), "access/logins"),
         (t!("access-jwt-issuers"), "access/issuers"),
         (t!("access-points"), "access/points"),
+        (t!("approvals"), "access/approvals"),
         (t!("access-your-access"), "access/me"),
     ];
     page.tabs = tabs.map(|(label, href)| (Action::link(label, href), href == path)).into();

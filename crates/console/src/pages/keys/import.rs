@@ -128,7 +128,14 @@ async fn send(r: &Request<'_>, spec: KeySpec, mut request: v1::ImportKeyRequest)
     let begun = client.begin_import(begin).await?;
     key_material::wrap_into(&mut request, material, begun).map_err(Problem::unavailable)?;
     let rotates = request.new_version;
-    let key = client.import_key(request).await?.key.unwrap_or_default();
+    let imported = client.import_key(request).await;
+    if let Some(id) = imported.as_ref().err().and_then(twinkeep_client::Error::approval_id) {
+        // The next submission would wrap the material differently, so this request is useless.
+        let withdraw = v1::RejectChangeRequest { approval_id: id.to_owned(), ..Default::default() };
+        client.reject_change(withdraw).await?;
+        return Err(Problem::field("", t!("approvals-import")));
+    }
+    let key = imported?.key.unwrap_or_default();
     let next = href("view", &key);
     if rotates {
         let (key_id, expected_revision) = (key.key_id, key.revision);

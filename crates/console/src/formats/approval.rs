@@ -1,0 +1,93 @@
+//! Describes a pending change from the bytes that its approvers sign.
+
+use twinkeep_client::v1;
+use twinkeep_core::approvals::{GatedCall, Statement};
+use twinkeep_core::clock::Utc;
+use twinkeep_pki::text::plain;
+
+/// A consequence that a change's fields do not make obvious.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Risk {
+    /// The requester can obtain a credential of another caller.
+    Credential,
+    /// Key material is known outside the cluster.
+    KnownMaterial,
+    /// Names or data move to another key or instance.
+    Redirection,
+    /// An approval rule changes.
+    Rule,
+}
+
+impl Risk {
+    /// Returns the risk of a call, if it has one of these.
+    #[must_use]
+    pub fn of(call: &GatedCall) -> Option<Self> {
+        Some(match call.operation.as_str() {
+            "IssueCallerCertificate"
+            | "CreateToken"
+            | "CreateAccessKey"
+            | "CreateClientKey"
+            | "CreateSecretId"
+            | "PutLoginRole"
+            | "PutJwtIssuer" => Self::Credential,
+            "ImportKey" | "ConnectExternal" | "ConnectHsm" => Self::KnownMaterial,
+            "CreateAlias" | "UpdateAlias" | "ReEncryptSecret" | "SetDefaultInstances" => {
+                Self::Redirection
+            }
+            "PutApprovalRule" | "DeleteApprovalRule" => Self::Rule,
+            _ => return None,
+        })
+    }
+}
+
+/// Decodes the bytes to sign. Returns `None` if they belong to another request, or hold something
+/// that this release cannot show.
+#[must_use]
+pub fn statement(request: &v1::PendingApproval) -> Option<Statement> {
+    Statement::parse(&request.statement).filter(|one| one.id.to_string() == request.approval_id)
+}
+
+/// Lists a call's fields or targets, with control characters escaped. A value with several lines
+/// has a bar before each, so that no text can pass for another field.
+#[must_use]
+pub fn lines(pairs: &[(String, String)]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, value) in pairs {
+        let name = plain(name);
+        if let (Some(name), Ok(ms @ 1..)) = (name.strip_suffix("_unix_ms"), value.parse::<u64>()) {
+            lines.push(format!("{name}: {}", Utc(ms)));
+        } else if value.contains('\n') {
+            lines.push(format!("{name}:"));
+            // Blank lines could scroll the start of a policy off the screen.
+            let filled = value.lines().filter(|line| !line.trim().is_empty());
+            lines.extend(filled.map(|line| format!("  | {}", plain(line))));
+        } else {
+            lines.push(format!("{name}: {}", plain(value)));
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_cannot_hide_or_imitate_a_field() {
+        let pairs = [
+            ("description", "a\u{1b}[2J\r\u{202e}\n\n \ncaller: ann"),
+            ("caller", "eve\rcaller: ann"),
+            ("expires_unix_ms", "1800000000000"),
+        ];
+        assert_eq!(
+            lines(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))),
+            [
+                "description:",
+                r"  | a\u{1b}[2J\r\u{202e}",
+                "  | caller: ann",
+                r"caller: eve\rcaller: ann",
+                "expires: 2027-01-15T08:00:00Z",
+            ]
+        );
+    }
+}

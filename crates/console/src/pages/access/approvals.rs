@@ -1,0 +1,147 @@
+//! Approval rules and pending requests. Approvers sign with the CLI, because whoever runs a console
+//! could otherwise take their keys.
+
+use twinkeep_client::v1;
+use twinkeep_core::access::Permission as P;
+
+use crate::formats::approval::{Risk, lines, statement};
+use crate::pages::directory::Directory;
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request, done};
+use crate::view::{Action, Block, Card, Cell, Form, Page, Tone, facts, row, time, url};
+
+const LIST: &str = "access/approvals";
+
+pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
+    let request =
+        v1::ListApprovalsRequest { page_token: r.query.text("page"), ..Default::default() };
+    let (page, directory) = (r.client.list_approvals(request).await?, Directory::load(r).await?);
+    let rows = page.approvals.iter().map(|one| {
+        let href = url("access/approval", &[("id", &one.approval_id)]);
+        row![
+            Cell::name(&one.operation, &one.approval_id, &href),
+            &one.requester,
+            directory.scope(&one.instance_id),
+            status(one),
+            time(one.expires_unix_ms),
+        ]
+    });
+    let headings = [
+        t!("approvals-change"),
+        t!("approvals-requester"),
+        t!("access-scope"),
+        t!("status"),
+        t!("expires"),
+    ];
+    let table =
+        Block::table(&headings, rows).or_empty(t!("approvals-none"), t!("approvals-none-hint"));
+    let pager = r.pager(LIST, &[], &page.next_page_token);
+    let mut cards = vec![Card::new(t!("approvals-pending"), [table, pager])];
+    if r.may(P::ListApprovalRules, On::Any) {
+        cards.push(Card::loaded(t!("approvals-rules"), rules(r, &directory).await));
+    }
+    Ok(super::page(r, LIST, None, cards))
+}
+
+async fn rules(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
+    let rules = r.client.list_approval_rules(Default::default()).await?.rules;
+    let rows = rules.into_iter().map(|rule| {
+        row![
+            directory.scope(&rule.instance_id),
+            rule.required.to_string(),
+            Cell::Chips(rule.approvers.into_iter().map(|one| one.caller).collect()),
+        ]
+    });
+    let headings = [t!("access-scope"), t!("approvals-required"), t!("approvals-approvers")];
+    let table = Block::table(&headings, rows);
+    Ok(vec![table.or_empty(t!("approvals-no-rules"), t!("approvals-no-rules-hint"))])
+}
+
+pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
+    let (id, directory) = (r.query.text("id"), Directory::load(r).await?);
+    let request = r.client.approval(&id).await?;
+    let signed =
+        statement(&request).ok_or_else(|| Problem::field("", t!("approvals-unreadable")))?;
+    let call = &signed.call;
+    let mut change = vec![facts![
+        (t!("approvals-change"), &call.operation),
+        (t!("approvals-requester"), call.requester.as_str()),
+        (t!("created"), time(signed.created_ms)),
+        (t!("expires"), time(signed.expires_ms)),
+    ]];
+    change.extend(Risk::of(call).map(|risk| Block::note(Tone::Warn, warning(risk))));
+    for (label, pairs) in
+        [(t!("approvals-fields"), &call.fields), (t!("approvals-targets"), &call.targets)]
+    {
+        change.extend((!pairs.is_empty()).then(|| Block::Code(label, lines(pairs).join("\n"))));
+    }
+    let reject = Action::link(t!("approvals-reject"), url("access/reject", &[("id", &id)]));
+    Ok(Page {
+        parent: Some(Action::link(t!("approvals"), LIST)),
+        badge: Some(status(&request)),
+        actions: vec![reject.danger()],
+        cards: vec![Card::new(t!("details"), change), signatures(&request, &directory)],
+        is_live: true,
+        ..Page::new(t!("approvals-request"), id)
+    }
+    .into())
+}
+
+fn signatures(request: &v1::PendingApproval, directory: &Directory) -> Card {
+    let rules =
+        request.rules.iter().map(|one| (Cell::from(directory.scope(&one.instance_id)), one));
+    let operators =
+        request.operators.iter().map(|one| (Cell::from(t!("approvals-operators")), one));
+    let rows = rules.chain(operators).map(|(scope, one)| {
+        row![
+            scope,
+            one.required.to_string(),
+            Cell::Chips(one.approved_by.clone()),
+            Cell::Chips(one.waiting_for.clone()),
+        ]
+    });
+    let headings = [
+        t!("access-scope"),
+        t!("approvals-required"),
+        t!("operations-approved-by"),
+        t!("approvals-can-sign"),
+    ];
+    let next = if request.approved {
+        Block::note(Tone::Good, t!("approvals-repeat"))
+    } else {
+        let command = format!("twinkeep approval approve {} --key FILE", request.approval_id);
+        Block::Code(t!("approvals-command"), command)
+    };
+    Card::new(t!("approvals-signatures"), [Block::table(&headings, rows), next])
+}
+
+pub(crate) async fn reject(r: &Request<'_>) -> Result<Reply> {
+    let approval_id = r.query.text("id");
+    let back =
+        Action::link(t!("approvals-request"), url("access/approval", &[("id", &approval_id)]));
+    let form = Form::new(t!("approvals-reject"), t!("approvals-reject-summary"), &back);
+    let action = async {
+        r.client
+            .reject_change(v1::RejectChangeRequest { approval_id, ..Default::default() })
+            .await?;
+        done(LIST, t!("approvals-rejected"))
+    };
+    form.run(r, action).await
+}
+
+fn status(request: &v1::PendingApproval) -> Cell {
+    if request.approved {
+        Cell::badge(Tone::Good, t!("approvals-approved"))
+    } else {
+        Cell::badge(Tone::Warn, t!("approvals-waiting"))
+    }
+}
+
+fn warning(risk: Risk) -> &'static str {
+    match risk {
+        Risk::Credential => t!("approvals-risk-credential"),
+        Risk::KnownMaterial => t!("approvals-risk-material"),
+        Risk::Redirection => t!("approvals-risk-redirection"),
+        Risk::Rule => t!("approvals-risk-rule"),
+    }
+}
