@@ -72,7 +72,9 @@ impl Managed {
             self.state = plan::applied(&attributes, planned, &object! { id: id });
             if self.resource.needs_update_after_create() {
                 let old = &self.observe(session).await?;
-                self.resource.update(session, Change { old, new: planned }, &wanted).await?;
+                let updated =
+                    self.resource.update(session, Change { old, new: planned }, &wanted).await;
+                updated.map_err(with_untaint_advice)?;
             }
         } else {
             // After a failure the prior state stays, and the next refresh shows what was done.
@@ -104,4 +106,14 @@ impl Managed {
         }
         Ok(())
     }
+}
+
+/// Terraform replaces a tainted resource, but an approval is bound to the one that exists.
+fn with_untaint_advice(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref().and_then(Error::approval_id).is_none() {
+        return error;
+    }
+    error.context(
+        "it was created without some of its settings; run `terraform untaint` on it before the next apply",
+    )
 }

@@ -90,17 +90,23 @@ pub(super) async fn release(
         "it is protected; apply deletion_protection = false first"
     );
     let (id, vpcs) = (instance.instance_id.as_str(), other_vpcs(&instance));
-    let name = format!("{:.46}.released-{:.8}", instance.name, id.trim_start_matches("kst-"));
-    let detach =
-        v1::UpdateInstanceRequest { name, dissociate_vpcs: vpcs.clone(), ..Default::default() };
-    send(session, id, detach).await?;
+    let suffix = format!(".released-{:.8}", id.trim_start_matches("kst-"));
+    let name = format!("{:.46}{suffix}", instance.name.trim_end_matches(suffix.as_str()));
+    // An earlier destroy may have stopped for the approval of the release.
+    if name != instance.name || !vpcs.is_empty() {
+        let detach =
+            v1::UpdateInstanceRequest { name, dissociate_vpcs: vpcs.clone(), ..Default::default() };
+        send(session, id, detach).await?;
+    }
     let request = v1::ReleaseInstanceRequest {
         instance_id: id.into(),
         pending_window_days,
         ..Default::default()
     };
     let result = session.client.release_instance(request).await;
-    if let Err(error) = &result {
+    if let Err(error) = &result
+        && error.approval_id().is_none()
+    {
         let undo = v1::UpdateInstanceRequest {
             name: instance.name,
             associate_vpcs: vpcs,
