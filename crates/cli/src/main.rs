@@ -64,8 +64,8 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use twinkeep_core::logging::may_log;
 
 use crate::commands::{
-    access, agent, alias, audit, cluster, console, crypto, database, file, heal, init, instance,
-    key, migrate, network, offline, recover, seal, secret, testbed,
+    access, agent, alias, approval, audit, cluster, console, crypto, database, file, heal, init,
+    instance, key, migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
 use crate::invocation::{Invocation, requested_format};
@@ -130,6 +130,12 @@ enum Command {
     /// Manage access points and client keys for Alibaba Cloud's instance API.
     #[command(subcommand)]
     AccessPoint(access::AccessPoint),
+    /// Require several people to approve changes, and approve or reject them.
+    ///
+    /// Under an approval rule, a change fails with a request id. After enough approvers have signed that
+    /// request, the same command succeeds once.
+    #[command(subcommand)]
+    Approval(approval::Approval),
     /// Copy keys and secrets from another key service.
     #[command(subcommand)]
     Migrate(migrate::Migrate),
@@ -221,6 +227,7 @@ async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
         Command::Instance(command) => command.run(context).await?,
         Command::Access(command) => command.run(context).await?,
         Command::AccessPoint(command) => command.run(context).await?,
+        Command::Approval(command) => Box::pin(command.run(context)).await?,
         Command::Migrate(command) => return Box::pin(command.run(context)).await,
         Command::Cluster(command) => return command.run(context).await,
         Command::Backup(command) => return command.run(context).await,

@@ -202,6 +202,12 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("FlushAudit", Command("audit flush")),
     ("SetAuditRetention", Command("audit retention")),
     ("AcknowledgeLostNode", Command("audit acknowledge")),
+    ("PutApprovalRule", Command("approval set-rule")),
+    ("DeleteApprovalRule", Command("approval delete-rule")),
+    ("ListApprovalRules", Command("approval list-rules")),
+    ("ListApprovals", Command("approval list")),
+    ("ApproveChange", Command("approval approve")),
+    ("RejectChange", Command("approval reject")),
 ];
 
 #[test]

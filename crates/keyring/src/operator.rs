@@ -14,6 +14,7 @@ use std::str::FromStr;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use twinkeep_core::admin_recovery::AdminOrder;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
+use twinkeep_core::approvals::Statement;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
 use twinkeep_core::recovery::RecoveryOrder;
@@ -40,6 +41,12 @@ pub struct OperatorKey {
 pub struct InvalidOperatorKey(&'static str);
 
 impl OperatorKey {
+    /// Returns the Ed25519 public key.
+    #[must_use]
+    pub const fn signing_key(&self) -> [u8; 32] {
+        self.signing
+    }
+
     /// Returns the cluster's record of an operator with this key.
     #[must_use]
     pub fn operator(self, name: CallerName) -> Operator {
@@ -122,10 +129,19 @@ impl Identity {
         self.approve_message(name, &handout.order.confirmation(&handout.keys))
     }
 
+    /// Signs a change that an approval rule has stopped.
+    #[must_use]
+    pub fn approve_change(&self, statement: &Statement) -> [u8; 64] {
+        self.sign(&statement.message())
+    }
+
     fn approve_message(&self, operator: CallerName, message: &[u8]) -> Approval {
+        Approval { operator, signature: self.sign(message) }
+    }
+
+    fn sign(&self, message: &[u8]) -> [u8; 64] {
         let signature = self.signing_pair().sign(message);
-        let signature = signature.as_ref().try_into().expect("Ed25519 signatures have 64 bytes");
-        Approval { operator, signature }
+        signature.as_ref().try_into().expect("Ed25519 signatures have 64 bytes")
     }
 
     /// Derives the signing key. It is never stored, so each use derives it again.

@@ -13,6 +13,9 @@ pub struct Failure<'a> {
     pub reason: Option<&'a str>,
     /// The id of the failed call in the audit log.
     pub request_id: Option<&'a str>,
+    /// The approval request that the call has opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approval_id: Option<&'a str>,
     /// What to try next.
     pub hint: Option<&'a str>,
     /// The command's exit code.

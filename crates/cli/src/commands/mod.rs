@@ -12,6 +12,7 @@
 pub(crate) mod access;
 pub(crate) mod agent;
 pub(crate) mod alias;
+pub(crate) mod approval;
 pub(crate) mod audit;
 pub(crate) mod cluster;
 pub(crate) mod console;

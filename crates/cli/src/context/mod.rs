@@ -79,6 +79,9 @@ pub(crate) struct Context {
     /// Call timeout, including retries, from 1s to 1d.
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration::seconds(1..=86_400_u64))]
     timeout: Option<u64>,
+    /// If a change needs approval, wait for the approvers instead of failing.
+    #[arg(long, global = true)]
+    pub(crate) wait_for_approval: bool,
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t)]
     output: Format,
@@ -223,6 +226,11 @@ impl Context {
         }
         if let Some(seconds) = self.timeout {
             client = client.with_deadline(Duration::from_secs(seconds));
+        }
+        if self.wait_for_approval {
+            client = client.waiting_for_approval(|id| {
+eprintln!("twinkeep: waiting for the approvers to run `twinkeep approval approve {id}`; keep this command running");
+});
         }
         Ok((client, addresses))
     }

@@ -7,7 +7,11 @@ use clap::Command;
 const GROUPS: &[(&str, &str, &str)] = &[
     ("twinkeep", "Basic", "setup login logout status whoami context console"),
     ("twinkeep", "Key and secret", "key alias encrypt decrypt rewrap crypto secret database"),
-    ("twinkeep", "Team and application", "instance access access-point network agent migrate"),
+    (
+        "twinkeep",
+        "Team and application",
+        "instance access approval access-point network agent migrate",
+    ),
     ("twinkeep", "Operations", "doctor backup audit cluster zone operator init"),
     ("twinkeep", "Incident", "unseal seal heal recover"),
     ("twinkeep", "Development", "dev drill testbed"),

@@ -13,6 +13,12 @@ impl Invocation {
     pub(crate) fn hint(&self, error: &Error) -> Option<String> {
         match error {
             Error::NotFound(_) => self.not_found(),
+            Error::Invalid(_) if self.path == ["approval", "approve"] => {
+                Some("--name must be the approver whose key is in --key".to_owned())
+            }
+            Error::Denied(_) if self.path == ["approval", "reject"] => {
+                Some("`twinkeep approval show` names the requester and the approvers".to_owned())
+            }
             // The service has no separate reason for this error.
             Error::Invalid(message) if message.starts_with("instance_id is missing") => {
                 let name = self.context.name()?;

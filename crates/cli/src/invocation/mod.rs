@@ -13,6 +13,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
 
 use crate::context::Context;
+use crate::ui::duration;
 use crate::ui::output::Format;
 use crate::{Arguments, help};
 
@@ -46,7 +47,8 @@ impl Invocation {
         let arguments = command.get_arguments().filter(|one| one.get_action().takes_values());
         let arguments = arguments.map(|one| (one.clone(), typed_values(one, leaf))).collect();
         let context = Context::from_arg_matches(&matches)?.with_environment();
-        let invocation = Self { context, words, matches, path, arguments };
+        let mut invocation = Self { context, words, matches, path, arguments };
+        invocation.context.wait_for_approval |= invocation.differs_on_each_run();
         match invocation.duration_without_unit() {
             Some(flag) => {
                 let text = format!("--{flag} needs a unit, as in 30s, 15m, 12h or 90d");
@@ -59,6 +61,19 @@ impl Invocation {
     /// Returns the first subcommand, such as `key`.
     pub(crate) fn group(&self) -> &str {
         self.path.first().map_or("", String::as_str)
+    }
+
+    /// Returns whether the command sends random bytes or a time that counts from now. An approval
+    /// of one run would never fit the next, so such a command waits for it.
+    fn differs_on_each_run(&self) -> bool {
+        match &*self.path.join(" ") {
+            "key import" | "migrate vault" => true,
+            "access-point create-client-key" if !self.has("password_file") => true,
+            _ => {
+                self.words.iter().any(|word| word == "--random")
+                    || self.values("WHEN").any(|(_, when)| duration::parse(when).is_ok())
+            }
+        }
     }
 
     /// Returns whether a value was typed for the argument with this id.

@@ -70,6 +70,7 @@ pub(crate) fn report(
         message: &format!("{error:#}"),
         reason: reason.map(|name| name.trim_start_matches("ERROR_REASON_")),
         request_id: call.and_then(Error::request_id),
+        approval_id: call.and_then(Error::approval_id),
         hint: hint.as_deref().or(advice(error)),
         exit_code: code(error),
     };
@@ -132,6 +133,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
     Some(match (called, built) {
         (Some(error), _) if error.reason() == Some(ErrorReason::NetworkDenied) => {
             "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc list` their CIDRs"
+        }
+        (Some(error), _) if error.approval_id().is_some() => {
+            "run the same command again after the approval, or now with --wait-for-approval"
         }
         // The message names the remedy, and another role would not help.
         (Some(error), _) if error.reason() == Some(ErrorReason::NotAssigned) => return None,

@@ -243,25 +243,18 @@ async fn renew(
 
 impl Filter {
     async fn list(self, client: &Client, kind: v1::CredentialType) -> anyhow::Result<Listed> {
-        let mut request = v1::ListCredentialsRequest {
+        let request = v1::ListCredentialsRequest {
             r#type: kind.into(),
             caller: self.caller.unwrap_or_default(),
             include_expired: self.all,
             page_size: 1000,
             ..Default::default()
         };
-        let mut all = Vec::new();
-        loop {
-            let page = client.list_credentials(request.clone()).await?;
-            all.extend(page.credentials);
-            if page.next_page_token.is_empty() {
-                all.sort_by(|one, other| {
-                    (&one.caller, one.created_unix_ms).cmp(&(&other.caller, other.created_unix_ms))
-                });
-                return Ok(Listed::of(all));
-            }
-            request.page_token = page.next_page_token;
-        }
+        let mut all = client.all_credentials(request).await?;
+        all.sort_by(|one, other| {
+            (&one.caller, one.created_unix_ms).cmp(&(&other.caller, other.created_unix_ms))
+        });
+        Ok(Listed::of(all))
     }
 }
 

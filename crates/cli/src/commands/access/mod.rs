@@ -31,7 +31,7 @@ use crate::service::{instance_names, lookup};
 use crate::system::private::{private_folder, write_private};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named;
-use crate::ui::output::{Show, columns, show, time};
+use crate::ui::output::{Show, columns, replace, show, time};
 
 /// Manages callers' roles, policies and credentials.
 #[derive(Debug, clap::Subcommand)]
@@ -301,16 +301,24 @@ impl Issue {
         if certificate.exists() {
             bail!("{} already exists; choose another directory", certificate.display());
         }
+        let kept = file("pending.csr");
+        let is_repeat = kept.exists();
         let (csr_pem, private_key) = match &self.csr {
             Some(path) => {
                 let read = input::text(path);
                 (read.with_context(|| format!("cannot read {}", path.display()))?, None)
             }
+            // Kept by an earlier run, whose approval is bound to these bytes.
+            None if kept.exists() && file("key").exists() => (
+                input::text(&kept).with_context(|| format!("cannot read {}", kept.display()))?,
+                Some(file("key")),
+            ),
             None => {
                 let key = PrivateKey::generate().context("cannot generate a key")?;
                 let csr = pem::certificate_request(&key.certificate_request()?);
                 // The key is on disk before its certificate exists.
                 write_private(&file("key"), pem::danger_private_key(&key).as_bytes())?;
+                replace(&kept, csr.as_bytes(), 0o600)?;
                 (csr, Some(file("key")))
             }
         };
@@ -321,12 +329,17 @@ impl Issue {
             ..Default::default()
         };
         let response = client.issue_caller_certificate(request).await;
-        if let (Err(_), Some(key)) = (&response, &private_key) {
+        if let (Err(error), Some(key)) = (&response, &private_key)
+            && error.approval_id().is_none()
+            && !is_repeat
+        {
             // A key without a certificate is useless, and would block the next attempt.
             std::fs::remove_file(key).ok();
+            std::fs::remove_file(&kept).ok();
         }
         let response = response?;
         write_private(&certificate, response.certificate_chain_pem.as_bytes())?;
+        std::fs::remove_file(&kept).ok();
         if !root.exists() {
             write_private(&root, response.endpoint_trust_pem.as_bytes())?;
         }

@@ -1,0 +1,180 @@
+//! Shows approval requests. The description of a change comes only from the bytes that are signed.
+
+use std::io::{self, Write};
+
+use anyhow::Context as _;
+use serde::Serialize;
+use twinkeep_client::v1;
+use twinkeep_console::formats::approval::{Risk, lines, statement};
+use twinkeep_core::approvals::Statement;
+
+use crate::service::instance_names;
+use crate::ui::output::{Show, columns, plain, time};
+
+#[derive(Serialize)]
+pub(super) struct Request {
+    approval_id: String,
+    requester: String,
+    operation: String,
+    fields: Vec<(String, String)>,
+    targets: Vec<(String, String)>,
+    warning: Option<&'static str>,
+    expires: String,
+    approved: bool,
+    rules: Vec<Progress>,
+    operators: Option<Progress>,
+    #[serde(skip)]
+    pub(super) statement: Statement,
+}
+
+impl Request {
+    pub(super) fn of(request: v1::PendingApproval) -> anyhow::Result<Self> {
+        let statement = statement(&request).with_context(|| {
+            format!("cannot decode {}; use the CLI of the cluster's release", request.approval_id)
+        })?;
+        let call = statement.call.clone();
+        Ok(Self {
+            approval_id: request.approval_id,
+            warning: Risk::of(&call).map(warning),
+            requester: call.requester.to_string(),
+            operation: call.operation,
+            fields: call.fields,
+            targets: call.targets,
+            expires: time(statement.expires_ms),
+            approved: request.approved,
+            rules: request.rules.into_iter().map(Progress::of).collect(),
+            operators: request.operators.map(Progress::of),
+            statement,
+        })
+    }
+
+    /// Describes what an approver signs, with control characters escaped.
+    pub(super) fn change(&self) -> String {
+        let mut text = vec![
+            format!("request      {}", self.approval_id),
+            format!("cluster      {}", self.statement.cluster),
+            format!("expires      {}", self.expires),
+            format!("change       {} asks to {}", self.requester, words(&self.operation)),
+        ];
+        for (mut label, pairs) in [("with", &self.fields), ("applies to", &self.targets)] {
+            for line in lines(pairs) {
+                text.push(format!("{:12} {line}", std::mem::take(&mut label)));
+            }
+        }
+        text.extend(self.warning.map(|warning| format!("warning      {warning}")));
+        text.join("\n")
+    }
+
+    fn progress(&self, out: &mut dyn Write) -> io::Result<()> {
+        for rule in &self.rules {
+            writeln!(out, "rule         {}: {}", scope(&rule.instance_id), rule.describe())?;
+        }
+        if let Some(operators) = &self.operators {
+            writeln!(out, "or           the operators: {}", operators.describe())?;
+        }
+        if self.approved {
+            writeln!(out, "status       approved: {} can now repeat the call once", self.requester)
+        } else {
+            writeln!(out, "status       waiting")
+        }
+    }
+}
+
+impl Show for Request {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}", self.change())?;
+        self.progress(out)
+    }
+}
+
+/// A request whose change has just been shown and signed.
+#[derive(Serialize)]
+pub(super) struct Signed(pub(super) Request);
+
+impl Show for Signed {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.0.progress(out)
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Listed {
+    approvals: Vec<Request>,
+}
+
+impl Listed {
+    pub(super) fn of(mut requests: Vec<v1::PendingApproval>) -> anyhow::Result<Self> {
+        requests.sort_by_key(|one| one.created_unix_ms);
+        Ok(Self { approvals: requests.into_iter().map(Request::of).collect::<Result<_, _>>()? })
+    }
+}
+
+impl Show for Listed {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let row = |one: &Request| {
+            let status = if one.approved { "approved" } else { "waiting" };
+            [one.approval_id.as_str(), &one.requester, &words(&one.operation), status, &one.expires]
+                .map(str::to_owned)
+        };
+        let rows: Vec<_> = self.approvals.iter().map(row).collect();
+        columns(out, ["ID", "REQUESTER", "CHANGE", "STATUS", "EXPIRES"], &rows)
+    }
+}
+
+#[derive(Serialize)]
+struct Progress {
+    instance_id: String,
+    required: u32,
+    approved_by: Vec<String>,
+    waiting_for: Vec<String>,
+}
+
+impl Progress {
+    fn of(progress: v1::ApprovalProgress) -> Self {
+        let v1::ApprovalProgress { instance_id, required, approved_by, waiting_for } = progress;
+        Self { instance_id, required, approved_by, waiting_for }
+    }
+
+    fn describe(&self) -> String {
+        let (signed, required) = (self.approved_by.len(), self.required as usize);
+        let mut text = format!("{signed} of {required} signatures");
+        if signed > 0 {
+            text += &format!(" ({})", self.approved_by.join(", "));
+        }
+        if signed + self.waiting_for.len() < required {
+            text += "; the requester cannot sign, so another caller must make this change";
+        } else if signed < required {
+            text += &format!("; {} can sign", self.waiting_for.join(", "));
+        }
+        text
+    }
+}
+
+pub(super) fn scope(instance_id: &str) -> String {
+    if instance_id.is_empty() {
+        "the cluster".to_owned()
+    } else {
+        instance_names::label(instance_id)
+    }
+}
+
+/// Turns `ScheduleKeyDeletion` into `schedule key deletion`.
+fn words(operation: &str) -> String {
+    let mut text = String::new();
+    for c in operation.chars() {
+        text.extend(c.is_ascii_uppercase().then_some(' '));
+        text.push(c.to_ascii_lowercase());
+    }
+    plain(text.trim_start())
+}
+
+const fn warning(risk: Risk) -> &'static str {
+    match risk {
+        Risk::Credential => {
+            "the requester may get to act as the named caller, with its present and future access"
+        }
+        Risk::KnownMaterial => "whoever has this key material can use it without the cluster",
+        Risk::Redirection => "whoever can use the new key or instance can read the data sent there",
+        Risk::Rule => "this changes who must approve; confirm any public key with its owner",
+    }
+}
