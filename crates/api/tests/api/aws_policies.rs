@@ -319,16 +319,11 @@ async fn warnings_come_with_a_draft_a_new_policy_and_a_stored_one() {
     let setup = Setup::start().await;
     let request = setup.request(&json!({"Action": ["kms:Sign", "kms:CreateGrant"]}));
     let filter = json!({"filter": {"keyId": setup.key}});
-    for (rpc, request, path) in [
-        ("ValidatePolicy", &request, "/policy/warnings/0"),
-        ("PutPolicy", &request, "/policy/warnings/0"),
-        ("ListPolicies", &filter, "/policies/0/warnings/0"),
-    ] {
+    for (rpc, request) in
+        [("ValidatePolicy", &request), ("PutPolicy", &request), ("ListPolicies", &filter)]
+    {
         let response = setup.node.ok("admin", rpc, request.clone()).await;
-        assert!(
-            response.pointer(path).unwrap().to_string().contains("kms:CreateGrant"),
-            "{response}"
-        );
+        assert!(response["warnings"][0].to_string().contains("kms:CreateGrant"), "{response}");
     }
 
     // 0.3.0 stored this text.
@@ -342,10 +337,7 @@ async fn warnings_come_with_a_draft_a_new_policy_and_a_stored_one() {
     };
     setup.node.control.apply(Some("admin"), change.into());
     let listed = setup.node.ok("admin", "ListPolicies", filter).await;
-    assert!(
-        listed["policies"][0]["warnings"].to_string().contains("both the caller bob"),
-        "{listed}"
-    );
+    assert!(listed["warnings"].to_string().contains("both the caller bob"), "{listed}");
 }
 
 proptest! {

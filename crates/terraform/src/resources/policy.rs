@@ -114,11 +114,10 @@ async fn put(session: &Session, wanted: &Value) -> Result<()> {
     };
     let response = session.client.put_policy(request).await?;
     session.warn_pending(&response.pending_in);
-    let warnings = response.policy.unwrap_or_default().warnings;
-    if !warnings.is_empty() {
+    if !response.warnings.is_empty() {
         session.warn(
             "Parts of the key policy work differently than at AWS".to_owned(),
-            warnings.join("\n"),
+            response.warnings.join("\n"),
         );
     }
     Ok(())

@@ -13,7 +13,7 @@ use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, key_arn, place, scope, shown_with_warnings};
+use super::{Policies, key_arn, place, scope, shown, warnings};
 
 impl Handle<op::ListPolicies> for Policies {
     async fn handle(
@@ -73,13 +73,13 @@ impl Handle<op::ListPolicies> for Policies {
                 page.next_page_token = URL_SAFE_NO_PAD.encode(place.own_row());
                 break;
             }
-            let arn = if filter.key_id.is_empty() { None } else { key_arn(call, &place)? };
-            let policy = place
-                .stored(&*view)?
-                .0
-                .map(|policy| shown_with_warnings(&place, &policy, arn.as_deref()));
-            bytes += policy.as_ref().map_or(0, prost::Message::encoded_len);
-            page.policies.extend(policy);
+            let Some(policy) = place.stored(&*view)?.0 else { continue };
+            if !filter.key_id.is_empty() {
+                page.warnings = warnings(&place, &policy, key_arn(call, &place)?.as_deref());
+            }
+            let policy = shown(&place, &policy);
+            bytes += prost::Message::encoded_len(&policy);
+            page.policies.push(policy);
         }
         Ok(page)
     }

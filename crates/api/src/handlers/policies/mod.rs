@@ -150,20 +150,19 @@ pub(super) fn shown_target(place: &PolicyLocation) -> v1::PolicyTarget {
 
 fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     let document = policy.source().map_or_else(|| policy_document::render(policy), str::to_owned);
-    v1::Policy { target: Some(shown_target(place)), document, warnings: Vec::new() }
+    v1::Policy { target: Some(shown_target(place)), document }
 }
 
 /// Warnings are not stored, so this translates an AWS key policy again.
-fn shown_with_warnings(place: &PolicyLocation, policy: &Policy, arn: Option<&str>) -> v1::Policy {
+fn warnings(place: &PolicyLocation, policy: &Policy, arn: Option<&str>) -> Vec<String> {
     let translate = |(text, arn)| aws_policy::parse(text, Account::of(place.scope), arn);
-    let warnings = match policy.source().zip(arn).map(translate) {
+    match policy.source().zip(arn).map(translate) {
         Some(Ok((_, warnings))) => warnings,
         Some(Err(problem)) => vec![format!(
             "an earlier release accepted this policy, but it cannot be set again: {problem}"
         )],
         None => Vec::new(),
-    };
-    v1::Policy { warnings, ..shown(place, policy) }
+    }
 }
 
 /// Returns the AWS ARN of a policy's key.
@@ -231,7 +230,8 @@ impl Handle<op::PutPolicy> for Policies {
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;
         Ok(v1::PutPolicyResponse {
-            policy: Some(shown_with_warnings(&place, &policy, arn.as_deref())),
+            policy: Some(shown(&place, &policy)),
+            warnings: warnings(&place, &policy, arn.as_deref()),
             effective_everywhere,
             pending_in,
             pending_node_ids,

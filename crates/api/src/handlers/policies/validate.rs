@@ -11,7 +11,7 @@ use twinkeep_pipeline::parse::policy_line::locate;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, content, place, shown_with_warnings};
+use super::{Policies, content, place, shown, warnings};
 
 /// Tells whether a statement's resource can match an action of a class.
 fn affects(
@@ -68,7 +68,8 @@ impl Handle<op::ValidatePolicy> for Policies {
             Ok(policy) => {
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();
-                response.policy = Some(shown_with_warnings(&place, &policy, arn.as_deref()));
+                response.policy = Some(shown(&place, &policy));
+                response.warnings = warnings(&place, &policy, arn.as_deref());
             }
             Err(Invalid::Text { field: "document", problem }) => {
                 let (problem, line) = locate(document, &problem);

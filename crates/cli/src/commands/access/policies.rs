@@ -179,7 +179,7 @@ impl Command {
                         ..Default::default()
                     })
                     .await?;
-                let policy = Policy::of(response.policy.unwrap_or_default());
+                let policy = Policy::of(response.policy.unwrap_or_default(), &response.warnings);
                 warn(&policy.warnings);
                 show(format, outcome!(response, policy))
             }
@@ -268,7 +268,7 @@ async fn all(client: &Client, filter: v1::PolicyTarget) -> anyhow::Result<Vec<Po
         (v1::ListPoliciesRequest { filter: Some(filter), ..Default::default() }, Vec::new());
     loop {
         let page = client.list_policies(request.clone()).await?;
-        policies.extend(page.policies.into_iter().map(Policy::of));
+        policies.extend(page.policies.into_iter().map(|one| Policy::of(one, &page.warnings)));
         if page.next_page_token.is_empty() {
             return Ok(policies);
         }
@@ -319,11 +319,11 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(policy: v1::Policy) -> Self {
+    fn of(policy: v1::Policy, warnings: &[String]) -> Self {
         Self {
             target: Holder::of(policy.target.unwrap_or_default()),
             document: serde_json::from_str(&policy.document).unwrap_or_default(),
-            warnings: policy.warnings,
+            warnings: warnings.to_vec(),
         }
     }
 
@@ -371,7 +371,7 @@ impl Preview {
         match (response.problem.as_str(), response.problem_line) {
             ("", _) => Ok(Self {
                 statements: response.statements.into_iter().map(summary).collect(),
-                warnings: response.policy.unwrap_or_default().warnings,
+                warnings: response.warnings,
             }),
             (problem, 0) => Err(Usage(format!("--file: {problem}"))),
             (problem, line) => Err(Usage(format!("--file: line {line}: {problem}"))),

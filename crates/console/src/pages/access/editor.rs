@@ -111,7 +111,7 @@ fn preview(
             blocks.extend(
                 wrong.map(|(text, _)| Block::Code(t!("access-wrong-line"), shortened(text))),
             );
-            blocks.extend(checked.policy.iter().flat_map(warnings));
+            blocks.extend(warnings(&checked.warnings));
             blocks.extend(effect::blocks(&checked.statements, scope));
             let json = checked.policy.as_ref().map(|policy| pretty(&policy.document));
             Block::Preview(blocks, checked.problem_line, json.unwrap_or_default())

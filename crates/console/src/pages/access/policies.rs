@@ -50,15 +50,16 @@ pub(super) fn back(target: &PolicyTarget) -> Action {
 }
 
 pub(super) async fn document(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<String>> {
-    Ok(stored(r, target).await?.map(|one| pretty(&one.document)))
+    Ok(stored(r, target).await?.map(|(text, _)| text))
 }
 
 /// Shows which parts of an AWS key policy give nothing or have another meaning.
-pub(super) fn warnings(policy: &v1::Policy) -> Vec<Block> {
-    policy.warnings.iter().map(|text| Block::note(Tone::Warn, sentence(text))).collect()
+pub(super) fn warnings(texts: &[String]) -> Vec<Block> {
+    texts.iter().map(|text| Block::note(Tone::Warn, sentence(text))).collect()
 }
 
-async fn stored(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<v1::Policy>> {
+/// Returns a policy's document and its warnings.
+async fn stored(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<(String, Vec<String>)>> {
     let found = r
         .client
         .list_policies(v1::ListPoliciesRequest {
@@ -68,7 +69,11 @@ async fn stored(r: &Request<'_>, target: &PolicyTarget) -> Result<Option<v1::Pol
         .await?;
     // Without an instance, the filter matches a caller's policies in every scope.
     let is_meant = |found: &PolicyTarget| target.caller.is_empty() || found == target;
-    Ok(found.policies.into_iter().find(|one| one.target.as_ref().is_some_and(is_meant)))
+    Ok(found
+        .policies
+        .into_iter()
+        .find(|one| one.target.as_ref().is_some_and(is_meant))
+        .map(|one| (pretty(&one.document), found.warnings)))
 }
 
 fn actions(r: &Request<'_>, target: &PolicyTarget, on: On<'_>) -> Vec<Action> {
@@ -86,9 +91,9 @@ pub(crate) async fn card(r: &Request<'_>, target: PolicyTarget, on: On<'_>) -> C
         stored(r, &target).await
     };
     match found.await {
-        Ok(Some(policy)) => {
-            let mut blocks = warnings(&policy);
-            blocks.push(Block::Code(t!("access-document"), pretty(&policy.document)));
+        Ok(Some((text, notes))) => {
+            let mut blocks = warnings(&notes);
+            blocks.push(Block::Code(t!("access-document"), text));
             Card::new(t!("access-policy"), blocks).with(actions(r, &target, on))
         }
         Ok(None) => Card::new(
