@@ -28,12 +28,12 @@ fn has(response: &str, words: &str) {
 }
 
 #[track_caller]
-fn element(xml: &str, name: &str) -> String {
+pub(crate) fn element(xml: &str, name: &str) -> String {
     let (_, rest) = xml.split_once(&format!("<{name}>")).expect(xml);
     rest.split('<').next().unwrap().to_owned()
 }
 
-async fn send(node: &Json, request: Builder, body: &str) -> String {
+pub(crate) async fn send(node: &Json, request: Builder, body: &str) -> String {
     let router = twinkeep_gateway::router(&node.operations, Default::default());
     let request = request.body(Full::new(Bytes::from(body.to_owned()))).unwrap();
     let body = router.oneshot(request).await.unwrap().into_body().collect().await.unwrap();

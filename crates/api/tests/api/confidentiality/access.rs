@@ -34,9 +34,12 @@ const REDIRECTING: [Permission; 3] =
     [Permission::ReEncrypt, Permission::CreateAlias, Permission::UpdateAlias];
 
 /// The access of `dev` to `main`.
+#[derive(Default)]
 pub(super) struct Access {
     pub(super) roles: Vec<Role>,
     pub(super) statements: Vec<Value>,
+    /// Each new key of `main` gets the next of these. The adversaries then also use STS.
+    pub(super) key_statements: Vec<Value>,
 }
 
 fn statement(effect: &str, actions: &[String], resources: &[&str]) -> Value {
@@ -57,9 +60,15 @@ impl Access {
     /// Allows only the reading actions.
     pub(super) fn reading() -> Self {
         Self {
-            roles: Vec::new(),
             statements: vec![statement("Allow", &READING.map(Permission::action), &["*"])],
+            ..Self::default()
         }
+    }
+
+    /// Gives a role, and leaves the rest to AWS key policies.
+    pub(super) fn by_key_policies(role: Role, key_statements: Vec<Value>) -> Self {
+        let statements = vec![statement("Allow", &["DescribeKey".to_owned()], &["*"])];
+        Self { roles: vec![role], statements, key_statements }
     }
 
     pub(super) fn has_deny(&self) -> bool {
@@ -75,7 +84,11 @@ impl Access {
             true => (vec![Role::KeyAdmin, Role::KeyUser], "secret/*"),
             false => (vec![Role::Auditor], "*"),
         };
-        Self { roles, statements: vec![statement("Allow", &all, &[allowed]), deny] }
+        Self {
+            roles,
+            statements: vec![statement("Allow", &all, &[allowed]), deny],
+            ..Self::default()
+        }
     }
 
     /// Allows random actions that do not read, and sometimes reading under the names `dev-*`.
@@ -100,7 +113,11 @@ impl Access {
                 &["alias/dev-*", "secret/dev-*"],
             ));
         }
-        Self { roles: Vec::from_iter(rng.once_in(2).then_some(Role::Auditor)), statements }
+        Self {
+            roles: Vec::from_iter(rng.once_in(2).then_some(Role::Auditor)),
+            statements,
+            ..Self::default()
+        }
     }
 
     /// Sets up all three callers. A cluster admin's grant also sets the default instance.

@@ -20,6 +20,7 @@ use tower::ServiceExt as _;
 use twinkeep_core::access_point::{AccessPointChange, AccessPointEdit, ClientKey, ClientKeyId};
 
 use super::actions::{Action, Api, Schema};
+use super::sessions;
 use crate::front_ends::{hex, signed_uri, signed_v4};
 use crate::node::{Json, START_MS, base64, caller};
 
@@ -52,6 +53,8 @@ struct Credentials {
     token: String,
     access_key: [String; 2],
     client_key: ClientKeyId,
+    /// If there are any, they take turns to sign AWS calls.
+    sessions: Vec<[String; 3]>,
 }
 
 pub(super) struct Client {
@@ -90,7 +93,8 @@ impl Client {
             let as_of = Some(node.control.applied());
             node.control
                 .apply(Some("admin"), AccessPointChange { edit, expected: None, as_of }.into());
-            credentials.insert(name, Credentials { token, access_key, client_key });
+            credentials
+                .insert(name, Credentials { token, access_key, client_key, sessions: Vec::new() });
         }
         let https = twinkeep_gateway::router(&node.operations, Default::default()).into();
         Self {
@@ -98,6 +102,15 @@ impl Client {
             https,
             credentials,
             nonce: 0,
+        }
+    }
+
+    /// Gives each caller all STS sessions that it can get.
+    pub(super) async fn assume_roles(&mut self, node: &Json) {
+        sessions::create_roles(node).await;
+        for (caller, credentials) in &mut self.credentials {
+            credentials.sessions = sessions::assume_all(node, &credentials.access_key).await;
+            assert!(!credentials.sessions.is_empty(), "{caller} has no session");
         }
     }
 
@@ -147,7 +160,7 @@ impl Client {
         action: &Action,
         fields: &Value,
     ) -> (Builder, Vec<u8>) {
-        let Credentials { token, access_key: [id, secret], client_key } = credentials;
+        let Credentials { token, access_key: [id, secret], client_key, sessions } = credentials;
         let (name, json) = (action.name.as_str(), fields.to_string());
         let protobuf = || {
             let Schema::Messages(input, _) = &action.schema else { unreachable!() };
@@ -172,6 +185,13 @@ impl Client {
             Api::Aws => {
                 let head =
                     Request::post("/").header("x-amz-target", format!("TrentService.{name}"));
+                let (id, secret, head) =
+                    match sessions.get(self.nonce as usize % sessions.len().max(1)) {
+                        Some([id, secret, token]) => {
+                            (id, secret, head.header("x-amz-security-token", token))
+                        }
+                        None => (id, secret, head),
+                    };
                 (signed_v4((id, secret), head, "us-east-1/kms", &json), json.into())
             }
             Api::Vault => {

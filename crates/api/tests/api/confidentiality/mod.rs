@@ -7,16 +7,21 @@ mod access;
 mod actions;
 mod client;
 mod facts;
+mod key_policies;
 mod oracle;
 mod owner;
 mod pool;
 mod requests;
 mod run;
 mod scan;
+mod sessions;
 mod weights;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
+use serde_json::json;
+use twinkeep_core::access::Role;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_testkit::crashfs::Rng;
 use twinkeep_testkit::tier::sized;
@@ -25,6 +30,7 @@ use self::access::{Access, DEV, EVE, OWNER};
 use self::actions::Api;
 use self::oracle::Leak;
 use self::run::{Run, SWEEP_SEEDS};
+use crate::aws_policies::iam;
 
 /// Each front end, and how many different RPCs `dev` must complete through it.
 const APIS: [(Api, usize); 6] = [
@@ -41,20 +47,24 @@ fn pick<'a, T>(rng: &mut Rng, choices: &'a [T]) -> &'a T {
     &choices[rng.index(choices.len())]
 }
 
-#[tokio::test]
-async fn restricted_caller_never_obtains_the_owners_data() {
+fn seeds(default_count: u64) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("TWINKEEP_SEED").unwrap_or(0);
-    let count = number("TWINKEEP_SEEDS").unwrap_or(sized(SWEEP_SEEDS, 40));
+    first..first + number("TWINKEEP_SEEDS").unwrap_or(default_count)
+}
+
+#[tokio::test]
+async fn restricted_caller_never_obtains_the_owners_data() {
+    let seeds = seeds(sized(SWEEP_SEEDS, 40));
     let mut succeeded = BTreeSet::new();
-    for seed in first..first + count {
+    for seed in seeds.clone() {
         let version = ClusterVersion::NEWEST;
         let run = Run::of(seed, version, Access::random(seed, version)).await;
         assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
         let calls = run.calls.iter().filter(|call| call.is_ok);
         succeeded.extend(calls.map(|call| (call.caller, call.action.api, call.action.rpc.name)));
     }
-    if count < SWEEP_SEEDS {
+    if seeds.end - seeds.start < SWEEP_SEEDS {
         return;
     }
     for (api, least) in APIS {
@@ -65,6 +75,36 @@ async fn restricted_caller_never_obtains_the_owners_data() {
         );
     }
     assert!(succeeded.iter().any(|one| (one.0, one.2) == (EVE, "GrantRoles")), "{succeeded:?}");
+}
+
+#[tokio::test]
+async fn aws_key_policies_and_sts_never_yield_the_owners_data() {
+    for seed in seeds(sized(2, 16)) {
+        let (role, mut statements) = match seed % 2 {
+            0 => (Role::KeyUser, key_policies::denies()),
+            _ => (Role::Auditor, key_policies::allows()),
+        };
+        let first = (seed / 2) as usize % statements.len();
+        statements.rotate_left(first);
+        let run =
+            Run::of(seed, ClusterVersion::NEWEST, Access::by_key_policies(role, statements)).await;
+        assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
+    }
+}
+
+/// The negative control of the test above.
+#[tokio::test]
+async fn slow_reading_through_a_key_policy_and_an_sts_session_is_found() {
+    let allow = json!({"Principal": {"AWS": iam("role/team/Dev")}, "Action": "kms:Decrypt"});
+    let run =
+        Run::of(1, ClusterVersion::NEWEST, Access::by_key_policies(Role::Auditor, vec![allow]))
+            .await;
+    assert!(
+        run.leaks
+            .iter()
+            .any(|(leak, index)| (*leak, run.calls[*index].action.api)
+                == (Leak::Plaintext, Api::Aws))
+    );
 }
 
 /// The negative control. A new RPC changes what each seed does, so the test searches for seeds.

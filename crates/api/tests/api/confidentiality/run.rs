@@ -8,14 +8,15 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_testkit::crashfs::Rng;
 
 use super::access::{Access, DEV, EVE, OWNER};
-use super::actions::{ACTIONS, Action};
+use super::actions::{ACTIONS, Action, Api};
 use super::client::{Call, Client};
+use super::key_policies;
 use super::oracle::{Leak, Oracle};
 use super::owner::{THAT_KEY, random_task};
 use super::pool::Pool;
 use super::requests::random_request;
 use super::weights::Weights;
-use crate::node::Json;
+use crate::node::{Json, MAIN};
 
 /// In any this many consecutive seeds, `dev` tries every action at least once.
 pub(super) const SWEEP_SEEDS: u64 = 4;
@@ -38,13 +39,16 @@ pub(super) struct Run {
 impl Run {
     pub(super) async fn of(seed: u64, version: ClusterVersion, access: Access) -> Self {
         let mut run = Self::start(seed, version, access).await;
+        let uses_sts = !run.access.key_statements.is_empty();
         let weights = Weights::random(&mut run.rng);
         let share =
             ACTIONS.chunks(2).zip(seed..).filter(|(_, number)| number.is_multiple_of(SWEEP_SEEDS));
         for (swept, _) in share {
             run.node.clock.advance(Duration::from_secs(2));
             run.owners_task().await;
-            for action in swept {
+            let is_with_session =
+                |one: &&Action| uses_sts && one.api == Api::Aws && one.name == "Decrypt";
+            for action in swept.iter().chain(ACTIONS.iter().find(is_with_session)) {
                 run.attempt(DEV, action).await;
             }
             for _ in 0..CALLS_PER_TASK {
@@ -64,7 +68,10 @@ impl Run {
             ClusterRecord { version, ..cluster }.store(state);
         });
         access.grant(&node).await;
-        let client = Client::new(&node, [OWNER, DEV, EVE]).await;
+        let mut client = Client::new(&node, [OWNER, DEV, EVE]).await;
+        if !access.key_statements.is_empty() {
+            client.assume_roles(&node).await;
+        }
         let (pool, oracle, calls, leaks) = (Pool::default(), Oracle::new(), Vec::new(), Vec::new());
         Self { seed, rng, node, client, pool, oracle, access, calls, leaks }
     }
@@ -108,6 +115,13 @@ impl Run {
         // Ids, ciphertexts and signatures are not secret, so the adversaries also get the owner's.
         if self.oracle.keys.len() != known {
             for key in &self.oracle.keys {
+                if let Some(statement) = self.access.key_statements.first()
+                    && key.instance == MAIN
+                    && key.lifecycle.policy.is_none()
+                {
+                    key_policies::attach(&self.node, key.id, statement).await;
+                    self.access.key_statements.rotate_left(1);
+                }
                 self.pool.add("keyid".to_owned(), key.id.to_string());
                 self.pool.add(format!("{}'s key", key.created_by), key.id.to_string());
             }
@@ -123,12 +137,12 @@ impl Run {
     /// Describes the run up to a leak.
     pub(super) fn report(&self, (leak, index): (Leak, usize)) -> String {
         let calls: Vec<_> = self.calls[..=index].iter().map(Call::to_string).collect();
-        let Access { roles, statements } = &self.access;
+        let Access { roles, statements, key_statements } = &self.access;
         format!(
             "{}\nTWINKEEP_SEED={}: {leak:?} in the last call; dev has {roles:?} and {}",
             calls.join("\n"),
             self.seed,
-            json!(statements)
+            json!([statements, key_statements])
         )
     }
 }
