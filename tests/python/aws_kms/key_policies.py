@@ -53,3 +53,10 @@ def check_policy_denies_a_context_key_in_any_case():
     for name in ["Tenant", "tenant"]:
         context = {"EncryptionContext": {name: "acme"}}
         fails("AccessDenied", KMS.Decrypt, CiphertextBlob=encrypt(key, **context), **context)
+
+
+def check_policy_limits():
+    key = new_key()
+    fails("LimitExceeded", KMS.PutKeyPolicy, KeyId=key, Policy=policy().ljust(32_769))
+    fails("Validation", KMS.PutKeyPolicy, KeyId=key, Policy=policy().ljust(131_073))
+    fails("Validation", KMS.GetKeyPolicy, KeyId=key, PolicyName="a" * 129)

@@ -43,7 +43,11 @@ const TAG_KEY_CHARS: RangeInclusive<usize> = 1..=128;
 const TAG_VALUE_CHARS: RangeInclusive<usize> = 0..=256;
 
 /// AWS reports a length outside its service model as a ValidationException, whatever the action.
-fn check_length(name: &str, text: &str, chars: RangeInclusive<usize>) -> Result<(), Error> {
+pub(super) fn check_length(
+    name: &str,
+    text: &str,
+    chars: RangeInclusive<usize>,
+) -> Result<(), Error> {
     if chars.contains(&text.chars().count()) {
         return Ok(());
     }

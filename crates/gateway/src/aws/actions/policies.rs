@@ -11,18 +11,23 @@ use super::metadata::{account, load};
 use super::values::page_of;
 use super::{Code, Error, Params, Reply, Session};
 use crate::aws::key_name::NO_KEY;
+use crate::aws::params::check_length;
 
 const NAME: &str = "default";
 
 fn check_name(params: &Params) -> Result<(), Error> {
     match params.text("PolicyName")? {
         None | Some(NAME) => Ok(()),
-        Some(_) => Err(Code::NOT_FOUND.with("PolicyName must be `default`")),
+        Some(name) => {
+            check_length("PolicyName", name, 1..=128)?;
+            Err(Code::NOT_FOUND.with("PolicyName must be `default`"))
+        }
     }
 }
 
 fn document(params: &Params) -> Result<&str, Error> {
     let document = params.required("Policy")?;
+    check_length("Policy", document, 1..=131_072)?;
     if document.len() > BYTES_MAX {
         return Err(Code::LIMIT.with(format!("Policy is over the limit of {BYTES_MAX} bytes")));
     }
