@@ -63,6 +63,15 @@ def key_is_rotated_tried_and_deleted(cluster, user):
     cluster.call("PutPolicy", "admin", **newer)
     user.refused("Save policy", {}, "Document", "changed since you opened")
     user.follow("Cancel")
+    account = cluster.call("DescribeKey", keyId="alias/orders")["key"]["awsArn"].split(":")[4]
+    principal = {"AWS": account, "Service": MARKUP}
+    allow = {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}
+    user.follow("Edit policy")
+    user.fill({"Document": json.dumps({"Statement": allow})})
+    user.sees("no access is given")
+    user.submit("Save policy")
+    user.sees("no access is given", user.card("Policy"))
+    stays_text(user)
     user.follow("Delete policy")
     user.submit("Delete policy", {"Confirm": user.main.locator(".hint code").inner_text()})
 

@@ -195,7 +195,9 @@ async fn slow_opentofu_encrypts_its_state() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_aws_provider_has_an_empty_plan_after_each_apply() -> anyhow::Result<()> {
-    let Some(clients) = Clients::start(&["bin/tofu", PROVIDER]).await? else { return Ok(()) };
+    let Some(clients) = Clients::start_in("eu-west-1", &["bin/tofu", PROVIDER]).await? else {
+        return Ok(());
+    };
     let plugins = tools()?.join("terraform-provider-aws/plugins");
     let mirror =
         format!("provider_installation {{\n filesystem_mirror {{ path = {plugins:?} }}\n}}\n");
