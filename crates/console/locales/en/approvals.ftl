@@ -20,6 +20,7 @@ approvals-repeat = The change has not been made yet. The requester can now repea
 approvals-request = Approval request
 approvals-requester = Requester
 approvals-required = Required signatures
+approvals-risk-cluster = A role or policy without an instance or key applies to the whole cluster.
 approvals-risk-credential = The requester may get to act as the named caller, with its present and future access.
 approvals-risk-material = Whoever has this key material can use it without the cluster.
 approvals-risk-redirection = Whoever can use the new key or instance can read the data sent there.

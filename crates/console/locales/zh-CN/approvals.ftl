@@ -20,6 +20,7 @@ approvals-repeat = 变更尚未执行。申请人现在可以重新发起一次�
 approvals-request = 审批请求
 approvals-requester = 申请人
 approvals-required = 所需签名数
+approvals-risk-cluster = 未指定实例或密钥的角色或策略适用于整个集群。
 approvals-risk-credential = 申请人可能借此以所列调用方的身份操作，并拥有其现在和将来的权限。
 approvals-risk-material = 持有此密钥材料的人无需通过集群即可使用它。
 approvals-risk-redirection = 能使用新密钥或新实例的人可以读取发往该处的数据。

@@ -14,6 +14,8 @@ pub enum Risk {
     KnownMaterial,
     /// Names or data move to another key or instance.
     Redirection,
+    /// A role or policy names no instance or key.
+    ClusterWide,
     /// An approval rule changes.
     Rule,
 }
@@ -35,9 +37,21 @@ impl Risk {
                 Self::Redirection
             }
             "PutApprovalRule" | "DeleteApprovalRule" => Self::Rule,
+            "GrantRoles" | "PutPolicy" if has_no_scope(&call.fields) => Self::ClusterWide,
             _ => return None,
         })
     }
+}
+
+/// Tells whether any grant or caller's policy is cluster-wide, which only a missing field shows.
+fn has_no_scope(fields: &[(String, String)]) -> bool {
+    let is_set = |path: String| fields.iter().any(|one| one.0 == path && !one.1.trim().is_empty());
+    fields
+        .iter()
+        .filter_map(|(path, _)| path.strip_suffix(".role").or(path.strip_suffix(".caller")))
+        .any(|parent| {
+            !is_set(format!("{parent}.instance_id")) && !is_set(format!("{parent}.key_id"))
+        })
 }
 
 /// Decodes the bytes to sign. Returns `None` if they belong to another request, or hold something
@@ -71,6 +85,13 @@ pub fn lines(pairs: &[(String, String)]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cluster_wide_grant_is_found_behind_a_narrow_one() {
+        let fields = ["caller", "grants[0].role", "grants[0].key_id", "grants[1].role"]
+            .map(|path| (path.to_owned(), "x".to_owned()));
+        assert!(has_no_scope(&fields) && !has_no_scope(&fields[..3]));
+    }
 
     #[test]
     fn text_cannot_hide_or_imitate_a_field() {

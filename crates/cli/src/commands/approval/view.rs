@@ -175,6 +175,9 @@ const fn warning(risk: Risk) -> &'static str {
         }
         Risk::KnownMaterial => "whoever has this key material can use it without the cluster",
         Risk::Redirection => "whoever can use the new key or instance can read the data sent there",
+        Risk::ClusterWide => {
+            "a role or policy without an instance or key applies to the whole cluster"
+        }
         Risk::Rule => "this changes who must approve; confirm any public key with its owner",
     }
 }

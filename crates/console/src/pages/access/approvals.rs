@@ -142,6 +142,7 @@ fn warning(risk: Risk) -> &'static str {
         Risk::Credential => t!("approvals-risk-credential"),
         Risk::KnownMaterial => t!("approvals-risk-material"),
         Risk::Redirection => t!("approvals-risk-redirection"),
+        Risk::ClusterWide => t!("approvals-risk-cluster"),
         Risk::Rule => t!("approvals-risk-rule"),
     }
 }
