@@ -5,6 +5,7 @@ import importlib
 import time
 
 import application
+import approvals
 import guards
 import health
 import instances
@@ -46,6 +47,7 @@ SLOW_STEPS = [
     lists.selected_keys_are_tagged_and_disabled,
     lists.audit_is_filtered_by_secret_and_request,
     lists.policy_is_previewed_and_shown_with_its_caller,
+    approvals.change_waits_for_its_approvers,
     guards.crowd_does_not_lock_out_an_operator,
     health.dead_proxy_is_shown,
     health.disconnected_hsm_is_shown,

@@ -1,5 +1,7 @@
 //! One seed: a new node, on which the owner's tasks alternate with the adversaries' calls.
 
+mod lone_admin;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};

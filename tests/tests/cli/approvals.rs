@@ -1,0 +1,177 @@
+//! Approval rules as their users meet them: in the CLI, in Terraform, and in AWS and Vault clients.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use twinkeep_tests::{Cluster, eventually, in_private_network, tools};
+
+use crate::terraform;
+
+/// Gives ann, bob and admin a key each, and requires two of them. Returns the command's output.
+fn set_rule(cluster: &Cluster, flags: &str) -> anyhow::Result<String> {
+    cluster.succeeds(&format!(
+        r#"for name in ann bob admin; do
+             approvers+=" --approver $name=$(twinkeep approval key --out $name.age)"
+           done
+           twinkeep --as admin approval set-rule $approvers {flags}"#
+    ))
+}
+
+fn id_in(text: &str) -> anyhow::Result<String> {
+    let id = text.find("apr-").and_then(|at| text.get(at..at + 36));
+    Ok(id.with_context(|| format!("no request id in: {text}"))?.to_owned())
+}
+
+/// Runs a command that must stop for approval, and returns the request's id.
+fn requested(cluster: &Cluster, command: &str) -> anyhow::Result<String> {
+    let ran = cluster.shell(command)?;
+    ensure!(ran.code != 0 && ran.err.contains("needs approval"), "`{command}`: {ran:?}");
+    id_in(&ran.err)
+}
+
+fn signing(id: &str, name: &str) -> String {
+    format!("twinkeep approval approve {id} --key {name}.age --name {name} --yes")
+}
+
+fn approve(cluster: &Cluster, id: &str) -> anyhow::Result<()> {
+    ["ann", "bob"].iter().try_for_each(|name| cluster.succeeds(&signing(id, name)).map(drop))
+}
+
+/// Starts a command that must wait for approval, decides its request, and returns its exit code.
+async fn waited(
+    cluster: &Cluster,
+    command: &str,
+    decide: impl FnOnce(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<Option<i32>> {
+    let log = cluster.path("waiting.log");
+    std::fs::write(&log, "")?;
+    let mut process = cluster.spawn_command(&format!("{command} >waiting.log 2>&1"))?;
+    decide(&eventually(|| id_in(&std::fs::read_to_string(&log)?))?)?;
+    let status = process.ended(Instant::now() + Duration::from_secs(90)).await?;
+    Ok(status.context("the command still waits")?.code())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_are_approved_also_during_a_zone_loss() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.until_caught_up().await?;
+    cluster.succeeds(
+        "twinkeep --as admin access create-token ann -o ann.token
+         twinkeep --as admin access login-role put approle/ci --caller ci --instance main
+         twinkeep --as admin access create-access-key old-job --out old.secret",
+    )?;
+    let review = set_rule(&cluster, "")?;
+    ensure!(
+        ["2 of 3", "tok-", "old-job", "approle/ci"].iter().all(|text| review.contains(text)),
+        "{review}"
+    );
+
+    certificate_needs_two_other_people(&cluster)?;
+    commands_with_random_bytes_wait(&cluster).await?;
+    policy_cannot_overwrite_its_own_text(&cluster)?;
+
+    let rename = "twinkeep key update-description $KEY renamed";
+    let id = requested(&cluster, rename)?;
+    cluster.succeeds(&signing(&id, "ann"))?;
+    cluster.kill(cluster.zone("a"))?;
+    eventually(|| cluster.succeeds(&signing(&id, "bob")))?;
+    cluster.succeeds(rename)?;
+    ensure!(requested(&cluster, rename)? != id);
+
+    let delete = "twinkeep --as admin approval delete-rule";
+    let id = requested(&cluster, delete)?;
+    for command in [&signing(&id, "operator-1"), &signing(&id, "operator-2"), delete, rename] {
+        cluster.succeeds(command)?;
+    }
+    Ok(())
+}
+
+fn certificate_needs_two_other_people(cluster: &Cluster) -> anyhow::Result<()> {
+    let issue = "twinkeep --as admin access issue-certificate web --out web";
+    let id = id_in(&cluster.fails(&format!("{issue} --output json"), 4, "\"approval_id\"")?.err)?;
+    let refused = |command: &str, words: &str| {
+        let ran = cluster.shell(command)?;
+        ensure!(ran.code != 0 && ran.err.contains(words), "`{command}`: {ran:?}");
+        Ok(())
+    };
+    refused(&signing(&id, "admin"), "cannot approve")?;
+    refused(&signing(&id, "bob").replace("bob.age", "admin.age"), "signature is invalid")?;
+    // An approver needs no role.
+    let ann = "twinkeep --token-file ann.token approval";
+    ensure!(cluster.succeeds(&format!("{ann} list"))?.contains(&id));
+    let shown = cluster.succeeds(&format!("{ann} approve {id} --key ann.age --yes 2>&1"))?;
+    ensure!(shown.contains("caller: web") && shown.contains("1 of 2"), "{shown}");
+    ensure!(requested(cluster, issue)? == id);
+    cluster.succeeds(&signing(&id, "bob"))?;
+    cluster.succeeds(&format!("{issue}; twinkeep --config web/web.toml whoami")).map(drop)
+}
+
+fn policy_cannot_overwrite_its_own_text(cluster: &Cluster) -> anyhow::Result<()> {
+    let allow = r#"{"Effect":"Allow","Action":"*","Resource":"*"}"#;
+    std::fs::write(cluster.path("policy"), format!("{{\"Statement\":[\n{allow}\r    ]}}"))?;
+    let id = requested(cluster, "twinkeep --as admin access put-policy --caller x --file policy")?;
+    let shown = cluster.succeeds(&format!("twinkeep approval show {id}"))?;
+    let expected = ["admin asks to put policy", &format!(r"| {allow}\r"), "the whole cluster"];
+    ensure!(expected.iter().all(|text| shown.contains(text)), "{shown}");
+    Ok(())
+}
+
+async fn commands_with_random_bytes_wait(cluster: &Cluster) -> anyhow::Result<()> {
+    std::fs::write(cluster.path("material"), [0xf1; 32])?;
+    ensure!(
+        waited(cluster, "twinkeep key import material", |id| approve(cluster, id)).await?
+            == Some(0)
+    );
+    let expire = "twinkeep --as admin instance upgrade main --expires 90d";
+    let reject = |id: &str| {
+        cluster.succeeds(&format!("twinkeep --token-file ann.token approval reject {id}")).map(drop)
+    };
+    ensure!(waited(cluster, expire, reject).await? == Some(4));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_terraform_apply_stops_and_completes_after_approval() -> anyhow::Result<()> {
+    if !in_private_network(&[&terraform::terraform()?, "python3"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::small().await?;
+    set_rule(&cluster, "")?;
+    terraform::run(&cluster, "approvals.py", "")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_aws_and_vault_calls_succeed_once_after_approval() -> anyhow::Result<()> {
+    let tools = tools()?.display().to_string();
+    let [boto3, hvac] = ["aws", "hvac"].map(|name| format!("'{tools}/{name}/bin/python'"));
+    if !in_private_network(&[&boto3, &hvac])? {
+        return Ok(());
+    }
+    let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
+    cluster.until_caught_up().await?;
+    set_rule(&cluster, "--instance main")?;
+    let profile = "unset ${!AWS_*} ${!VAULT_*} {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
+                   export HOME=$PWD; . aws/env; . vault/env";
+    let aws = |call: &str| {
+        format!("{profile}; {boto3} -c \"import boto3; print(boto3.client('kms').{call})\"")
+    };
+    let vault = |call: &str| {
+        format!("{profile}; {hvac} -c \"import hvac; print(hvac.Client().secrets.transit.{call})\"")
+    };
+    let key = cluster.succeeds(&aws("create_key()['KeyMetadata']['Arn']"))?.trim().to_owned();
+    cluster.succeeds(&vault("create_key('orders')"))?;
+    for (rotate, versions) in [
+        (
+            aws(&format!("rotate_key_on_demand(KeyId='{key}')")),
+            aws(&format!("list_key_rotations(KeyId='{key}')['Rotations'].__len__() + 1")),
+        ),
+        (vault("rotate_key('orders')"), vault("read_key('orders')['data']['latest_version']")),
+    ] {
+        let id = requested(&cluster, &rotate)?;
+        approve(&cluster, &id)?;
+        cluster.succeeds(&rotate)?;
+        ensure!(requested(&cluster, &rotate)? != id);
+        ensure!(cluster.succeeds(&versions)?.trim() == "2");
+    }
+    Ok(())
+}
