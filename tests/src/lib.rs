@@ -6,6 +6,7 @@ pub mod backup;
 pub mod ceremony;
 pub mod clocks;
 mod isolation;
+pub mod kmip;
 pub mod network;
 mod process;
 mod programs;

@@ -5,6 +5,7 @@
 mod backup;
 mod costs;
 mod erasure;
+mod kmip;
 mod neighbor;
 mod rates;
 mod rewrap;
@@ -31,13 +32,13 @@ pub struct ScaleOptions {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "rates,records,instances,neighbor,rewrap,backup,idle,rotation,skipped"
+        default_value = "rates,records,instances,neighbor,rewrap,backup,idle,rotation,skipped,kmip"
     )]
     only: Vec<Part>,
     /// Rounds of two seconds for each kind of write in `rates`, and for CreateKey in `backup`.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// The number of keys, and also of secrets, that `records` compares with a tenth as many. `skipped` compares it with 1,000.
+    /// The number of keys, and also of secrets, that `records` compares with a tenth as many. `skipped` and `kmip` compare it with 1,000.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1000..=250_000))]
     records: u32,
     /// The number of instances that `instances` compares with 10.
@@ -86,6 +87,8 @@ enum Part {
     Rotation,
     /// List pages and CreateToken beside destroyed keys, revoked tokens and full subfolders; needs libfaketime
     Skipped,
+    /// KMIP Locate and Get through an agent, by the number of objects; at most 125,000
+    Kmip,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -126,7 +129,7 @@ async fn measure(options: &ScaleOptions) -> anyhow::Result<()> {
 
 async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> anyhow::Result<()> {
     let mut arguments = vec!["--topology", options.topology.as_str()];
-    if matches!(part, Part::Skipped) {
+    if matches!(part, Part::Skipped | Part::Kmip) {
         // With the default timeouts, loading fails on a busy machine.
         arguments.extend(["--timing-profile", "wide-area"]);
     }
@@ -140,6 +143,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Backup => backup::run(&nodes, options, report).await,
         Part::Rotation => rotation::run(&nodes, options.rotating_secrets, report).await,
         Part::Skipped => skipped::run(&nodes, options.records, report).await,
+        Part::Kmip => kmip::run(&nodes, options.records, report).await,
         Part::Idle => backup::idle(&nodes, report).await,
     }
 }

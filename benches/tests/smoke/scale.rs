@@ -9,7 +9,10 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
     let reports = tempfile::tempdir()?;
     let output = Command::new(env!("CARGO_BIN_EXE_twinkeep-bench"))
         .args(["scale", "--topology=1+1+1", "--rounds=1", "--records=1000", "--instances=20"])
-        .args(["--only=rates,records,instances,neighbor,rewrap,backup,rotation", "--changes=200"])
+        .args([
+            "--only=rates,records,instances,neighbor,rewrap,backup,rotation,kmip",
+            "--changes=200",
+        ])
         .args(["--rotating-secrets=20"])
         .args(["--seconds=1", "--write-rate=20", "--rewrap-keys=500", "--reports"])
         .arg(reports.path())
@@ -26,6 +29,7 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
         "p99 of Encrypt with the neighbor, to without",
         "p99 of Encrypt during the re-wrap, to before",
         "CreateKey with continuous backup, to without",
+        "KMIP Locate, 1000 objects, to 1000",
         "restore of 200 changes",
     ] {
         let figure = figures.iter().find(|figure| figure["name"] == name);

@@ -26,6 +26,7 @@ mod hsm;
 mod import;
 mod instances;
 mod json_api;
+mod kmip;
 mod kubernetes;
 mod leadership;
 mod lifecycle;

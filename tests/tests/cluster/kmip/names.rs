@@ -1,0 +1,100 @@
+//! A name belongs to one object, with several agents and after interrupted writes.
+
+use twinkeep_kmip::spec::Operation::{
+    AddAttribute, Destroy, Get, GetAttributes, Locate, ModifyAttribute,
+};
+use twinkeep_kmip::spec::{Reason, Tag};
+use twinkeep_tests::Cluster;
+use twinkeep_tests::kmip::{Connection, attribute, name};
+
+use super::assert_fails;
+
+const SECRET: &str = "twinkeep --token-file ann.token secret";
+
+fn at_once<T: Send>(
+    clients: &mut [Connection],
+    call: &(impl Fn(usize, &mut Connection) -> T + Sync),
+) -> Vec<T> {
+    std::thread::scope(|scope| {
+        let clients = clients.iter_mut().enumerate();
+        let threads: Vec<_> =
+            clients.map(|(number, client)| scope.spawn(move || call(number, client))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("no client panics")).collect()
+    })
+}
+
+pub(super) fn races(clients: &mut [Connection]) -> anyhow::Result<()> {
+    let ids = [clients[0].create("first")?, clients[1].create("second")?];
+    for round in 0..3 {
+        // Two clients rename their objects, and the others create new ones.
+        let wanted = format!("contested {round}");
+        let results = at_once(clients, &|number, client| match ids.get(number) {
+            Some(id) => client.on(id, ModifyAttribute, &[name(&wanted)]).map(|_| id.clone()),
+            None => client.create(&wanted),
+        });
+        let winners: Vec<_> = results.iter().flatten().cloned().collect();
+        assert_eq!(winners.len(), 1, "{results:?}");
+        for client in &mut *clients {
+            assert_eq!(client.locate(&wanted)?, winners);
+        }
+    }
+    let added = at_once(clients, &|_, client| {
+        client.on(&ids[0], AddAttribute, &[attribute("x-host", "esx")])
+    });
+    assert!(added.iter().all(Result::is_ok), "{added:?}");
+    // Locate also brings this agent up to date.
+    clients[0].locate("first")?;
+    let hosts = clients[0].on(&ids[0], GetAttributes, &[Tag::AttributeName.is("x-host")])?;
+    assert_eq!(hosts.len(), clients.len(), "no update is lost");
+    Ok(())
+}
+
+/// Plays an agent that stalls between its claim and its object, and resumes after the name is taken.
+pub(super) fn interrupted_writes(cluster: &Cluster, client: &mut Connection) -> anyhow::Result<()> {
+    let (renamed, unwritten) = (client.create("old name")?, "0".repeat(32));
+    for (wanted, id, commit, refusal) in [
+        ("created", &unwritten, "create", "exists"),
+        ("renamed", &renamed, "put --if-version v1", "v2"),
+    ] {
+        let claim = format!("kmip/ann/names/$(printf {wanted} | sha256sum | cut -c-64)");
+        cluster.succeeds(&format!("printf {id} | {SECRET} create {claim}"))?;
+        assert!(client.locate(wanted)?.is_empty());
+        let taker = client.create(wanted)?;
+        cluster.fails(
+            &format!("printf late | {SECRET} {commit} kmip/ann/objects/{id}"),
+            4,
+            refusal,
+        )?;
+        assert_eq!(client.locate(wanted)?, [taker]);
+    }
+    assert!(!client.ids(Locate, &[])?.contains(&unwritten));
+    assert_fails(client.on(&unwritten, Get, &[]), Reason::ItemNotFound, "");
+    assert_fails(
+        client.on(&renamed, ModifyAttribute, &[name("created")]),
+        Reason::InvalidField,
+        "already has",
+    );
+    for wanted in ["new name", "old name"] {
+        client.on(&renamed, ModifyAttribute, &[name(wanted)])?;
+        assert_eq!(client.locate(wanted)?, [renamed.as_str()]);
+    }
+    Ok(())
+}
+
+pub(super) fn destroy_and_restore(
+    cluster: &Cluster,
+    client: &mut Connection,
+) -> anyhow::Result<()> {
+    let text = "卷/../\n*";
+    let id = client.create(text)?;
+    let key = client.on(&id, Get, &[])?;
+    client.on(&id, Destroy, &[])?;
+    assert!(client.locate(text)?.is_empty());
+    cluster.succeeds(&format!("{SECRET} restore kmip/ann/objects/{id}"))?;
+    assert_eq!(client.locate(text)?, [id.as_str()]);
+    assert_eq!(client.on(&id, Get, &[])?, key);
+    client.on(&id, Destroy, &[])?;
+    let successor = client.create(text)?;
+    assert_eq!(client.locate(text)?, [successor]);
+    Ok(())
+}
