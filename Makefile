@@ -37,7 +37,7 @@ test: ## Runs unit and integration tests, simulations, and real clusters through
 lint: ## Checks formatting, clippy, Python, links, licenses, workflows, the fuzz targets and compatibility with releases
 	@scripts/test lint
 
-test-system: ## Runs the other tests: real clusters, other projects' clients and servers, and one chaos scenario
+test-system: ## Runs the other tests: real clusters, other projects' clients and servers, the model checker, and one chaos scenario
 	@scripts/test system
 
 test-full: ## Runs all three with full round counts, and the slow suites
@@ -49,7 +49,7 @@ test-upgrade: programs ## Builds the previous release, then upgrades and rolls b
 build: ## Builds release binaries, statically linked with the bundled RocksDB
 	@scripts/setup
 	@rocksdb=$$(scripts/rocksdb bundled) && ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 AWS_LC_SYS_NO_JITTER_ENTROPY=0 \
-		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-sim --bins --lib
+		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-model --exclude twinkeep-sim --bins --lib
 
 package: build ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image
 	@scripts/setup package

@@ -9,7 +9,7 @@ use super::View;
 use crate::replication::Applied;
 
 /// Replicas outside the leader's zone that an acknowledgement waits for, while that many voters
-/// respond there. With two, losing a zone together with one rolled-back disk loses no write.
+/// respond there. With two, losing that zone together with one rolled-back disk loses no write.
 const COPIES_OUTSIDE: usize = 2;
 
 /// What the leader may acknowledge now.

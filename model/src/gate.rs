@@ -1,0 +1,325 @@
+//! The zone gate: one key is created while the leader and either the mode or the voters change.
+//!
+//! The model has no clock. Any voter may count as silent at any step, and the leader may propose
+//! any legal mode. A sync lease lasts until the next election, or until the leader proposes to
+//! continue without the zone; [`crate::sync_lease`] checks that it has expired by then.
+
+use stateright::{Model, Property};
+use twinkeep_core::id::Revision;
+use twinkeep_core::replication::{Durability, Mode as ProductMode};
+use twinkeep_raft::decisions::{DurabilityStatus, evaluate_durability};
+use twinkeep_raft::{AppliedReplication, Replication};
+
+use crate::log::{Entry, Log, Mode, Voters};
+use crate::nodes::{Node, Nodes, Zone};
+use crate::{Report, Safeguard, require, voters};
+
+/// The bounds of a search.
+#[derive(Clone, Copy, Debug)]
+pub struct Gate {
+    /// The first voters.
+    pub voters: Nodes,
+    /// The voters that an operator may ask for. With `None`, the leader proposes modes and markers.
+    pub change_to: Option<Nodes>,
+    /// The longest log.
+    pub entries: u8,
+    /// How many elections there may be.
+    pub elections: u8,
+    /// The negative control.
+    pub without: Option<Safeguard>,
+}
+
+impl Gate {
+    /// Runs the search.
+    pub fn check(self) -> Report {
+        Report::of(Search {
+            bounds: self,
+            initial: Replication::default().applied().borrow().clone(),
+        })
+    }
+}
+
+struct Search {
+    bounds: Gate,
+    initial: AppliedReplication,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct State {
+    log: Log,
+    response: Option<Durability>,
+    /// Whether each data zone has a sync lease.
+    leased: [bool; 2],
+    /// The revision under which this leader proposed to continue without the other zone.
+    refused_under: Option<u8>,
+    fault: Option<Fault>,
+}
+
+/// A violation that shows only in the step that causes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Fault {
+    FalseDurability,
+    LostCommit,
+    RefusedMembership,
+    ForgedMembership,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Action {
+    Replicate(Node),
+    Elect(Node),
+    CreateKey,
+    Acknowledge {
+        silent: Nodes,
+    },
+    GrantLeases,
+    ProposeMarker,
+    ProposeMode(Mode),
+    RequestVoters(Nodes),
+    Reconcile,
+    /// The witness leads, and sends a membership of its own.
+    Forge {
+        to: Node,
+        voters: Voters,
+    },
+}
+
+impl Model for Search {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let log = Log::new(self.bounds.voters);
+        vec![State { log, response: None, leased: [false; 2], refused_under: None, fault: None }]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        let (Gate { voters, change_to, entries, elections, .. }, log) = (self.bounds, &state.log);
+        let (nodes, leader) = (voters.union(change_to.unwrap_or(voters)), log.leader.node);
+        let has_room = log.last() < entries;
+        actions.extend(nodes.iter().filter(|n| log.held(*n) < log.last()).map(Action::Replicate));
+        if log.leader.term < elections {
+            actions.extend(nodes.iter().filter(|n| log.held(*n) < entries).map(Action::Elect));
+        }
+        if !leader.is_data() {
+            let Some(new) = change_to else { return };
+            // It takes over, or uses another leader's approval.
+            let alone = Voters::only(Nodes::of([leader]));
+            for voters in [alone, Voters { old: voters, new }, Voters::only(new)] {
+                let ready = log.holders(log.last()).filter(Node::is_data);
+                actions.extend(ready.iter().map(|to| Action::Forge { to, voters }));
+            }
+            return;
+        }
+        actions.push(Action::GrantLeases);
+        if state.response.is_none() && log.applied().key.is_some() {
+            let outside = nodes.filter(|node| node.zone() != leader.zone());
+            actions.extend(outside.subsets().map(|silent| Action::Acknowledge { silent }));
+        }
+        match change_to {
+            _ if !has_room => {}
+            Some(new) => {
+                actions.extend([Action::CreateKey, Action::RequestVoters(new), Action::Reconcile])
+            }
+            None => {
+                let modes = [Mode::Degraded(leader.zone().other()), Mode::Sync];
+                let modes = modes.into_iter().chain(Zone::DATA.map(Mode::Recovering));
+                actions.extend([Action::CreateKey, Action::ProposeMarker]);
+                actions.extend(modes.map(Action::ProposeMode));
+            }
+        }
+    }
+
+    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+        require(before.fault.is_none())?;
+        let (mut state, log) = (before.clone(), &before.log);
+        match action {
+            Action::Replicate(node) => match log.entries[usize::from(log.held(node))] {
+                Entry::Membership(author, voters)
+                    if self.has(Safeguard::JointMembership)
+                        && !voters::accepts(log, node, author, voters) =>
+                {
+                    state.fault = Some(Fault::RefusedMembership);
+                }
+                _ => state.log.replicate(node),
+            },
+            Action::Elect(node) => {
+                state.log.elect(node)?;
+                state.fault = (log.held(node) < log.committed).then_some(Fault::LostCommit);
+                (state.leased, state.refused_under) = ([false; 2], None);
+            }
+            Action::CreateKey => state.append_once(Entry::CreateKey)?,
+            Action::Acknowledge { silent } => {
+                let durability = self.key_durability(log, silent)?;
+                state.response = Some(durability);
+                state.fault = (!state.has_reached(durability)).then_some(Fault::FalseDurability);
+            }
+            Action::GrantLeases => self.grant_leases(&mut state)?,
+            Action::ProposeMarker => {
+                let applied = log.applied();
+                require(applied.marked_in.is_none())?;
+                // The leader waits for the fewest copies when all voters are silent.
+                self.key_durability(log, Nodes::ALL)?;
+                state.append_once(Entry::Marker { revision: applied.revision })?;
+            }
+            Action::ProposeMode(mode) => state.propose_mode(mode)?,
+            Action::RequestVoters(voters) => state.append_once(Entry::SetStandings(voters))?,
+            Action::Reconcile => state.log.append(match voters::next_entry(log)? {
+                Entry::Membership(author, voters) if !self.has(Safeguard::JointMembership) => {
+                    Entry::Membership(author, Voters::only(voters.new))
+                }
+                entry => entry,
+            }),
+            Action::Forge { to, voters } => {
+                require(
+                    !self.has(Safeguard::MembershipApproval)
+                        || voters::accepts(log, to, log.leader, voters),
+                )?;
+                state.fault = Some(Fault::ForgedMembership);
+            }
+        }
+        Some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let (always, sometimes) = (Property::<Self>::always, Property::<Self>::sometimes);
+        let mut properties = vec![
+            always("a write is as durable as its response says", |_, s| {
+                s.fault != Some(Fault::FalseDurability)
+            }),
+            always("a zone with a sync lease has every acknowledged write", |_, s| {
+                let is_kept = |zone| !s.leased[zone as usize] || s.copies().has_zone(zone);
+                s.response.is_none() || Zone::DATA.into_iter().all(is_kept)
+            }),
+            always("a leader has every committed entry", |_, s| s.fault != Some(Fault::LostCommit)),
+            sometimes("both zones have leases after an election and a write to both", |_, s| {
+                s.response == Some(Durability::EveryZone)
+                    && s.leased == [true; 2]
+                    && s.log.leader.term > 0
+            }),
+            sometimes("a write has one copy outside", |_, s| {
+                s.response == Some(Durability::SingleCopyOutside)
+            }),
+        ];
+        properties.extend(if self.bounds.change_to.is_some() {
+            voter_properties()
+        } else {
+            mode_properties()
+        });
+        properties
+    }
+}
+
+fn mode_properties() -> Vec<Property<Search>> {
+    let (always, sometimes) = (Property::<Search>::always, Property::<Search>::sometimes);
+    vec![
+        always("a key that became usable in sync mode is in both zones", |search, s| {
+            let applied = s.log.applied();
+            let created_in = applied.key.map(|(_, mode)| mode);
+            let usable_in =
+                if search.has(Safeguard::Marker) { applied.marked_in } else { created_in };
+            usable_in != Some(Mode::Sync) || s.is_in_every_zone()
+        }),
+        sometimes("a key becomes usable in sync mode", |_, s| {
+            s.log.applied().marked_in == Some(Mode::Sync)
+        }),
+        sometimes("sync mode resumes while a zone lacks an acknowledged write", |_, s| {
+            s.response.is_some() && s.log.applied().mode == Mode::Sync && !s.is_in_every_zone()
+        }),
+    ]
+}
+
+fn voter_properties() -> Vec<Property<Search>> {
+    let (always, sometimes) = (Property::<Search>::always, Property::<Search>::sometimes);
+    vec![
+        always("followers accept a data node's membership", |_, s| {
+            s.fault != Some(Fault::RefusedMembership)
+        }),
+        always("followers refuse the witness's membership", |_, s| {
+            s.fault != Some(Fault::ForgedMembership)
+        }),
+        sometimes("the witness leads during a change", |_, s| {
+            let voters = s.log.applied().voters;
+            !s.log.leader.node.is_data() && voters.old != voters.new
+        }),
+        sometimes("a new leader finishes a change", |search, s| {
+            let approvals =
+                s.log.entries.iter().filter(|entry| matches!(entry, Entry::ApproveMembership(..)));
+            approvals.count() > 1
+                && Some(s.log.applied().voters) == search.bounds.change_to.map(Voters::only)
+        }),
+    ]
+}
+
+impl Search {
+    fn has(&self, safeguard: Safeguard) -> bool {
+        self.bounds.without != Some(safeguard)
+    }
+
+    fn status(&self, log: &Log, silent: Nodes) -> DurabilityStatus {
+        let applied = log.applied();
+        let applied = AppliedReplication {
+            mode: applied.mode.into(),
+            mode_index: applied.mode_index.into(),
+            revision: Revision::new(applied.revision.into()).ok(),
+            ..self.initial.clone()
+        };
+        evaluate_durability(&log.view(silent), &applied)
+    }
+
+    /// Returns the durability with which the key passes the gate, if it does.
+    fn key_durability(&self, log: &Log, silent: Nodes) -> Option<Durability> {
+        let (index, _) = log.applied().key?;
+        let status = self.status(log, silent);
+        (status.durable >= Some(index.into()) || !self.has(Safeguard::Gate))
+            .then_some(status.durability)
+    }
+
+    fn grant_leases(&self, state: &mut State) -> Option<()> {
+        require(self.status(&state.log, Nodes::NONE).is_complete)?;
+        let (applied, own) = (state.log.applied(), state.log.leader.node.zone());
+        let voters = state.log.latest().voters.all().filter(|node| applied.recorded.has(node));
+        state.leased[own as usize] = true;
+        state.leased[own.other() as usize] |=
+            voters.has_zone(own.other()) && state.refused_under != Some(applied.revision);
+        Some(())
+    }
+}
+
+impl State {
+    fn append_once(&mut self, entry: Entry) -> Option<()> {
+        (!self.log.entries.contains(&entry)).then(|| self.log.append(entry))
+    }
+
+    fn propose_mode(&mut self, mode: Mode) -> Option<()> {
+        let applied = self.log.applied();
+        require(ProductMode::from(applied.mode).may_become(&mode.into()))?;
+        if let Mode::Degraded(zone) = mode {
+            self.leased[zone as usize] = false;
+            self.refused_under = Some(applied.revision);
+        }
+        self.append_once(Entry::SetMode { mode, revision: applied.revision })
+    }
+
+    /// Returns the nodes that have the committed key on disk.
+    fn copies(&self) -> Nodes {
+        self.log.applied().key.map_or(Nodes::NONE, |(index, _)| self.log.holders(index))
+    }
+
+    /// Returns whether a voter has the key in each data zone that has voters.
+    fn is_in_every_zone(&self) -> bool {
+        let (voters, leader) = (self.log.latest().voters.all(), self.log.leader.node);
+        let copies = self.copies().filter(|node| voters.has(node) || node == leader);
+        Zone::DATA.into_iter().all(|zone| copies.has_zone(zone) || !voters.has_zone(zone))
+    }
+
+    fn has_reached(&self, durability: Durability) -> bool {
+        let own = self.log.leader.node.zone();
+        let outside = self.copies().iter().filter(|node| node.zone() != own).count();
+        match durability {
+            Durability::EveryZone => self.is_in_every_zone() && outside >= 2,
+            Durability::SingleCopyOutside => self.is_in_every_zone() && outside >= 1,
+            Durability::SingleZone => true,
+        }
+    }
+}
