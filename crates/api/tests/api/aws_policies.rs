@@ -8,12 +8,13 @@ use twinkeep_core::access::{Permission, Role};
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::policy::{Glob, Policy, PolicyChange, PolicyLocation, Request, Subject, Target};
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::record::{Binding, ClusterVersion, KeyRecord, Record as _};
 use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_proto::v1::KeySpec;
 
+use crate::access_rules::set_version;
 use crate::aws::policy_with;
 use crate::node::{Json, MAIN, OTHER, caller, on_instance};
 
@@ -35,7 +36,12 @@ struct Setup {
 
 impl Setup {
     async fn start() -> Self {
+        Self::at(ClusterVersion::NEWEST).await
+    }
+
+    async fn at(version: ClusterVersion) -> Self {
         let node = Json::start().await;
+        set_version(&node, version);
         for name in ["ann", "bob", "ci-1"] {
             node.bind(name, &[Role::KeyUser, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
         }
@@ -61,13 +67,6 @@ impl Setup {
     fn record(&self) -> KeyRecord {
         let id: KeyId = self.key.parse().unwrap();
         KeyRecord::load(&*self.node.control.view(), &id).unwrap().unwrap()
-    }
-
-    fn set_version(&self, version: ClusterVersion) {
-        self.node.control.write(|state| {
-            let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-            ClusterRecord { version, ..cluster }.store(state);
-        });
     }
 }
 
@@ -285,22 +284,24 @@ async fn deny_applies_to_every_case_of_a_name() {
     assert!(!setup.encrypts("bob", &[("Tenant", "b"), ("tenant", "a")]).await);
     assert!(setup.encrypts("bob", &[("tenant", "A")]).await);
 
-    setup.put(deny_if(json!({"StringEquals": {"aws:ResourceTag/Env": "prod"}}))).await;
-    let tag = json!({"keyId": setup.key, "tags": [{"key": "env", "value": "prod"}]});
-    setup.node.ok("bob", "TagKey", tag).await;
-    assert!(!setup.encrypts("bob", &[]).await);
-    let untag = json!({"keyId": setup.key, "tagKeys": ["env"]});
-    let refused = setup.node.call("bob", "UntagKey", untag.clone()).await;
-    assert!(refused.to_string().contains("widen your own access"), "{refused}");
-    // Older nodes would apply the command.
-    setup.set_version(ClusterVersion::VAULT_MIGRATION);
-    setup.node.ok("bob", "UntagKey", untag).await;
+    // Below version 25, older nodes would apply the removal of the tag.
+    for (setup, is_guarded) in
+        [(setup, true), (Setup::at(ClusterVersion::VAULT_MIGRATION).await, false)]
+    {
+        setup.put(deny_if(json!({"StringEquals": {"aws:ResourceTag/Env": "prod"}}))).await;
+        let tag = json!({"keyId": setup.key, "tags": [{"key": "env", "value": "prod"}]});
+        setup.node.ok("bob", "TagKey", tag).await;
+        assert!(!setup.encrypts("bob", &[]).await);
+        let untag = json!({"keyId": setup.key, "tagKeys": ["env"]});
+        let response = setup.node.call("bob", "UntagKey", untag).await.to_string();
+        assert_eq!(response.contains("widen your own access"), is_guarded, "{response}");
+        assert_eq!(setup.encrypts("bob", &[]).await, !is_guarded);
+    }
 }
 
 #[tokio::test]
 async fn new_conditions_wait_for_cluster_version_25() {
-    let setup = Setup::start().await;
-    setup.set_version(ClusterVersion::VAULT_MIGRATION);
+    let setup = Setup::at(ClusterVersion::VAULT_MIGRATION).await;
     setup.put(deny_if(json!({"StringNotLike": {"kms:EncryptionContext:a": "a"}}))).await;
     for condition in [
         json!({"Null": {"aws:ResourceTag/a": true}}),
