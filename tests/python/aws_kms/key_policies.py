@@ -29,7 +29,8 @@ def check_policy_with_administrators_users_and_grants():
     fails("AccessDenied", manager.Decrypt, CiphertextBlob=blob)
     fails("AccessDenied", manager.PutKeyPolicy, KeyId=key, Policy=policy())
     manager.TagResource(KeyId=key, Tags=tags(team="orders"))
-    manager.CreateAlias(AliasName="alias/managed-orders", TargetKeyId=key)
+    # An alias is a resource of the account, which a key's policy cannot give away.
+    fails("AccessDenied", manager.CreateAlias, AliasName="alias/managed-orders", TargetKeyId=key)
     for call in [
         manager.EnableKeyRotation,
         manager.ListGrants,
