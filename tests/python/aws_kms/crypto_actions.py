@@ -65,9 +65,7 @@ def check_ciphertexts_cross_to_and_from_grpc():
 
 def check_rsa_encryption():
     algorithm = "RSAES_OAEP_SHA_256"
-    key, public = key_pair(
-        "RSA_2048", "ENCRYPT_DECRYPT", EncryptionAlgorithms=[algorithm, "RSAES_OAEP_SHA_1"]
-    )
+    key, public = key_pair("RSA_2048", "ENCRYPT_DECRYPT", EncryptionAlgorithms=[algorithm])
     named = {"KeyId": key, "EncryptionAlgorithm": algorithm}
     moved = KMS.ReEncrypt(
         CiphertextBlob=encrypt(KEY), DestinationKeyId=key, DestinationEncryptionAlgorithm=algorithm

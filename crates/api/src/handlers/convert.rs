@@ -3,10 +3,9 @@
 use twinkeep_core::access as core_access;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::instance::{Release, Settings};
-use twinkeep_core::key::Algorithm;
 use twinkeep_core::lifecycle::{AliasName, Due, ImportedMaterial, Task};
 use twinkeep_core::record::{
-    BackendKind, Binding, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, Origin,
+    Binding, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, Origin,
 };
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::secret::SecretSettings;
@@ -48,7 +47,7 @@ pub(crate) fn key(
         created_unix_ms: key.created_ms,
         revision: key.revision.get(),
         primary_version: Some(key_version(primary)),
-        algorithms: algorithms(key, primary),
+        algorithms: algorithms(key),
         when_stale: key.when_stale.map(when_stale),
         aliases: key.lifecycle.aliases.keys().map(ToString::to_string).collect(),
         former_aliases: key.lifecycle.former_aliases.iter().map(ToString::to_string).collect(),
@@ -125,10 +124,8 @@ pub(crate) fn alias(key: &KeyRecord, name: &AliasName) -> Option<v1::Alias> {
 }
 
 /// Returns the algorithms of a key, the default first.
-pub(crate) fn algorithms(key: &KeyRecord, version: &KeyVersionRecord) -> Vec<i32> {
-    let has_sha1 = version.backend == BackendKind::Software && key.spec.has_oaep_sha1(key.usage);
-    let sha1 = has_sha1.then_some(&Algorithm::RsaOaepSha1);
-    key.spec.algorithms(key.usage).iter().chain(sha1).map(|algorithm| algorithm.to_wire()).collect()
+pub(crate) fn algorithms(key: &KeyRecord) -> Vec<i32> {
+    key.spec.algorithms(key.usage).iter().map(|algorithm| algorithm.to_wire()).collect()
 }
 
 /// Returns an instance as callers see it.

@@ -54,7 +54,7 @@ impl Handle<op::GetPublicKey> for Crypto {
             key_version_id: version.id.to_string(),
             spec: key.spec.to_wire(),
             usage: key.usage.to_wire(),
-            algorithms: algorithms(&key, &version),
+            algorithms: algorithms(&key),
             state_age_ms: 0,
             state_index: 0,
         })
