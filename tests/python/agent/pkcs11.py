@@ -12,6 +12,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import harness
@@ -147,13 +148,15 @@ def nginx(key):
     text = recipe("nginx", "nginx", key).replace("http {", f"http {{ access_log off; {paths}")
     Path("nginx.conf").write_text(text.replace("443 ssl;", "443 ssl reuseport; return 200 $pid;"))
     options = ["-p", os.getcwd(), "-c", "nginx.conf", "-e", "stderr", "-g", "daemon off; pid nginx.pid;"]
-    with process(harness.TOOLS / "nginx/usr/sbin/nginx", *options) as master:
+    program, log = harness.TOOLS / "nginx/usr/sbin/nginx", Path("nginx.log")
+    with log.open("w") as file, process(program, *options, stderr=file) as master:
         try:
             eventually(lambda: handshake(key))
             yield master
         finally:
             master.terminate()
             master.wait()
+            print(log.read_text(), file=sys.stderr)
 
 
 @contextmanager
@@ -186,21 +189,26 @@ def load(key):
     print(f"{len(served)} handshakes, the slowest in {max(seconds for _, seconds in served):.2f} s")
 
 
-def nginx_keeps_its_key_across_reloads_until_a_restart():
+def nginx_keeps_its_key_until_a_reload_with_the_new_certificate():
     create("next", "EC_P256")
     for key, change in ("rsa", "key rotate rsa"), ("web", "alias update web --key next"):
         configure(key)
-        with nginx(key) as master, load(key) as workers:
-            first = workers()
-            master.send_signal(signal.SIGHUP)
-            second = workers(besides=first)
-            shell(f"twinkeep {change}")
-            workers(besides=first)
-            master.send_signal(signal.SIGHUP)
-            workers(besides=first | second)
-        shell(recipe("OpenSSL", key=key))
-        with nginx(key):
+        with nginx(key) as master:
+            with load(key) as workers:
+                first = workers()
+                master.send_signal(signal.SIGHUP)
+                second = workers(besides=first)
+                shell(f"twinkeep {change}")
+                master.send_signal(signal.SIGHUP)
+                eventually(lambda: "key values mismatch" in Path("nginx.log").read_text())
+                # The master replaces workers that exit.
+                for worker in second:
+                    os.kill(worker, signal.SIGQUIT)
+                workers(besides=first | second)
+            shell(recipe("OpenSSL", key=key))
             shell(f"twinkeep crypto public-key {key} | cmp - <(openssl x509 -in {key}.pem -noout -pubkey)")
+            master.send_signal(signal.SIGHUP)
+            eventually(partial(handshake, key))
 
 
 def nginx_fails_no_handshake_in_an_agent_restart_or_a_zone_loss():
@@ -227,7 +235,7 @@ with STACK:
         gnutls_signs_requests,
         jarsigner_embeds_the_stored_chain,
         token_works_as_the_pin,
-        nginx_keeps_its_key_across_reloads_until_a_restart,
+        nginx_keeps_its_key_until_a_reload_with_the_new_certificate,
         nginx_fails_no_handshake_in_an_agent_restart_or_a_zone_loss,
     ]:
         check()

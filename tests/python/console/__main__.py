@@ -48,6 +48,7 @@ SLOW_STEPS = [
     lists.audit_is_filtered_by_secret_and_request,
     lists.policy_is_previewed_and_shown_with_its_caller,
     approvals.change_waits_for_its_approvers,
+    resources.certificate_is_stored_and_deleted,
     guards.crowd_does_not_lock_out_an_operator,
     health.dead_proxy_is_shown,
     health.disconnected_hsm_is_shown,

@@ -5,6 +5,7 @@ import csv
 import io
 import json
 import re
+import subprocess
 from urllib.parse import quote
 
 from playwright.sync_api import expect
@@ -115,6 +116,22 @@ def transit_key_retires_a_version(cluster, user):
     user.follow("Edit")
     user.submit("Save key", {"Minimum decryption version": "2"})
     user.sees("Below minimum", user.row("Version 1"))
+
+
+def certificate_is_stored_and_deleted(cluster, user):
+    key = cluster.call("CreateKey", instanceId="main", spec="KEY_SPEC_EC_P256")["key"]["keyId"]
+    cluster.cli("crypto", "public-key", key, "-o", cluster.home / "subject.pem")
+    issue = "openssl x509 -new -subj /CN=<b>shop -force_pubkey subject.pem -key callers/app.key"
+    certificate = subprocess.check_output(issue.split(), cwd=cluster.home, text=True)
+    user.open(f"keys/view?key={key}")
+    user.follow("Set certificate")
+    other = (cluster.home / "callers/app.pem").read_text()
+    user.refused("Set certificate", {"Certificate": other}, "Certificate", "is not for")
+    user.submit("Set certificate", {"Certificate": certificate})
+    user.sees("CN=<b>shop", user.card("Certificate"))
+    user.follow("Set certificate")
+    user.submit("Set certificate", {"Delete the stored certificate": True})
+    user.sees("has no certificate")
 
 
 def secret_is_hidden_until_revealed(cluster, user):
