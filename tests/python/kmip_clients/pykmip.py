@@ -1,6 +1,7 @@
 """PyKMIP's client, in each protocol version."""
 
 import os
+import re
 from unittest import TestCase
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -68,6 +69,24 @@ def cipher(client, key_id, key):
     assert client.decrypt(ciphertext, key_id, parameters, iv) == b"fifteen letters"
 
 
+def only_destroy_needs_an_approval(client):
+    shell("""for who in ann bob; do
+        twinkeep --as admin access create-token $who --out $who.token
+        approvers+=(--approver "$who=$(twinkeep approval key --out $who.key)")
+    done
+    twinkeep --as admin approval set-rule --required 2 "${approvers[@]}"
+    """)
+    key_id = client.create(AES, 256, name="renamed")
+    client.activate(key_id)
+    client.revoke(enums.RevocationReasonCode.SUPERSEDED, key_id)
+    with fails("apr-") as refusal:
+        client.destroy(key_id)
+    request = re.search(r"apr-\w+", str(refusal.exception))[0]
+    for who in ["ann", "bob"]:
+        shell(f"twinkeep --token-file {who}.token approval approve {request} --key {who}.key --yes")
+    client.destroy(key_id)
+
+
 # Before OpenSSL 3.2, this is a certificate of X.509 version 1.
 old = shell("""
 openssl req -newkey rsa:2048 -noenc -subj /CN=old -keyout old.key -out old.csr
@@ -82,3 +101,5 @@ with agent(old):
         with connect("old", ssl_version=tls) as connected:
             cipher(connected, created["key_id"], created["key"])
             assert len(connected.proxy.discover_versions().protocol_versions) == 5
+    with connect() as connected:
+        only_destroy_needs_an_approval(connected)
