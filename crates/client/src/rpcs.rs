@@ -31,6 +31,16 @@ fn create_key_safety(request: &v1::CreateKeyRequest) -> Safety {
     }
 }
 
+/// The safety of `ImportKey`. A new key may be in an HSM, where a hedge would find the import used
+/// up, and its error would hide that of the first attempt.
+fn import_key_safety(request: &v1::ImportKeyRequest) -> Safety {
+    if request.key_id.is_empty() {
+        Safety::Once
+    } else {
+        slow_with_token(&request.idempotency_token)
+    }
+}
+
 /// The safety of generating a data key pair, which for RSA is just as slow.
 fn key_pair_safety(spec: v1::KeySpec) -> Safety {
     if is_rsa(spec) { Safety::Laborious } else { Safety::Crypto }
@@ -44,6 +54,9 @@ const fn is_rsa(spec: v1::KeySpec) -> bool {
 macro_rules! safety {
     (CreateKey WithToken) => {
         create_key_safety
+    };
+    (ImportKey WithToken) => {
+        import_key_safety
     };
     // These wait for a database.
     (RotateSecret WithToken) => {
