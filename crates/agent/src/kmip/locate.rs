@@ -93,10 +93,6 @@ async fn list(store: &Store, filters: &[Attribute]) -> Result<(Vec<String>, bool
             break;
         }
     }
-    // A list hides what its caller may not see. With a wrong policy, MySQL would start without keys.
-    if found.is_empty() {
-        store.check().await?;
-    }
     found.sort_unstable();
     Ok((found.into_iter().rev().map(|(_, id)| id).collect(), is_sure))
 }

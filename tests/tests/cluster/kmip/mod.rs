@@ -89,6 +89,14 @@ fn isolation(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
     assert_fails(eve.ids(Locate, &[]), Reason::PermissionDenied, "");
     until_metric(agent, r#"kmip_client_ready{client="eve"} 0"#)?;
     until_metric(agent, r#"{client="eve",operation="Locate",outcome="refused"} 2"#)?;
+    // Without ListSecrets on the folder, it must not look empty.
+    cluster.succeeds(
+        r#"echo '{"Version": "1", "Statement": [{"Effect": "Allow",
+             "Action": "kms:GetSecretValue", "Resource": "secret/kmip/ann/*"}]}' |
+           twinkeep --as admin access put-policy --caller eve --instance main --name get --file -"#,
+    )?;
+    eventually(|| eve.on(&anns, Get, &[]))?;
+    assert_fails(eve.ids(Locate, &[]), Reason::PermissionDenied, "");
     cluster.succeeds(
         "twinkeep --as admin access put-policy --caller eve --instance main \
          --template secret-reader --resource 'secret/kmip/ann/*'",

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use twinkeep_core::id::KeyId;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
+use twinkeep_core::tag::Tags;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
@@ -56,6 +57,12 @@ impl Secrets {
         }
         Ok(control.applied_index())
     }
+}
+
+/// Tells whether the caller may list `PREFIX*`. It reads no secret, so a refusal reveals no name.
+fn may_list_prefix(call: &AdmittedCall, instance: InstanceId, prefix: &str) -> bool {
+    let name = format!("{prefix}*").parse::<SecretName>().or_else(|_| prefix.parse());
+    name.ok().is_none_or(|name| call.allows(Subject::NewSecret(instance, &name, &Tags::new())))
 }
 
 impl Handle<op::GetSecretValue> for Secrets {
@@ -178,6 +185,10 @@ impl Handle<op::ListSecrets> for Secrets {
         let state_index = if request.linearizable { self.catch_up(call).await? } else { 0 };
         let instance =
             call.instance_for_secrets(field::optional("instance_id", &request.instance_id)?)?.id;
+        // The caller of a linearizable list takes an empty result as proof that nothing exists.
+        if request.linearizable && !may_list_prefix(call, instance, prefix) {
+            return Err(CallError::Denied(call.permission()));
+        }
         let key: Option<KeyId> = field::optional("key_id", &request.key_id)?;
         // An empty list would say that the key is safe to delete.
         if let Some(id) = key
