@@ -16,6 +16,8 @@ use crate::ttlv::{Fields, Item};
 use crate::{Error, Result, require};
 
 const BLOCK_BYTES: usize = 16;
+/// Leaves room for the padding and the IV, so that the ciphertext fits into a Decrypt request.
+const PLAINTEXT_BYTES_MAX: usize = 60 << 10;
 const CBC: u32 = 1;
 const PKCS5: u32 = 3;
 /// Bits of Cryptographic Usage Mask.
@@ -32,6 +34,11 @@ pub fn encrypt(object: &Object, payload: Fields<'_>) -> Result<Vec<Item>> {
     aws_lc_rs::rand::fill(&mut random).map_err(failed)?;
     let context = EncryptionContext::Iv128(given.map_or(Ok(random), iv)?.into());
     let plaintext: &[u8] = payload.one(Tag::Data)?;
+    require!(
+        plaintext.len() <= PLAINTEXT_BYTES_MAX,
+        InvalidField,
+        "Data is over {PLAINTEXT_BYTES_MAX} bytes"
+    );
     let mut data = Zeroizing::new(Vec::with_capacity(plaintext.len() + BLOCK_BYTES));
     data.extend_from_slice(plaintext);
     key.less_safe_encrypt(&mut *data, context).map_err(failed)?;

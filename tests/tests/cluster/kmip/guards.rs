@@ -2,7 +2,9 @@
 
 use std::net::TcpStream;
 
-use twinkeep_kmip::spec::Operation::{Create, Destroy, Get, Locate, Query};
+use twinkeep_kmip::spec::Operation::{
+    Activate, Create, Decrypt, Destroy, Encrypt, Get, Locate, Query,
+};
 use twinkeep_kmip::spec::{Reason, Tag};
 use twinkeep_tests::Cluster;
 use twinkeep_tests::agent::Agent;
@@ -47,6 +49,19 @@ pub(super) fn messages(client: &mut Connection) -> anyhow::Result<()> {
     assert_fails(client.call(Query, &[nested]), Reason::InvalidMessage, "nested");
     let large = Tag::Data.is(vec![0_u8; 1 << 20].as_slice());
     assert_fails(client.call(Query, &[large]), Reason::InvalidMessage, "65536");
+    Ok(())
+}
+
+pub(super) fn largest_ciphertext_decrypts(client: &mut Connection) -> anyhow::Result<()> {
+    let id = client.create("large")?;
+    client.on(&id, Activate, &[])?;
+    let cbc = Tag::CryptographicParameters
+        .with([Tag::BlockCipherMode.is(1_u32), Tag::PaddingMethod.is(3_u32)]);
+    let data = |bytes: usize| Tag::Data.is(vec![7_u8; bytes].as_slice());
+    let mut encrypted = client.on(&id, Encrypt, &[cbc.clone(), data(60 << 10)])?;
+    encrypted.push(cbc.clone());
+    assert_eq!(client.on(&id, Decrypt, &encrypted)?, [data(60 << 10)]);
+    assert_fails(client.on(&id, Encrypt, &[cbc, data(65_320)]), Reason::InvalidField, "61440");
     Ok(())
 }
 

@@ -55,6 +55,7 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
     names::destroy_and_restore(&cluster, &mut open(1)?)?;
     guards::certificates(&cluster, &agents[0])?;
     guards::messages(&mut open(0)?)?;
+    guards::largest_ciphertext_decrypts(&mut open(0)?)?;
     guards::deleted_values_and_tokens(&cluster, &agents[0])
 }
 
