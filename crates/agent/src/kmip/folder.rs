@@ -96,7 +96,7 @@ impl Folder {
                 require!(
                     !bytes.is_empty(),
                     GeneralFailure,
-                    "the current version of {name} is deleted"
+                    "the current version of {name} is deleted; restore it with `twinkeep secret undelete-versions`"
                 );
                 Ok(Entry::Value { bytes, revision })
             }
@@ -125,7 +125,7 @@ impl Folder {
             ..Default::default()
         };
         match Box::pin(self.writer.create_secret(request)).await {
-            Ok(created) => check_lasting(created.version).map(|()| true),
+            Ok(created) => self.check_lasting(path, created.version).map(|()| true),
             Err(error) if matches!(error, Error::Exists(_)) || is_pending_deletion(&error) => {
                 Ok(false)
             }
@@ -150,7 +150,7 @@ impl Folder {
             ..Default::default()
         };
         match Box::pin(self.writer.put_secret_value(request)).await {
-            Ok(written) => check_lasting(written.version).map(|()| true),
+            Ok(written) => self.check_lasting(path, written.version).map(|()| true),
             Err(error) if matches!(error, Error::Aborted(_)) || is_pending_deletion(&error) => {
                 Ok(false)
             }
@@ -164,6 +164,19 @@ impl Folder {
         let request = v1::DeleteSecretRequest { name, instance_id, ..Default::default() };
         let deleted = Box::pin(self.writer.delete_secret(request)).await;
         deleted.map(drop).map_err(|error| self.failure(&error))
+    }
+
+    /// Keeps a client from relying on a key that the instance's defaults will delete.
+    fn check_lasting(&self, path: &str, version: Option<v1::SecretVersion>) -> Result<()> {
+        require!(
+            version.is_none_or(|version| version.deletion_unix_ms == 0),
+            GeneralFailure,
+            "secret {}{path} was written, but will expire; run `twinkeep secret defaults {} \
+             --delete-versions-after never`, then repeat this operation",
+            self.prefix,
+            self.instance
+        );
+        Ok(())
     }
 
     fn named(&self, path: &str) -> (String, String) {
@@ -192,16 +205,6 @@ impl Folder {
 fn is_pending_deletion(error: &Error) -> bool {
     error.reason() == Some(ErrorReason::SecretPendingDeletion)
         && error.outcome() == Outcome::NotDone
-}
-
-/// Keeps a client from relying on a key that the instance's defaults will delete.
-fn check_lasting(version: Option<v1::SecretVersion>) -> Result<()> {
-    require!(
-        version.is_none_or(|version| version.deletion_unix_ms == 0),
-        GeneralFailure,
-        "the stored value will expire; turn off --delete-versions-after with `twinkeep secret defaults`"
-    );
-    Ok(())
 }
 
 async fn retried<T, F>(read: impl Fn() -> F) -> std::result::Result<T, Error>

@@ -69,9 +69,14 @@ pub(super) fn deleted_values_and_tokens(cluster: &Cluster, agent: &Agent) -> any
     let mut bob = Connection::open(cluster, agent, "bob")?;
     let id = bob.create("deleted")?;
     cluster.succeeds(&format!("twinkeep secret delete-versions kmip/bob/objects/{id} v1"))?;
-    assert_fails(bob.locate("deleted"), Reason::GeneralFailure, "is deleted");
+    assert_fails(bob.locate("deleted"), Reason::GeneralFailure, "undelete-versions");
+    cluster.succeeds(&format!("twinkeep secret undelete-versions kmip/bob/objects/{id} v1"))?;
     cluster.succeeds("twinkeep --as admin secret defaults main --delete-versions-after 90d")?;
     assert_fails(bob.create("expiring"), Reason::GeneralFailure, "--delete-versions-after");
+    assert_fails(bob.on(&id, Activate, &[]), Reason::GeneralFailure, &format!("{id} was written"));
+    cluster.succeeds("twinkeep --as admin secret defaults main --delete-versions-after never")?;
+    bob.on(&id, Activate, &[])?;
+    bob.create("expiring")?;
     until_metric(agent, r#"kmip_client_ready{client="bob"} 1"#)?;
     cluster.succeeds(
         "id=$(twinkeep --as admin access list-tokens bob | grep -o 'tok-[0-9a-f]*')
