@@ -245,6 +245,22 @@ fn release_of_an_instance_destroys_a_key_that_waits_for_a_secret() {
 }
 
 #[test]
+fn certificate_is_kept_until_its_key_is_destroyed() {
+    let mut node = raised(ClusterVersion::KEY_CERTIFICATES);
+    let rows = |node: &Node| node.state.scan(Table::Cluster, b"key-certificate/", &[], 2).unwrap();
+    let certificate = Some((twinkeep_core::id::KeyVersionNumber::FIRST, "pem".to_owned()));
+    for edit in [LifecycleEdit::SetCertificate(certificate), LifecycleEdit::ScheduleDeletion(7)] {
+        let command = edit_key(&node, edit);
+        succeeds(&mut node, command);
+    }
+    (0..8).for_each(|_| advance(&mut node, DAY_MS));
+    assert_eq!(rows(&node).len(), 1);
+    let destroy = edit_key(&node, LifecycleEdit::Destroy);
+    succeeds(&mut node, destroy);
+    assert_eq!(rows(&node), []);
+}
+
+#[test]
 fn long_expired_certificate_still_leads_to_its_renewals() {
     let mut node = raised(ClusterVersion::SECRETS);
     let certificate = |node: &Node, number| {
