@@ -2,6 +2,7 @@
 //! ones.
 
 mod every_rpc;
+mod exemptions;
 mod front_ends;
 mod requests;
 mod scopes;

@@ -55,7 +55,11 @@ fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, 
     let stored = change.place.stored(state)?.0;
     let [old, new] = [&stored, &change.policy]
         .map(|policy| policy.as_ref().map(Policy::statements).unwrap_or_default());
-    Ok(new.iter().all(|one| old.contains(one))
+    // The same statement also tests names in another case if it comes from an AWS policy.
+    let [was_aws, is_aws] =
+        [&stored, &change.policy].map(|policy| policy.as_ref().and_then(Policy::source).is_some());
+    Ok((was_aws == is_aws || new.is_empty())
+        && new.iter().all(|one| old.contains(one))
         && old.iter().all(|one| one.effect == Effect::Allow || new.contains(one)))
 }
 
