@@ -133,9 +133,7 @@ impl Changes {
         let Some(gating) = gating.filter(|gating| !gating.is_spent) else {
             return Ok(Verdict::Pass(None));
         };
-        if call.records().cluster_version()? < ClusterVersion::APPROVALS
-            || self.is_exempt(call, command)?
-        {
+        if self.is_exempt(call, command)? {
             return Ok(Verdict::Pass(None));
         }
         let guard = Guard { rules: gating.rules.revision, spends: None };
@@ -144,7 +142,10 @@ impl Changes {
         }
         let reach = describe::reach(call, &gating, command);
         if reach.rules.is_empty() {
-            return Ok(Verdict::Pass(Some(guard)));
+            // Older nodes know no guards. A rule proves the version, whatever the cache holds.
+            let has_guards = !gating.rules.scopes.is_empty()
+                || call.records().cluster_version()? >= ClusterVersion::APPROVALS;
+            return Ok(Verdict::Pass(has_guards.then_some(guard)));
         }
         let plan = call.audit_record.plan.as_ref();
         if let Some(request) = plan.and_then(|plan| plan.approval(guard.rules, &reach.rules)) {
