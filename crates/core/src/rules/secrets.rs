@@ -72,6 +72,22 @@ impl Secret {
         Ok(self.prune(settings.versions_kept()))
     }
 
+    /// Tells whether adding a version would erase a value that another caller wrote.
+    #[must_use]
+    pub fn would_erase_others_value(
+        &self,
+        new: &NewVersion,
+        stages: &[Stage],
+        writer: &CallerName,
+        defaults: SecretSettings,
+    ) -> bool {
+        let context = VersionContext { now_ms: 0, wall_ms: 0, defaults, stores_numbers: true };
+        let erased = self.clone().add_version(new, stages.to_vec(), writer.clone(), context);
+        erased.is_ok_and(|erased| {
+            self.versions.iter().any(|one| one.created_by != *writer && erased.contains(&one.value))
+        })
+    }
+
     /// Removes the oldest versions without a stage, and returns their values.
     fn prune(&mut self, kept: usize) -> Vec<ValueId> {
         let excess = self.versions.len().saturating_sub(kept);

@@ -27,3 +27,27 @@ async fn aws_policy_needs_approval_to_become_a_native_one() {
     with_approval(node, "PutPolicy", put(json!({"Statement": [deny]}).to_string())).await;
     assert_eq!(stored(), before[1..], "the same Deny, without the Allow for the account");
 }
+
+#[tokio::test]
+async fn writer_needs_approval_to_push_out_another_callers_value() {
+    let node = &start().await;
+    node.template("writer", "", "secret-admin", &[]).await;
+    enable(node, "main").await;
+    for (rpc, field) in [("PutSecretValue", "value"), ("PatchSecretValue", "patch")] {
+        let new = json!({"instanceId": "main", "name": field, "value": "eA==", "settings": {"maxVersions": 2}});
+        node.ok("writer", "CreateSecret", new).await;
+        let write = json!({"instanceId": "main", "name": field, field: base64("{}")});
+        node.ok(OWNER, rpc, write.clone()).await;
+        let id = gated(node, OWNER, rpc, &write).await;
+        assert!(fields(node, &id).await.contains(&format!("{field}=(secret)")));
+        let first = json!({"instanceId": "main", "name": field, "versionId": "v1"});
+        node.ok("writer", "GetSecretValue", first.clone()).await;
+
+        approve(node, &id).await;
+        // The later writes push out only the caller's own values.
+        for _ in 0..3 {
+            node.ok(OWNER, rpc, write.clone()).await;
+        }
+        assert_eq!(node.reason("writer", "GetSecretValue", first).await, "NOT_FOUND");
+    }
+}

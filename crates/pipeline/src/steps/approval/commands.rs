@@ -15,9 +15,10 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange};
-use twinkeep_core::record::{Origin, Record as _};
-use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange, SecretEdit};
+use twinkeep_core::record::{InstanceRecord, Origin, Record as _};
+use twinkeep_core::secret::{DatabaseConnection, RotationChange, Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
 
 use crate::steps::bearer::sha256;
@@ -36,21 +37,36 @@ pub(super) fn generates_key(command: &Command) -> bool {
 }
 
 /// Tells whether a command only writes a secret's value, or removes Allow statements.
-pub(super) fn is_harmless(state: &dyn Read, command: &Command) -> Result<bool, Fault> {
+///
+/// The state is no older than the revision that the command expects. If it is newer, `apply`
+/// refuses the command.
+pub(super) fn is_harmless(
+    state: &dyn Read,
+    caller: &CallerName,
+    command: &Command,
+) -> Result<bool, Fault> {
     Ok(match command {
-        Command::Secret(change) => matches!(
-            **change,
-            SecretChange::Create(_)
-                | SecretChange::CreateWith(..)
-                | SecretChange::Edit { edit: SecretEdit::Put(..), .. }
-        ),
+        Command::Secret(change) => only_writes_value(state, caller, change)?,
         Command::Policy(change) => only_removes_allows(state, change)?,
         _ => false,
     })
 }
 
-/// The state is no older than the revision that the command expects. If it is newer, `apply`
-/// refuses the command.
+fn only_writes_value(
+    state: &dyn Read,
+    caller: &CallerName,
+    change: &SecretChange,
+) -> Result<bool, Fault> {
+    let SecretChange::Edit { instance, name, edit: SecretEdit::Put(new, stages), .. } = change
+    else {
+        return Ok(matches!(change, SecretChange::Create(_) | SecretChange::CreateWith(..)));
+    };
+    let owner = InstanceRecord::load(state, instance)?;
+    let defaults = owner.map(|owner| owner.secret_defaults(name)).unwrap_or_default();
+    let secret = Secret::load(state, &(*instance, name.clone()))?;
+    Ok(secret.is_none_or(|one| !one.would_erase_others_value(new, stages, caller, defaults)))
+}
+
 fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault> {
     let stored = change.place.stored(state)?.0;
     let [old, new] = [&stored, &change.policy]

@@ -46,8 +46,13 @@ fn rule(instance: &str, names: [&str; 3]) -> Value {
 impl LoneAdmin {
     /// `scope` is the rule's instance, empty for the cluster, or `None` for no rule.
     async fn start(seed: u64, scope: Option<&str>) -> Self {
-        // Not PutSecretValue: it is exempt, and pushes out versions beyond `max_versions`.
-        let actions = ["kms:CreateSecret", "kms:UpdateSecret*", "kms:DeleteSecret"];
+        let actions = [
+            "kms:CreateSecret",
+            "kms:PutSecretValue",
+            "kms:PatchSecretValue",
+            "kms:UpdateSecret*",
+            "kms:DeleteSecret",
+        ];
         let statements = vec![json!({"Effect": "Allow", "Action": actions, "Resource": "*"})];
         let access = Access { statements, ..Access::default() };
         let run = Run::start(seed, ClusterVersion::NEWEST, access).await;
@@ -57,6 +62,10 @@ impl LoneAdmin {
             ("CreateKey", json!({"spec": "KEY_SPEC_AES_256", "setup": {"alias": "alias/prod-a"}})),
             ("CreateSecret", json!({"name": "prod-a", "value": base64(PLAINTEXT)})),
             ("CreateSecret", json!({"name": "prod-b", "value": base64(PLAINTEXT)})),
+            (
+                "CreateSecret",
+                json!({"name": "prod-c", "value": base64(PLAINTEXT), "settings": {"maxVersions": 1}}),
+            ),
         ] {
             run.node.ok(OWNER, rpc, request).await;
         }
@@ -92,6 +101,8 @@ impl LoneAdmin {
             ("GrantRoles", grant(OWNER, &other)),
             ("SetDefaultInstances", json!({"caller": OWNER, "instanceIds": [other]})),
             ("UpdateSecret", json!({"name": "prod-a", "settings": {"maxVersions": 1}})),
+            ("PatchSecretValue", json!({"name": "prod-c", "patch": base64("{}")})),
+            ("PutSecretValue", json!({"name": "prod-c", "value": "eA=="})),
             ("DeleteSecret", json!({"name": "prod-a", "force": true})),
             ("ScheduleKeyDeletion", json!({"keyId": key, "pendingWindowDays": 7})),
             (
@@ -161,7 +172,8 @@ impl LoneAdmin {
         self.run.node.ok(caller, "RejectChange", json!({"approvalId": id})).await;
     }
 
-    /// Describes the rules, `main`, and its keys and secrets. Disabling a key changes no entry.
+    /// Describes the rules, `main`, its keys and secrets, and the versions that the owner wrote.
+    /// Disabling a key or adding a version changes no entry.
     async fn inventory(&self) -> BTreeSet<String> {
         let (node, main) = (&self.run.node, json!({"instanceId": MAIN.to_string()}));
         let page = json!({"instanceId": MAIN.to_string(), "pageSize": 1000});
@@ -173,8 +185,16 @@ impl LoneAdmin {
             let listed = node.ok(DEV, rpc, page.clone()).await;
             all.extend(listed[list].as_array().into_iter().flatten().cloned());
         }
+        for secret in all.clone().iter().filter(|one| one["currentVersionId"].is_string()) {
+            let named = json!({"instanceId": MAIN.to_string(), "name": secret["name"]});
+            let described = node.ok(DEV, "DescribeSecret", named).await;
+            let versions = described["versions"].as_array().unwrap().iter();
+            let owners = versions.filter(|one| one["createdBy"] == OWNER);
+            all.extend(owners.map(|one| json!([secret["name"], one["versionId"], one["state"]])));
+        }
+        let volatile = ["state", "revision", "currentVersionId", "updatedUnixMs"];
         for entry in all.iter_mut().filter_map(Value::as_object_mut) {
-            entry.retain(|name, _| name != "state" && name != "revision");
+            entry.retain(|name, _| !volatile.contains(&name.as_str()));
         }
         all.iter().map(Value::to_string).collect()
     }
