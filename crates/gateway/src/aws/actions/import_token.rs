@@ -65,23 +65,67 @@ impl ImportToken {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+    use proptest::test_runner::RngSeed;
+
     use super::*;
 
-    #[test]
-    fn token_keeps_its_wrapping_and_fits_only_its_key() {
-        let import_id = KeyVersionId::from_random([7; 16]);
-        let begun = v1::BeginImportResponse {
-            import_id: import_id.to_string(),
-            expires_unix_ms: 9,
-            ..Default::default()
-        };
-        for &(name, Wrapping { is_sha1, uses_aes }) in WRAPPINGS {
-            let text = ImportToken::write("key-12", &begun, name, "RSA_3072").into_bytes();
-            let transport_bytes = uses_aes.then_some(384);
-            let token = ImportToken { import_id, expires_ms: 9, is_sha1, transport_bytes };
-            assert_eq!(token.split(vec![0; 384].into()).is_none(), uses_aes);
-            assert_eq!(ImportToken::read(&text, "key-12"), Some(token));
-            assert_eq!(ImportToken::read(&text, "key-1"), None);
+    const SPECS: Names<usize> = &[("RSA_2048", 256), ("RSA_3072", 384), ("RSA_4096", 512)];
+
+    /// Generates the text of a token for `key-12`, and its meaning.
+    fn tokens() -> impl Strategy<Value = (Vec<u8>, ImportToken)> {
+        let parts = (any::<[u8; 16]>(), any::<u64>(), select(WRAPPINGS), select(SPECS));
+        parts.prop_map(|(id, expires_ms, (name, Wrapping { is_sha1, uses_aes }), (spec, bytes))| {
+            let import_id = KeyVersionId::from_random(id);
+            let begun = v1::BeginImportResponse {
+                import_id: import_id.to_string(),
+                expires_unix_ms: expires_ms,
+                ..Default::default()
+            };
+            let text = ImportToken::write("key-12", &begun, name, spec).into_bytes();
+            let transport_bytes = uses_aes.then_some(bytes);
+            (text, ImportToken { import_id, expires_ms, is_sha1, transport_bytes })
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn token_keeps_its_wrapping_and_fits_only_its_key((text, token) in tokens()) {
+            prop_assert_eq!(ImportToken::read(&text, "key-12"), Some(token));
+            prop_assert_eq!(ImportToken::read(&text, "key-1"), None);
+        }
+
+        #[test]
+        fn changed_byte_never_selects_another_wrapping(
+            (mut text, token) in tokens(),
+            at in any::<Index>(),
+            byte in any::<u8>(),
+        ) {
+            let at = at.index(text.len());
+            text[at] = byte;
+            if let Some(read) = ImportToken::read(&text, "key-12") {
+                prop_assert_eq!(read.is_sha1, token.is_sha1);
+                prop_assert_eq!(read.transport_bytes, token.transport_bytes);
+            }
+        }
+
+        #[test]
+        fn split_keeps_every_byte_and_needs_material_after_an_aes_key(
+            (_, token) in tokens(),
+            blocks in 0..6_usize,
+            extra in 0..2_usize,
+        ) {
+            let sent: Bytes = (0..251_u8).cycle().take(128 * blocks + extra).collect();
+            let parts = token.split(sent.clone());
+            let is_short = token.transport_bytes.is_some_and(|bytes| sent.len() <= bytes);
+            prop_assert_eq!(parts.is_none(), is_short);
+            if let Some((by_rsa, by_aes)) = parts {
+                prop_assert_eq!(by_rsa.len(), token.transport_bytes.unwrap_or(sent.len()));
+                prop_assert_eq!([&by_rsa[..], &by_aes[..]].concat(), sent.to_vec());
+            }
         }
     }
 }
