@@ -4,6 +4,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
+use twinkeep_pipeline::limits::VERIFY_VERSIONS_MAX;
 
 use crate::audit_requests::tenant::Tenant;
 use crate::node::base64;
@@ -50,4 +51,29 @@ async fn signatures_and_macs_verify_after_rotations_until_their_version_is_retir
 
     app.https("POST", "transit/keys/k/config", r#"{"min_decryption_version": 2}"#).await;
     assert_eq!(verdicts().await, [false; 4]);
+}
+
+/// A valid signature of a version beyond the limit was reported as invalid.
+#[tokio::test]
+async fn nothing_is_called_invalid_while_versions_are_left_untried() {
+    let app = Tenant::start().await;
+    app.https("POST", "transit/keys/k", r#"{"type": "ecdsa-p256"}"#).await;
+    let mut sign =
+        json!({"KeyId": "alias/k", "Message": "eA==", "SigningAlgorithm": "ECDSA_SHA_256"});
+    let mut mac = json!({"KeyId": "alias/k", "Message": "eA==", "MacAlgorithm": "HMAC_SHA_256"});
+    sign["Signature"] = app.aws("Sign", sign.clone()).await["Signature"].take();
+    mac["Mac"] = app.aws("GenerateMac", mac.clone()).await["Mac"].take();
+    for _ in 1..VERIFY_VERSIONS_MAX {
+        app.node.ok("app", "RotateKey", json!({"keyId": "alias/k"})).await;
+    }
+    assert_eq!(app.aws("Verify", sign.clone()).await["SignatureValid"], true);
+
+    app.node.ok("app", "RotateKey", json!({"keyId": "alias/k"})).await;
+    for (action, request) in [("Verify", &sign), ("VerifyMac", &mac)] {
+        let error = app.aws(action, request.clone()).await;
+        assert_eq!(error["__type"], "KMSInvalidStateException", "{error}");
+        assert!(error["message"].as_str().unwrap().contains("min_decryption_version to 2"));
+    }
+    app.https("POST", "transit/keys/k/config", r#"{"min_decryption_version": 2}"#).await;
+    assert_eq!(app.aws("Verify", sign).await["__type"], "KMSInvalidSignatureException");
 }

@@ -330,6 +330,16 @@ pub enum CallError {
         /// Its value.
         min: KeyVersionNumber,
     },
+    /// A verification without a version reached its limit before the key's oldest version.
+    #[error(
+        "key {key} has too many versions to try them all, and none from {oldest_tried} on matches; verify with an API that names the version, or raise the key's min_decryption_version to {oldest_tried} if its older versions are no longer needed"
+    )]
+    VersionsUntried {
+        /// The key.
+        key: KeyId,
+        /// The last version that was tried.
+        oldest_tried: KeyVersionNumber,
+    },
     /// A hardware or external instance was asked for a transit key.
     #[error("transit keys need a software instance; choose one, or create an ordinary key")]
     TransitNeedsSoftware,

@@ -170,7 +170,7 @@ impl Coded for CallError {
                 R::AmbiguousName
             }
             Self::IncorrectMaterial { .. } => R::IncorrectKeyMaterial,
-            Self::KeyVersionTooOld { .. } => R::KeyVersionTooOld,
+            Self::KeyVersionTooOld { .. } | Self::VersionsUntried { .. } => R::KeyVersionTooOld,
             Self::TransitNeedsSoftware => R::InstanceState,
             Self::NotRotatable { .. } => R::KeyNotRotatable,
             Self::KeyExposed(_) => R::KeyExposed,

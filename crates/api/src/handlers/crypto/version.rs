@@ -55,7 +55,8 @@ impl<'a> Version<'a> {
 /// names none and its front end asks for that.
 pub(super) struct Candidates<'a> {
     pub(super) version: Version<'a>,
-    left: usize,
+    /// How many earlier versions may still be tried; `None` if only the requested one counts.
+    left: Option<usize>,
     first: Option<KeyVersionId>,
 }
 
@@ -63,11 +64,11 @@ impl<'a> Candidates<'a> {
     pub(super) fn new(call: &AdmittedCall, version: Version<'a>) -> Self {
         let is_open =
             call.audit_record().tries_earlier_versions && matches!(version, Version::Id(""));
-        Self { version, left: if is_open { VERIFY_VERSIONS_MAX - 1 } else { 0 }, first: None }
+        Self { version, left: is_open.then_some(VERIFY_VERSIONS_MAX - 1), first: None }
     }
 
     /// Takes the result for a version. Returns the version for the response, or `None` if there is
-    /// another to try.
+    /// another to try. Fails at the limit, because an untried version may match.
     pub(super) fn conclude(
         &mut self,
         call: &AdmittedCall,
@@ -79,12 +80,16 @@ impl<'a> Candidates<'a> {
             return Ok(Some(tried.id));
         }
         let first = *self.first.get_or_insert(tried.id);
-        let earlier = if self.left > 0 { earlier(call, key, tried.number)? } else { None };
+        let Some(left) = self.left else { return Ok(Some(first)) };
+        let earlier = earlier(call, key, tried.number)?;
         if earlier.is_some() || first != tried.id {
             call.audit_record().annotate(AuditFields::forget_versions);
         }
         let Some(earlier) = earlier else { return Ok(Some(first)) };
-        (self.version, self.left) = (Version::Number(earlier), self.left - 1);
+        if left == 0 {
+            return Err(CallError::VersionsUntried { key: key.id, oldest_tried: tried.number });
+        }
+        (self.version, self.left) = (Version::Number(earlier), Some(left - 1));
         Ok(None)
     }
 }
