@@ -319,3 +319,24 @@ async fn regions_and_sessions_wait_for_cluster_version_25() {
     }
     has(&element(&source.sts(&node, &assume()).await, "Message"), "25");
 }
+
+/// In 0.3.0, `sts` was a mount like any other.
+#[tokio::test]
+async fn older_role_on_the_mount_stays_editable_but_cannot_be_assumed() {
+    let (node, signer) = (Json::start().await, Signer::new("one"));
+    node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
+    let jwt = json!({"issuer": "corp", "claims": [{"name": "sub", "patterns": ["a*"]}]});
+    let of = |caller: &str| role(json!({"sourceCallers": [], "jwt": jwt, "caller": caller}));
+    node.ok("admin", "PutLoginRole", of("web")).await;
+    node.fails("admin", "PutLoginRole", of("bob"), "INVALID_FIELD", "role's name").await;
+    for version in [ClusterVersion::LOGINS, ClusterVersion::NEWEST] {
+        set_version(&node, version);
+        // Any entry makes the node read the version again.
+        node.key(KeySpec::Aes256).await;
+        let saved = node.ok("admin", "PutLoginRole", of("bob")).await;
+        assert_eq!(saved["role"]["awsArn"].as_str().unwrap_or_default(), "");
+    }
+    let token = signer.bearer(json!({})).replace("Bearer ", "&WebIdentityToken=");
+    let form = assume().replace("AssumeRole", "AssumeRoleWithWebIdentity") + &token;
+    has(&send(&node, Request::post("/"), &form).await, "the caller must have");
+}

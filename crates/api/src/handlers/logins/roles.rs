@@ -95,6 +95,7 @@ fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, Call
 }
 
 fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRole {
+    let aws_arn = key.aws_arn().filter(|_| key.check_sts(&settings).is_ok());
     let mut role = v1::LoginRole {
         name: Some(shown_name(&key)),
         caller: settings.caller.to_string(),
@@ -109,7 +110,7 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
         description: settings.description.as_str().to_owned(),
         needs_instance: !is_default,
         source_callers: Vec::new(),
-        aws_arn: key.aws_arn().unwrap_or_default(),
+        aws_arn: aws_arn.unwrap_or_default(),
     };
     match settings.method {
         Method::Callers(all) => role.source_callers = strings(&all),
@@ -146,6 +147,15 @@ fn check_not_widened(call: &AdmittedCall, old: &LoginRole, new: &Method) -> Resu
     Ok(())
 }
 
+impl Logins {
+    /// Tells whether a role dates from when `sts` was an ordinary mount. Such a role stays editable.
+    fn predates_sts(&self, call: &AdmittedCall, key: &RoleKey) -> Result<bool, CallError> {
+        let has_sts = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;
+        let role = LoginRole::load(&*self.ports.control.view(), key)?;
+        Ok(role.is_some_and(|role| !has_sts || key.check_sts(&role.settings).is_err()))
+    }
+}
+
 impl Handle<op::PutLoginRole> for Logins {
     async fn handle(
         &self,
@@ -160,7 +170,8 @@ impl Handle<op::PutLoginRole> for Logins {
         let (valid, key) = (settings(wire, &generated)?, self.role_key(call, wire.name.as_ref())?);
         call.audit_record().describe_change(|fields| fields.role_settings(&valid));
         check_may_name_callers(call)?;
-        let is_sts = key.aws_arn().is_some() || matches!(valid.method, Method::Callers(_));
+        let is_sts = matches!(valid.method, Method::Callers(_))
+            || (key.aws_arn().is_some() && !self.predates_sts(call, &key)?);
         if is_sts {
             key.check_sts(&valid)
                 .map_err(|problem| Invalid::Text { field: "role", problem: problem.to_owned() })?;
