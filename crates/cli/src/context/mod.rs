@@ -38,6 +38,14 @@ use file::{Config, DEV, File};
 /// The default caller in a development cluster; `--as` overrides it.
 const DEV_CALLER: &str = "app";
 
+/// Tells the user which approval request a command waits for.
+pub(crate) fn announce_approval_wait(id: &str) {
+    eprintln!(
+        "twinkeep: waiting for the approvers to run `twinkeep approval approve {id}`; keep this \
+         command running"
+    );
+}
+
 /// The global options: the cluster, the caller and the output format.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster and output")]
@@ -227,12 +235,16 @@ impl Context {
         if let Some(seconds) = self.timeout {
             client = client.with_deadline(Duration::from_secs(seconds));
         }
+        Ok((self.with_approval_wait(client), addresses))
+    }
+
+    /// Applies `--wait-for-approval` to a client.
+    pub(crate) fn with_approval_wait(&self, client: Client) -> Client {
         if self.wait_for_approval {
-            client = client.waiting_for_approval(|id| {
-eprintln!("twinkeep: waiting for the approvers to run `twinkeep approval approve {id}`; keep this command running");
-});
+            client.waiting_for_approval(announce_approval_wait)
+        } else {
+            client
         }
-        Ok((client, addresses))
     }
 
     /// Tells whether the time for a call was chosen.

@@ -1,5 +1,6 @@
 //! `twinkeep cluster bootstrap`: the install guide on containers, and failures with local processes.
 
+mod approval_rule;
 mod configure;
 mod grow;
 mod guide;

@@ -119,7 +119,7 @@ impl Cluster {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         match self {
             Self::Online(online) => online.run(context).await.map(|()| ExitCode::SUCCESS),
-            Self::Bootstrap(bootstrap) => bootstrap.run(context.format()).await,
+            Self::Bootstrap(bootstrap) => bootstrap.run(context).await,
             Self::RotateRoot(rotate) => rotate.run(context).await,
             Self::Snapshot(snapshot) => snapshot.run(context).await,
         }

@@ -37,12 +37,12 @@ use self::plan::Step;
 use self::prepare::Prepared;
 use self::report::{Configured, PendingChange, Report, Waiting};
 use crate::commands::cluster::admission::LIFETIME_S_MAX;
-use crate::context::Endpoint;
+use crate::context::{Context, Endpoint, announce_approval_wait};
 use crate::service::status::{from_leader, named_address};
 use crate::system::work_dir::EXIT_WAITING;
 use crate::ui::duration;
 use crate::ui::exit::Advice;
-use crate::ui::output::{Format, said, show, shown, time};
+use crate::ui::output::{said, show, shown, time};
 
 const ADMIN: &str = "admin";
 const OPS: &str = "ops";
@@ -83,7 +83,8 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+        let format = context.format();
         let name = shown(&self.file);
         let text = input::text(&self.file).with_context(|| format!("cannot read {name}"))?;
         let cluster = ClusterFile::parse(&text).with_context(|| format!("{name} is not valid"))?;
@@ -102,16 +103,21 @@ impl Bootstrap {
             show(format, &Configured::new(&nodes[0]))?;
             return Ok(ExitCode::SUCCESS);
         }
-        let report = Box::pin(self.advance(&cluster, &out)).await.with_context(stopped)?;
+        let report = Box::pin(self.advance(context, &cluster, &out)).await.with_context(stopped)?;
         show(format, &report)?;
         Ok(if report.complete { ExitCode::SUCCESS } else { EXIT_WAITING.into() })
     }
 
-    async fn advance(&self, cluster: &ClusterFile, out: &OutputDir) -> anyhow::Result<Report> {
+    async fn advance(
+        &self,
+        context: &Context,
+        cluster: &ClusterFile,
+        out: &OutputDir,
+    ) -> anyhow::Result<Report> {
         let wait = Duration::from_secs(self.wait);
         let mut nodes = prepare::prepare(cluster, out).await?;
         initialize::initialize(&mut nodes[0], out, wait).await?;
-        let ops = connect(&nodes, out, wait).await?;
+        let ops = context.with_approval_wait(connect(&nodes, out, wait).await?);
 
         let status = from_leader(&ops, false).await?;
         ops.require_state_index(status.applied_index);
@@ -246,7 +252,8 @@ async fn connect(
         anyhow::Ok(client)
     };
     if !out.caller(OPS).path("pem").exists() {
-        let admin = client_for(ADMIN).await?;
+        // Always waits: another run would repeat the grant, and ask to certify a different key.
+        let admin = client_for(ADMIN).await?.waiting_for_approval(announce_approval_wait);
         initialize::create_ops(&admin, out).await.context("cannot create the caller `ops`")?;
     }
     client_for(OPS).await

@@ -107,7 +107,7 @@ impl Setup {
             is_setup: true,
             ..Bootstrap::default()
         };
-        let report = Box::pin(bootstrap.advance(&cluster, &out)).await?;
+        let report = Box::pin(bootstrap.advance(context, &cluster, &out)).await?;
         if !report.complete {
             show(context.format(), &report)?;
             let file = shown(&dir.path(CLUSTER_FILE));
@@ -115,7 +115,7 @@ impl Setup {
             return Ok(EXIT_WAITING.into());
         }
 
-        let ops = out.caller(OPS).client(endpoints(&cluster))?;
+        let ops = context.with_approval_wait(out.caller(OPS).client(endpoints(&cluster))?);
         let cluster_id = check_auto_unseal(&ops, own_node(&cluster)?).await?;
         layout
             .check_enrolled(&cluster, &dir)
