@@ -72,20 +72,20 @@ impl Secret {
         Ok(self.prune(settings.versions_kept()))
     }
 
-    /// Tells whether adding a version would erase a value that another caller wrote.
+    /// Returns the versions whose values a write would erase to make room.
     #[must_use]
-    pub fn would_erase_others_value(
+    pub fn pushed_out_by(
         &self,
         new: &NewVersion,
         stages: &[Stage],
-        writer: &CallerName,
         defaults: SecretSettings,
-    ) -> bool {
+    ) -> Vec<&Version> {
         let context = VersionContext { now_ms: 0, wall_ms: 0, defaults, stores_numbers: true };
-        let erased = self.clone().add_version(new, stages.to_vec(), writer.clone(), context);
-        erased.is_ok_and(|erased| {
-            self.versions.iter().any(|one| one.created_by != *writer && erased.contains(&one.value))
-        })
+        let erased = self
+            .clone()
+            .add_version(new, stages.to_vec(), self.created_by.clone(), context)
+            .unwrap_or_default();
+        self.versions.iter().filter(|one| erased.contains(&one.value)).collect()
     }
 
     /// Removes the oldest versions without a stage, and returns their values.

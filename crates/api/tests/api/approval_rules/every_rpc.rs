@@ -72,7 +72,6 @@ async fn every_gated_write_changes_nothing_until_it_is_approved() {
     let (node, buckets) = crate::audit_buckets::start().await;
     node.bind(OWNER, &ROLES.map(|role| Grant { role, scope: Scope::Cluster }));
     node.template(OWNER, "", "secret-admin", &[]).await;
-    node.template("writer", "", "secret-admin", &[]).await;
     // Creates the key of login tokens, which needs no approval.
     crate::logins::token_in_other(&node, OWNER, "web").await;
     enable(&node, "main").await;
@@ -156,7 +155,7 @@ async fn secrets(node: &Json) -> Value {
     )
     .await;
     let full = json!({"instanceId": "main", "name": "full", "value": "eA==", "settings": {"maxVersions": 1}});
-    node.ok("writer", "CreateSecret", full).await;
+    node.ok(OWNER, "CreateSecret", full).await;
     json!([
         ["PatchSecretValue", {"instanceId": "main", "name": "full", "patch": base64("{}")}],
         ["PutDatabaseConnection", {

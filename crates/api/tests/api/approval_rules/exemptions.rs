@@ -35,19 +35,31 @@ async fn writer_needs_approval_to_push_out_another_callers_value() {
     enable(node, "main").await;
     for (rpc, field) in [("PutSecretValue", "value"), ("PatchSecretValue", "patch")] {
         let new = json!({"instanceId": "main", "name": field, "value": "eA==", "settings": {"maxVersions": 2}});
-        node.ok("writer", "CreateSecret", new).await;
+        node.ok(OWNER, "CreateSecret", new).await;
         let write = json!({"instanceId": "main", "name": field, field: base64("{}")});
-        node.ok(OWNER, rpc, write.clone()).await;
-        let id = gated(node, OWNER, rpc, &write).await;
+        node.ok("writer", rpc, write.clone()).await;
+        let id = gated(node, "writer", rpc, &write).await;
         assert!(fields(node, &id).await.contains(&format!("{field}=(secret)")));
         let first = json!({"instanceId": "main", "name": field, "versionId": "v1"});
-        node.ok("writer", "GetSecretValue", first.clone()).await;
+        node.ok(OWNER, "GetSecretValue", first.clone()).await;
 
         approve(node, &id).await;
         // The later writes push out only the caller's own values.
         for _ in 0..3 {
-            node.ok(OWNER, rpc, write.clone()).await;
+            node.ok("writer", rpc, write.clone()).await;
         }
-        assert_eq!(node.reason("writer", "GetSecretValue", first).await, "NOT_FOUND");
+        assert_eq!(node.reason(OWNER, "GetSecretValue", first).await, "NOT_FOUND");
     }
+}
+
+#[tokio::test]
+async fn cluster_admin_needs_approval_to_push_out_its_own_value() {
+    let node = &start().await;
+    enable(node, "main").await;
+    let put = json!({"instanceId": "main", "name": "s", "value": "eA=="});
+    node.ok(OWNER, "CreateSecret", put.clone()).await;
+    for _ in 1..10 {
+        node.ok(OWNER, "PutSecretValue", put.clone()).await;
+    }
+    with_approval(node, "PutSecretValue", put).await;
 }

@@ -15,12 +15,12 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
-use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange};
 use twinkeep_core::record::{InstanceRecord, Origin, Record as _};
 use twinkeep_core::secret::{DatabaseConnection, RotationChange, Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
 
+use crate::steps::AdmittedCall;
 use crate::steps::bearer::sha256;
 
 /// What a command changes, and the state that it expects there, for people.
@@ -42,11 +42,11 @@ pub(super) fn generates_key(command: &Command) -> bool {
 /// refuses the command.
 pub(super) fn is_harmless(
     state: &dyn Read,
-    caller: &CallerName,
+    call: &AdmittedCall,
     command: &Command,
 ) -> Result<bool, Fault> {
     Ok(match command {
-        Command::Secret(change) => only_writes_value(state, caller, change)?,
+        Command::Secret(change) => only_writes_value(state, call, change)?,
         Command::Policy(change) => only_removes_allows(state, change)?,
         _ => false,
     })
@@ -54,7 +54,7 @@ pub(super) fn is_harmless(
 
 fn only_writes_value(
     state: &dyn Read,
-    caller: &CallerName,
+    call: &AdmittedCall,
     change: &SecretChange,
 ) -> Result<bool, Fault> {
     let SecretChange::Edit { instance, name, edit: SecretEdit::Put(new, stages), .. } = change
@@ -64,7 +64,12 @@ fn only_writes_value(
     let owner = InstanceRecord::load(state, instance)?;
     let defaults = owner.map(|owner| owner.secret_defaults(name)).unwrap_or_default();
     let secret = Secret::load(state, &(*instance, name.clone()))?;
-    Ok(secret.is_none_or(|one| !one.would_erase_others_value(new, stages, caller, defaults)))
+    let erased =
+        secret.as_ref().map(|one| one.pushed_out_by(new, stages, defaults)).unwrap_or_default();
+    // An application may replace its own values. A cluster admin may have migrated everyone's.
+    Ok(erased
+        .iter()
+        .all(|one| one.created_by == *call.caller() && !call.binding().is_cluster_admin()))
 }
 
 fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault> {

@@ -187,7 +187,7 @@ impl Changes {
         }
         Ok(is_alone
             && method.approval == ApprovalMode::ExemptIf
-            && commands::is_harmless(&*self.control().view(), call.caller(), command)?)
+            && commands::is_harmless(&*self.control().view(), call, command)?)
     }
 
     async fn store_request(
