@@ -257,7 +257,6 @@ fn backends() -> Value {
         ["ConnectHsm", login, "HSM_REJECTED"],
         ["DisconnectHsm", {"instanceId": "main"}],
         ["AssignHsm", assignment],
-        ["RenameNode", {"nodeId": 1, "name": "a1"}],
         ["CreateInstance", {"name": "far", "type": "INSTANCE_TYPE_EXTERNAL"}],
         ["DisconnectExternal", {"instanceId": "far"}, "INSTANCE_STATE"],
     ])

@@ -91,6 +91,7 @@ async fn daily_work_and_revocations_need_no_approval() {
         ("CreateSecret", json!({"instanceId": "main", "name": "s", "value": base64("{}")})),
         ("PutSecretValue", json!({"instanceId": "main", "name": "s", "value": base64("{}")})),
         ("PatchSecretValue", json!({"instanceId": "main", "name": "s", "patch": base64("{}")})),
+        ("RenameNode", json!({"nodeId": 1, "name": "a1"})),
         ("DisableKey", json!({"keyId": key})),
         ("RevokeRoles", grant("main")),
         ("RevokeAccessKey", json!({"accessKeyId": created["accessKey"]["accessKeyId"]})),

@@ -151,7 +151,6 @@ fn setting(state: &dyn Read, command: &Command) -> Result<Option<Revised>, Fault
     Ok(Some(match command {
         Command::Network { expected, .. } => revised("network", *expected),
         Command::SetRateLimits { expected, .. } => revised("rate limits", *expected),
-        Command::RenameNode { expected, .. } => revised("node names", *expected),
         Command::SetTimingProfile { expected, .. } => revised("cluster", *expected),
         Command::Ca(change) => revised("CAs", change.expected),
         Command::Backup(_) => fingerprinted(
