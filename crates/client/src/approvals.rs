@@ -6,7 +6,7 @@ use twinkeep_core::approvals::ApprovalId;
 use twinkeep_proto::v1;
 
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 
 /// Each poll is an audit record, so the interval grows with the wait.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -21,6 +21,12 @@ impl Error {
             self.message().filter(|_| self.reason() == Some(v1::ErrorReason::ApprovalRequired))?;
         let mut words = message.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());
         words.find(|word| word.parse::<ApprovalId>().is_ok())
+    }
+
+    /// If a response was lost, that attempt may have spent an approval, and the retry has opened
+    /// another request. Waiting would then report its rejection as "not done".
+    pub(crate) fn approval_to_wait_for(&self) -> Option<&str> {
+        self.approval_id().filter(|_| self.outcome() == Outcome::NotDone)
     }
 }
 
@@ -68,5 +74,15 @@ mod tests {
         let error = |reason| Error::Precondition(format!("run `approve {id}`, then [{reason}]"));
         assert_eq!(error("APPROVAL_REQUIRED").approval_id(), Some(id.as_str()));
         assert_eq!(error("KEY_DISABLED").approval_id(), None);
+    }
+
+    #[test]
+    fn call_that_may_have_been_applied_does_not_wait() {
+        let message = format!("apr-{} [APPROVAL_REQUIRED]", "1a".repeat(16));
+        assert!(Error::Precondition(message.clone()).approval_to_wait_for().is_some());
+        let code = tonic::Code::FailedPrecondition;
+        let retried = Error::Other { code, message, outcome: Outcome::Unknown };
+        assert!(retried.approval_id().is_some());
+        assert_eq!(retried.approval_to_wait_for(), None);
     }
 }

@@ -168,6 +168,8 @@ impl Client {
     /// `notify` gets the id of each approval request. The wait does not count against the deadline,
     /// and fails with [`Error::Precondition`](crate::Error::Precondition) if the request is
     /// rejected or expires.
+    ///
+    /// A call whose [outcome](crate::Error::outcome) is unknown fails without waiting.
     #[must_use]
     pub fn waiting_for_approval(&self, notify: fn(&str)) -> Self {
         Self { on_approval_wait: Some(notify), ..self.clone() }

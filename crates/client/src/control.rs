@@ -134,7 +134,7 @@ impl Client {
             loop {
                 let (now, first) = (Instant::now(), FirstAttempt::NotStarted);
                 let result = call(&self.shared, &options, now, first, &sending, &check).await;
-                let id = result.as_ref().err().and_then(Error::approval_id);
+                let id = result.as_ref().err().and_then(Error::approval_to_wait_for);
                 let Some((id, notify)) = id.zip(self.on_approval_wait) else { return result };
                 notify(id);
                 self.until_approved(id).await?;

@@ -134,9 +134,14 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::NetworkDenied) => {
             "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc list` their CIDRs"
         }
-        (Some(error), _) if error.approval_id().is_some() => {
-            "run the same command again after the approval, or now with --wait-for-approval"
-        }
+        (Some(error), _) if error.approval_id().is_some() => match error.outcome() {
+            Outcome::NotDone => {
+                "run the same command again after the approval, or now with --wait-for-approval"
+            }
+            Outcome::Unknown => {
+                "a response was lost, so an approved change may have been applied: if it was, withdraw this request with `twinkeep approval reject`; otherwise run the command again"
+            }
+        },
         // The message names the remedy, and another role would not help.
         (Some(error), _) if error.reason() == Some(ErrorReason::NotAssigned) => return None,
         (Some(error), _) if error.reason() == Some(ErrorReason::CeremonyNotYours) => return None,
@@ -226,6 +231,15 @@ mod tests {
             assert!(line.contains(part), "{line}");
         }
         assert!(advice(&error).is_some_and(|advice| advice.contains("twinkeep context show")));
+    }
+
+    #[test]
+    fn approval_request_after_a_lost_response_is_not_reported_as_unchanged() {
+        let message = format!("apr-{} [APPROVAL_REQUIRED]", "1a".repeat(16));
+        let code = tonic::Code::FailedPrecondition;
+        let error = Error::Other { code, message, outcome: Outcome::Unknown };
+        assert_eq!(code_of(error.clone()), 6);
+        assert!(advice(&error.into()).is_some_and(|hint| hint.contains("may have been applied")));
     }
 
     #[test]
