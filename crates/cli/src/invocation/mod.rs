@@ -69,6 +69,10 @@ impl Invocation {
         match &*self.path.join(" ") {
             "key import" | "migrate vault" => true,
             "access-point create-client-key" if !self.has("password_file") => true,
+            // Two changes: another run would repeat the first, and never reach the second.
+            "secret set-rotation" if self.has("interval") || self.has("min_interval") => {
+                self.words.iter().any(|word| word == "--resume")
+            }
             _ => {
                 self.words.iter().any(|word| word == "--random")
                     || self.values("WHEN").any(|(_, when)| duration::parse(when).is_ok())
@@ -122,4 +126,21 @@ fn typed_values(argument: &Arg, matches: &ArgMatches) -> Vec<String> {
     let is_typed = matches.value_source(id) == Some(ValueSource::CommandLine);
     let values = matches.get_raw(id).filter(|_| is_typed).into_iter().flatten();
     values.map(|value| value.to_string_lossy().into_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resuming_with_a_new_interval_waits_for_approval() {
+        for (flags, waits) in
+            [("--resume --interval 1d", true), ("--resume", false), ("--interval 1d", false)]
+        {
+            let line = format!("twinkeep secret set-rotation db {flags}");
+            let invocation =
+                Invocation::parse(line.split(' ').map(OsString::from).collect()).unwrap();
+            assert_eq!(invocation.context.wait_for_approval, waits, "{line}");
+        }
+    }
 }
