@@ -1,10 +1,11 @@
 //! A server certificate that the operator supplies, from any CA.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use crate::certificate::end_unix;
@@ -52,7 +53,15 @@ impl ResolvesServerCert for SuppliedCertificate {
     }
 }
 
-fn read(chain: &Path, key: &Path) -> Result<CertifiedKey, CredentialError> {
-    let chain = chain_from_pem(&read_file(chain)?)?;
+fn read(path: &Path, key: &Path) -> Result<CertifiedKey, CredentialError> {
+    let chain = chain_from_pem(&read_file(path)?)?;
+    // Before OpenSSL 3.2, `openssl x509 -req` writes version 1, which rustls cannot parse.
+    if let Some(Err(error)) = chain.first().map(ParsedCertificate::try_from) {
+        let source = io::Error::other(format!(
+            "a server needs an X.509 version 3 certificate without unknown critical extensions; \
+             issue one with a subjectAltName ({error})"
+        ));
+        return Err(CredentialError::Read { path: path.to_owned(), source });
+    }
     certified(chain, &*tls_key_from_pem(&read_key(key)?)?)
 }

@@ -99,6 +99,19 @@ fn first_of_two_keys_is_used_if_it_matches_the_certificate() {
     assert!(matches!(supplied(), Err(CredentialError::KeyMismatch)));
 }
 
+#[test]
+fn version_1_certificate_is_not_reported_as_a_wrong_key() {
+    let files = Files::new();
+    let (certificate, key) = endpoint(&authorities(), 1, now());
+    let mut der = certificate.to_vec();
+    let version = der.windows(5).position(|field| field == [0xa0, 3, 2, 1, 2]).unwrap();
+    der[version + 4] = 0;
+    files.write(&[der.into()], &key);
+    let read = SuppliedCertificate::from_files(files.path("chain.pem"), files.path("key.pem"));
+    let error = format!("{:?}", read.unwrap_err());
+    assert!(error.contains("chain.pem") && error.contains("X.509 version 3"), "{error}");
+}
+
 #[tokio::test]
 async fn bad_files_leave_the_old_certificate_in_use() {
     let (authorities, files) = (authorities(), Files::new());
