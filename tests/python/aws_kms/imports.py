@@ -109,3 +109,12 @@ def check_rotation_of_an_imported_key():
     assert put(new, KeyMaterialId=second) == second
     for material_id, blob in blobs.items():
         has(KMS.Decrypt(CiphertextBlob=blob), KeyMaterialId=material_id)
+
+
+def check_pending_deletion_does_not_list_deleted_material_as_imported():
+    key = new_key(Origin="EXTERNAL")
+    KMS.ImportKeyMaterial(**import_request(key, os.urandom(32)))
+    KMS.DeleteImportedKeyMaterial(KeyId=key)
+    KMS.ScheduleKeyDeletion(KeyId=key)
+    [entry] = KMS.ListKeyRotations(KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
+    has(entry, KeyMaterialState="CURRENT", ImportState=None, ExpirationModel=None)

@@ -68,7 +68,11 @@ pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
     if wants_all.is_some() {
         check_rotates(&key)?;
     }
-    let materials = imported_materials(&key);
+    // Only the key's state tells whether its sole material is present, and this state hides that.
+    let materials = match key.state() {
+        KeyState::PendingDeletion => key.imported_materials.clone(),
+        _ => imported_materials(&key),
+    };
     let entry = |version_id: &str, state: &str, rotated_ms: u64| {
         let material = materials.iter().find(|one| one.version_id == version_id);
         let expires_ms = material.filter(|one| !one.deleted).map(|one| one.expires_unix_ms);
