@@ -69,6 +69,16 @@ def cipher(client, key_id, key):
     assert client.decrypt(ciphertext, key_id, parameters, iv) == b"fifteen letters"
 
 
+def restored_object_gets_its_name_back(client):
+    old_id = client.create(AES, 256, name="reused")
+    client.destroy(old_id)
+    new_id = client.create(AES, 256, name="reused")
+    shell(f"twinkeep secret restore kmip/storage/objects/{old_id}")
+    for key_id, text in (new_id, "newer"), (old_id, "temporary"), (old_id, "reused"):
+        client.modify_attribute(key_id, attribute=name(text))
+    assert client.locate(attributes=[name("reused")]) == [old_id]
+
+
 def only_destroy_needs_an_approval(client):
     shell("""for who in ann bob; do
         twinkeep --as admin access create-token $who --out $who.token
@@ -102,4 +112,5 @@ with agent(old):
             cipher(connected, created["key_id"], created["key"])
             assert len(connected.proxy.discover_versions().protocol_versions) == 5
     with connect() as connected:
+        restored_object_gets_its_name_back(connected)
         only_destroy_needs_an_approval(connected)
