@@ -24,7 +24,7 @@ pub(super) struct Folder {
     instance: String,
     pub(super) prefix: String,
     key: String,
-    /// Set by a check. A refused token or an unavailable cluster clears it.
+    /// Set by a check. A refused token, a denied list or an unavailable cluster clears it.
     pub(super) is_working: AtomicBool,
 }
 
@@ -73,6 +73,10 @@ impl Folder {
             ..Default::default()
         };
         let page = retried(|| self.reader.list_secrets(request.clone())).await;
+        // Other denials may concern only one object, or a write by a read-only client.
+        if matches!(page, Err(Error::Denied(_))) {
+            self.is_working.store(false, Relaxed);
+        }
         let page = page.map_err(|error| self.failure(&error))?;
         require!(
             page.linearizable,

@@ -56,7 +56,19 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
     guards::certificates(&cluster, &agents[0])?;
     guards::messages(&mut open(0)?)?;
     guards::largest_ciphertext_decrypts(&mut open(0)?)?;
+    lost_access_clears_readiness(&cluster, &agents[0])?;
     guards::deleted_values_and_tokens(&cluster, &agents[0])
+}
+
+fn lost_access_clears_readiness(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
+    until_metric(agent, r#"kmip_client_ready{client="eve"} 1"#)?;
+    cluster.succeeds(
+        r#"echo '{"Version": "1", "Statement": [{"Effect": "Deny", "Action": "kms:*", "Resource": "*"}]}' |
+           twinkeep --as admin access put-policy --caller eve --instance main --name deny --file -"#,
+    )?;
+    let mut eve = Connection::open(cluster, agent, "eve")?;
+    assert_fails(eve.locate("disk"), Reason::PermissionDenied, "");
+    until_metric(agent, r#"kmip_client_ready{client="eve"} 0"#)
 }
 
 fn isolation(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
