@@ -9,7 +9,9 @@ use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::DAY_MS;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::KeyVersionId;
-use twinkeep_core::lifecycle::{Hold, LifecycleChange, LifecycleEdit, OpenImport};
+use twinkeep_core::lifecycle::{
+    Hold, ImportedMaterial, LifecycleChange, LifecycleEdit, OpenImport,
+};
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, KeyRecord, Record as _, RecordKind, SealedRecord,
 };
@@ -267,4 +269,21 @@ async fn material_that_older_nodes_cannot_open_waits_for_the_cluster_version() {
     assert_eq!(key.open_imports()[0].key, None);
     assert_eq!(key.reason("ImportKey", long).await, "CLUSTER_VERSION_TOO_LOW");
     assert_eq!(key.import(1, json!({"idempotencyToken": base64([1; 16])})).await, "OK");
+}
+
+#[tokio::test]
+async fn retry_at_the_version_limit_still_names_the_limit() {
+    let key = Key::staged().await;
+    key.ok("RotateKey", json!({})).await;
+    let mut record = key.record();
+    let materials = record.lifecycle.imported.clone().into_iter().cycle();
+    record.lifecycle.imported = materials.take(ImportedMaterial::MAX).collect();
+    key.node.control.write(|state| record.store(state));
+    // A write through the log replaces the cached record.
+    key.ok("DisableKey", json!({})).await;
+    let more = json!({"newVersion": true, "idempotencyToken": base64([1; 16])});
+    let request = key.request(&[3; 32], more).await;
+    for _ in 0..2 {
+        key.node.fails(OWNER, "ImportKey", request.clone(), "QUOTA_EXCEEDED", "versions").await;
+    }
 }

@@ -8,6 +8,7 @@ use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{
     Fingerprint, ImportedMaterial, LifecycleChange, LifecycleEdit, LifecycleRefusal,
 };
+use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterVersion, KeyRecord, Record as _};
 use twinkeep_core::secret::KeySecretCount;
 use twinkeep_crypto::import::find_fingerprint;
@@ -82,6 +83,12 @@ impl Keys {
             }
             let secrets = KeySecretCount::of(&*self.ports.control.view(), key.id)?;
             authorized.may_choose_material(secrets > 0)?;
+            // AWS's SDKs retry this error, so it must not depend on an unused wrapping key.
+            let (lifecycle, max) = (&key.lifecycle, ImportedMaterial::MAX);
+            if lifecycle.imported.len() >= max && lifecycle.pending_material().is_none() {
+                let what = "versions of an imported key; create a new key".to_owned();
+                return Err(CallError::Refused(Refusal::LimitReached { what, max: max as u64 }));
+            }
         }
         Ok(Some(self.ports.vault.open_material(&*self.ports.control.view(), &known.sealed)?))
     }
