@@ -309,8 +309,6 @@ async fn key_of_another_account_is_used_in_its_own_region() {
 async fn regions_and_sessions_wait_for_cluster_version_25() {
     let (node, source, _) = start().await;
     set_version(&node, ClusterVersion::LOGINS);
-    // Any entry makes the node read the version again.
-    node.bind("eve", &[on_instance(Role::KeyUser, MAIN)]);
     node.ok("admin", "CreateInstance", instance("us", "us-east-1")).await;
     for (rpc, body) in
         [("CreateInstance", instance("eu", "eu-west-1")), ("PutLoginRole", role(json!({})))]
@@ -331,8 +329,6 @@ async fn older_role_on_the_mount_stays_editable_but_cannot_be_assumed() {
     node.fails("admin", "PutLoginRole", of("bob"), "INVALID_FIELD", "role's name").await;
     for version in [ClusterVersion::LOGINS, ClusterVersion::NEWEST] {
         set_version(&node, version);
-        // Any entry makes the node read the version again.
-        node.key(KeySpec::Aes256).await;
         let saved = node.ok("admin", "PutLoginRole", of("bob")).await;
         assert_eq!(saved["role"]["awsArn"].as_str().unwrap_or_default(), "");
     }

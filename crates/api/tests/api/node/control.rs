@@ -172,7 +172,13 @@ impl MemoryControl {
 
     /// Writes rows directly, where commands would take too long.
     pub(crate) fn write(&self, change: impl FnOnce(&mut Memory)) {
+        let version = || Some(ClusterRecord::load(&*self.view(), &()).ok()??.version);
+        let before = version();
         change(Arc::make_mut(&mut self.state.lock()));
+        // A node caches the cluster version until the next entry.
+        if version() != before {
+            self.applied.fetch_add(1, Ordering::AcqRel);
+        }
     }
 
     /// Starts the next incarnation with its range of log indexes. This node stays a member.
