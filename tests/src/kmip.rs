@@ -108,9 +108,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects as a client.
+    /// Connects as a client, and completes the handshake, which has a time limit.
     pub fn open(cluster: &Cluster, agent: &Agent, client: &str) -> anyhow::Result<Self> {
-        Self::open_with(cluster, agent, (client, client), &rustls::version::TLS13)
+        let mut opened =
+            Self::open_with(cluster, agent, (client, client), &rustls::version::TLS13)?;
+        opened.stream.conn.complete_io(&mut opened.stream.sock)?;
+        Ok(opened)
     }
 
     /// Connects with a certificate and a key, which need not match.

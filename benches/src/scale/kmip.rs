@@ -34,10 +34,7 @@ pub(super) async fn run(nodes: &Nodes, many: u32, report: &mut Report) -> anyhow
     for (tenant, count) in TENANTS.into_iter().zip([FEW, many]) {
         load(cluster, &agent, tenant, count).await?;
         println!("loaded {count} objects");
-        let mut client = Connection::open(cluster, &agent, tenant)?;
-        // Completes the handshake, which has a time limit.
-        client.call(Operation::Query, &[])?;
-        clients.push((client, count));
+        clients.push((Connection::open(cluster, &agent, tenant)?, count));
     }
     let [mut locates, mut gets]: [[Vec<f64>; 2]; 2] = Default::default();
     for round in 0..ROUNDS {
