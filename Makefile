@@ -123,7 +123,7 @@ fix: ## Formats the code, applies clippy's fixes and regenerates crates/features
 	@cargo fmt --all
 	@cargo clippy --workspace --all-targets --fix --allow-dirty
 
-docs: ## Checks all links and builds the documentation as a searchable book in target/book
+docs: ## Checks all links and builds the documentation as three searchable books in target/book
 	@scripts/setup docs
 	@scripts/docs.py check
 	@scripts/docs.py build

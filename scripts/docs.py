@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Checks the documentation's links, or builds the book. Run `scripts/setup docs` first.
+"""Checks the documentation's links, or builds the books. Run `scripts/setup docs` first.
 
 check: verifies files and anchors in all Markdown, the pages and runbook sections that other
        files mention, and that docs/SUMMARY.md lists every page. External URLs are not fetched.
-build: writes the book to target/book, and checks the links in its HTML.
+build: writes the manual, reference and internals to target/book, and checks the links in their HTML.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from pathlib import Path
 
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "twinkeep"
 SUMMARY = Path("docs/SUMMARY.md")
-# The same paths as in docs/book.toml.
+# Each book has a directory in both.
 SOURCE = Path("target/book-source")
 BOOK = Path("target/book")
 SCRATCH_SUFFIX = ".mentions.md"
@@ -33,8 +33,8 @@ UNCHECKED = {
     Path("crates/envelope/tests/vectors/message.py"),
 }
 
-# A Markdown link or image with a relative target.
-LINK = re.compile(r"\[(?P<text>[^\[\]]*)\]\((?P<path>[^():#\s]+)(?:#[^()\s]*)?\)")
+# A Markdown link or image with a relative target. Its text may contain brackets, but no image.
+LINK = re.compile(r"\[(?P<text>(?:[^\[\]]|\[[^\[\]]*\](?!\())*)\]\((?P<path>[^():#\s]+)(?:#[^()\s]*)?\)")
 # A page's path from the repository root, unless it is the end of a longer path or URL.
 PAGE_PATH = re.compile(r"(?<![\w-])(?<![\w-]/)docs/[\w/.-]+\.md(?:#[\w-]+)?")
 # The form that `twinkeep doctor` uses in its hints.
@@ -58,8 +58,19 @@ def link_target(page: Path, link: re.Match[str]) -> Path:
     return Path(os.path.normpath(page.parent / link["path"]))
 
 
-def chapters() -> list[Path]:
-    return [link_target(SUMMARY, link) for link in LINK.finditer(SUMMARY.read_text("utf-8"))]
+def chapters(contents: str) -> list[Path]:
+    return [link_target(SUMMARY, link) for link in LINK.finditer(contents)]
+
+
+def books() -> dict[str, str]:
+    """Splits the summary into each book's contents. docs/theme/header.hbs links to these names."""
+    manual, rest = SUMMARY.read_text("utf-8").split("\n# Reference\n")
+    reference, internals = rest.split("\n# Internals\n")
+    return {"manual": manual, "reference": reference, "internals": internals}
+
+
+def book_by_chapter() -> dict[Path, str]:
+    return {chapter: book for book, contents in books().items() for chapter in chapters(contents)}
 
 
 def links_resolve(files: Iterable[Path], directory: Path = Path()) -> bool:
@@ -95,8 +106,8 @@ def mentions_resolve(files: Iterable[Path]) -> bool:
 
 
 def summary_is_complete(pages: Iterable[Path]) -> bool:
-    """Checks that the book has every page in docs/, and every page that a chapter links to."""
-    listed = [chapter for chapter in chapters() if chapter.exists()]
+    """Checks that the books have every page in docs/, and every page that a chapter links to."""
+    listed = [chapter for chapter in book_by_chapter() if chapter.exists()]
     wanted = {page for page in pages if page.is_relative_to("docs")}
     for chapter in listed:
         wanted.update(link_target(chapter, link) for link in LINK.finditer(chapter.read_text("utf-8")))
@@ -113,43 +124,58 @@ def check() -> bool:
     return all([links_resolve(pages), mentions_resolve(files), summary_is_complete(pages)])
 
 
-def stage(chapter: Path) -> None:
-    """Copies a chapter, and the images and source files that it links to, to the book's source.
+def stage(chapter: Path, book_of: dict[Path, str]) -> None:
+    """Copies a chapter, and the images and source files that it links to, to its book's source.
 
-    The copies keep the repository's layout, so relative links work unchanged. A link to a directory
-    or to the summary becomes plain text, because the book has no page for either.
+    The copies keep the repository's layout, so only links to another book need a new path. A link to
+    a directory or to the summary becomes plain text, because no book has a page for either.
     """
+    source = SOURCE / book_of[chapter]
 
     def follow(link: re.Match[str]) -> str:
         target = link_target(chapter, link)
         if target.is_dir() or target == SUMMARY:
             return link["text"]
+        if target in book_of:
+            path = os.path.relpath(SOURCE / book_of[target] / target, source / chapter.parent)
+            return link[0].replace(f"]({link['path']}", f"]({path}")
         if target.is_file() and target.suffix != ".md":
-            (SOURCE / target).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(target, SOURCE / target)
+            (source / target).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(target, source / target)
         return link[0]
 
-    (SOURCE / chapter).parent.mkdir(parents=True, exist_ok=True)
-    (SOURCE / chapter).write_text(LINK.sub(follow, chapter.read_text("utf-8")), "utf-8")
+    (source / chapter).parent.mkdir(parents=True, exist_ok=True)
+    (source / chapter).write_text(LINK.sub(follow, chapter.read_text("utf-8")), "utf-8")
+
+
+def redirect(page: Path, target: Path) -> None:
+    page.write_text(f'<!DOCTYPE html><meta http-equiv="refresh" content="0; url={target}">\n')
 
 
 def build() -> bool:
-    shutil.rmtree(SOURCE, ignore_errors=True)
-    for chapter in chapters():
-        stage(chapter)
-    summary = LINK.sub(
-        lambda link: f"[{link['text']}]({link_target(SUMMARY, link)})", SUMMARY.read_text("utf-8")
-    )
-    (SOURCE / SUMMARY.name).write_text(summary, "utf-8")
-    mdbook = subprocess.run([TOOLS / "bin/mdbook", "build", "docs"], env={"MDBOOK_LOG": "warn", **os.environ})
-    if mdbook.returncode != 0:
-        return False
-    # mdBook copies the first chapter here, where its relative links would not work.
+    for directory in (SOURCE, BOOK):
+        shutil.rmtree(directory, ignore_errors=True)
+    book_of = book_by_chapter()
+    for chapter in book_of:
+        stage(chapter, book_of)
+    for book, contents in books().items():
+        summary = LINK.sub(lambda link: f"[{link['text']}]({link_target(SUMMARY, link)})", contents)
+        (SOURCE / book / SUMMARY.name).write_text(summary, "utf-8")
+        settings = {
+            "MDBOOK_LOG": "warn",
+            "MDBOOK_BOOK__TITLE": f"Twinkeep {book}",
+            "MDBOOK_BOOK__SRC": f"../{SOURCE / book}",
+            "MDBOOK_BUILD__BUILD_DIR": f"../{BOOK / book}",
+        }
+        if subprocess.run([TOOLS / "bin/mdbook", "build", "docs"], env=settings | os.environ).returncode != 0:
+            return False
+        # mdBook copies the first chapter here, where its relative links would not work.
+        redirect(BOOK / book / "index.html", chapters(contents)[0].with_suffix(".html"))
     index = BOOK / "index.html"
-    index.write_text('<!DOCTYPE html><meta http-equiv="refresh" content="0; url=docs/README.html">\n')
+    redirect(index, Path("manual/index.html"))
     if not links_resolve(BOOK.rglob("*.html")):
         return False
-    print(f"the book is at {index.resolve().as_uri()}")
+    print(f"the books are at {index.resolve().as_uri()}")
     return True
 
 
