@@ -214,7 +214,7 @@ mod tests {
     const CRATES: [&str; 9] =
         ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.
-    const UNITS: [&str; 28] = [
+    const UNITS: [&str; 29] = [
         "secrets",
         "ratio",
         "endpoints",
@@ -228,6 +228,7 @@ mod tests {
         "messages",
         "streams",
         "records",
+        "requests",
         "segments",
         "changes",
         "snapshots",
