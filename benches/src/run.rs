@@ -32,7 +32,7 @@ pub struct Options {
     /// Lists the cells.
     #[arg(long)]
     list: bool,
-    /// Takes a profile of each server under load, by `perf`, into a folder.
+    /// Takes a profile of each server under load, by `perf` or callgrind, into a folder.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) profiles: Option<PathBuf>,
     /// Folder for bench.json and bench.svg.

@@ -12,13 +12,14 @@ use http::{Request, Uri};
 use serde_json::json;
 use twinkeep_client::v1;
 use twinkeep_report::Target;
+use twinkeep_tests::Node;
 
 use super::alibaba_openapi::sha256;
 use super::requests;
 use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
 use crate::load::closed::{Call, Heads};
-use crate::servers::cluster::APP;
+use crate::servers::cluster::{APP, Nodes};
 use crate::subject::{Load, Subject};
 
 const SIGNED: &str = "amz-sdk-invocation-id;content-type;host;x-amz-date;x-amz-target";
@@ -82,8 +83,8 @@ impl Heads for Signer {
 }
 
 /// Returns Encrypt of 1 KiB with a new AccessKey.
-pub(super) async fn subject(bench: &Bench) -> anyhow::Result<Subject> {
-    let cluster = bench.nodes.cluster();
+pub(super) async fn subject(nodes: &Nodes, node: &Node) -> anyhow::Result<Subject> {
+    let cluster = nodes.cluster();
     let request = v1::CreateAccessKeyRequest { caller: APP.to_owned(), ..Default::default() };
     let credential = cluster.client("admin")?.create_access_key(request).await?;
     cluster.until_caught_up().await?;
@@ -91,14 +92,14 @@ pub(super) async fn subject(bench: &Bench) -> anyhow::Result<Subject> {
     let key = cluster.client(APP)?.describe_key(request).await?.key.context("no key")?;
     let plaintext = STANDARD.encode(requests::encrypt(&key.key_id, 1024).plaintext);
     let body = json!({"KeyId": key.aws_arn, "Plaintext": plaintext}).to_string();
-    let server = bench.nodes.https(&bench.follower)?;
+    let server = nodes.https(node)?;
     let signer = Signer::new(format!("https://{}/", server.address).parse()?, credential, &body);
     let call = Call { heads: Some(Arc::new(signer)), ..Call::same("/", body.into()) };
     Ok(Subject::alone(server, call, Load::Unary(64)))
 }
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let (grpc, aws) = (gate_pair(bench).await?.ours, subject(bench).await?);
+    let (grpc, aws) = (gate_pair(bench).await?.ours, subject(&bench.nodes, &bench.follower).await?);
     let [grpc, aws] =
         bench.compare("Encrypt 1 KiB by gRPC, by AWS", Effort::Gate, [&grpc, &aws]).await?;
     bench.report.add(

@@ -1,7 +1,7 @@
 //! The main calls of this build beside those of the build that `--against` names, by rate and by
 //! instructions.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -23,9 +23,10 @@ use crate::subject::{Load, Subject};
 use crate::system::cores;
 
 /// The names of [`calls`], and the operations in each.
-const CALLS: [(&str, f64); 5] = [
+const CALLS: [(&str, f64); 6] = [
     ("unary Encrypt 1 KiB", 1.0),
     ("JSON Encrypt over HTTP/1.1", 1.0),
+    ("signed AWS Encrypt over HTTP/1.1", 1.0),
     ("streamed Encrypt 1 KiB", 1.0),
     ("batch item of 32 B", 100.0),
     ("streamed Sign P-256", 1.0),
@@ -42,7 +43,7 @@ const CALL_MODULES: [&str; 3] =
     ["twinkeep_pipeline::steps::audit", "twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
 
 /// Returns the calls at a node, with a `fraction` of their usual number in flight.
-async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 5]> {
+async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 6]> {
     let (grpc, key_id) = (nodes.server(node, APP)?, nodes.cluster().first_key()?);
     let encrypt = requests::encrypt(&key_id, 1024);
     let batch = Call::same(ENCRYPT_BATCH, frame(&requests::encrypt_batch(&key_id, 32, 100)));
@@ -57,6 +58,7 @@ async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[S
             Load::Unary(64 / fraction),
         ),
         Subject::alone(https, requests::encrypt_json(&key_id), Load::Http1(64 / fraction)),
+        Subject { load: Load::Http1(64 / fraction), ..super::aws::subject(nodes, node).await? },
         Subject::alone(grpc.clone(), requests::on_stream(&Body::Encrypt(encrypt)), stream),
         Subject::alone(grpc.clone(), batch, Load::Unary(16 / fraction)),
         Subject::alone(grpc, requests::on_stream(&Body::Sign(sign)), stream),
@@ -94,14 +96,16 @@ pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
         return Ok(());
     }
     let time = Duration::from_secs(if bench.is_quick() { 1 } else { 4 });
-    let own = count_calls(bench.start_second_cluster()?, time).await?;
+    let own = count_calls(bench.start_second_cluster()?, time, bench.profiles()).await?;
     for ((name, _), own) in CALLS.iter().zip(&own) {
         for (what, own) in COUNTED.iter().zip(own) {
             bench.show(format!("{what} of a {name}"), own.round(), "");
         }
     }
     let Some(other) = bench.start_other_build()? else { return Ok(()) };
-    for (((name, _), own), other) in CALLS.iter().zip(own).zip(count_calls(other, time).await?) {
+    for (((name, _), own), other) in
+        CALLS.iter().zip(own).zip(count_calls(other, time, None).await?)
+    {
         for ((what, own), other) in COUNTED.iter().zip(own).zip(other) {
             bench.show(format!("{what} of a {name}, to the other build"), own / other, "×");
         }
@@ -109,8 +113,13 @@ pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restarts a follower under callgrind, and returns the counts of each of [`CALLS`].
-async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<Counts>> {
+/// Restarts a follower under callgrind, and returns the counts of each of [`CALLS`]. Keeps the
+/// counted threads' dumps in `profiles`, for `callgrind_annotate`.
+async fn count_calls(
+    nodes: Nodes,
+    time: Duration,
+    profiles: Option<&Path>,
+) -> anyhow::Result<Vec<Counts>> {
     let (_, node) = nodes.leader_and_follower().await?;
     // The node is 50 times slower, and sheds calls that queue for long.
     let mut subjects = calls(&nodes, &node, 8).await?;
@@ -123,11 +132,13 @@ async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<Counts>
     let counter = Counter { process: process.as_raw_nonzero().get(), dumps };
     counter.command("instrumentation on")?;
     let mut counts = Vec::new();
-    for (subject, (_, operations)) in subjects.iter_mut().zip(CALLS) {
+    for (subject, (name, operations)) in subjects.iter_mut().zip(CALLS) {
         subject.server.process = process;
         // Translates the code and fills the caches.
-        counter.during(subject, time / 2).await?;
-        counts.push(counter.during(subject, time).await?.map(|total| total / operations));
+        counter.during(subject, time / 2, None).await?;
+        let keep = profiles.map(|folder| folder.join(name.replace([' ', '/'], "-")));
+        let per_call = counter.during(subject, time, keep.as_deref()).await?;
+        counts.push(per_call.map(|total| total / operations));
     }
     Ok(counts)
 }
@@ -148,7 +159,12 @@ struct Counter {
 
 impl Counter {
     /// Returns the counts per call.
-    async fn during(&self, subject: &Subject, time: Duration) -> anyhow::Result<Counts> {
+    async fn during(
+        &self,
+        subject: &Subject,
+        time: Duration,
+        keep: Option<&Path>,
+    ) -> anyhow::Result<Counts> {
         let (connections, window) = (subject.open().await?, Window::new());
         let tally = Tally::new(&window);
         self.command("zero")?;
@@ -163,12 +179,17 @@ impl Counter {
         self.command("dump")?;
         let (mut instructions, mut allocations) = (0, 0);
         for file in std::fs::read_dir(&self.dumps)? {
-            let path = file?.path();
+            let file = file?;
+            let path = file.path();
             let dump = std::fs::read_to_string(&path)?;
             if CALL_MODULES.iter().any(|module| dump.contains(module)) {
                 let own = dump.lines().find_map(|line| line.strip_prefix("totals: "));
                 instructions += own.context("callgrind wrote no total")?.trim().parse::<u64>()?;
                 allocations += malloc_calls(&dump)?;
+                if let Some(folder) = keep {
+                    std::fs::create_dir_all(folder)?;
+                    std::fs::write(folder.join(file.file_name()), &dump)?;
+                }
             }
             std::fs::remove_file(path)?;
         }

@@ -57,7 +57,7 @@ pub(super) async fn http1(bench: &mut Bench) -> anyhow::Result<()> {
     let others = [
         ("JSON", json),
         ("Vault", transit),
-        ("AWS", super::aws::subject(bench).await?),
+        ("AWS", super::aws::subject(&bench.nodes, &bench.follower).await?),
         ("OpenAPI", super::alibaba_openapi::subject(bench).await?),
         ("instance API", super::instance_api::subject(bench, "bench-http1").await?),
     ]
