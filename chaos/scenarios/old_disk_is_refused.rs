@@ -41,7 +41,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.release()?;
     runner.promise(
         "a node with an old disk exits and logs the remedy",
-        runner.until_exited(node, "put the newest disk back, or type `twinkeep heal`"),
+        runner.until_exited(node, "put the newest disk back, or run `twinkeep heal`"),
     );
     if node != Node::W {
         let refused = runner.check_served_no_probe(node, put_back);

@@ -1,6 +1,6 @@
 # What alerts and dashboards share. Names: level:metric:operation, as Prometheus advises.
 #
-# `faults` are outcomes that a caller cannot mend: no leader, sealed, no audit log, out of time, a bug.
+# `faults` are outcomes that a caller cannot fix: no leader, sealed, no audit log, out of time, a bug.
 groups:
   - name: twinkeep-rates
     rules:

@@ -352,7 +352,7 @@ impl Log {
 impl Drop for Log {
     fn drop(&mut self) {
         if let Err(outage) = self.end(false) {
-            warn!(error = %outage, "audit log ends with records that are not on the disk");
+            warn!(error = %outage, "audit log closed with records that are not on disk");
         }
     }
 }

@@ -130,7 +130,7 @@ impl From<Fault> for Error {
             Kind::SessionBusy | Kind::Bug => {
                 tracing::error!(
                     answer = text,
-                    "the HSM's library and its agent misunderstand each other"
+                    "unexpected error between the HSM's library and its agent"
                 );
                 Failure::Library { operation: "a call of PKCS#11" }.into()
             }

@@ -255,7 +255,7 @@ impl Shared {
                 deliver(&mut settled);
             }
         }
-        self.end(Kind::Device.fault("the agent has ended"));
+        self.end(Kind::Device.fault("the agent has exited"));
     }
 
     fn end(&self, why: Fault) {

@@ -100,7 +100,7 @@ impl Credential {
         if quirks.shows_wrong_pins || self.unclear.lock().await.count == 0 {
             return Ok(());
         }
-        Err(Kind::Device.fault("a login failed without saying why, and the next is kept for an agent that ends; `reconnect` lifts that"))
+        Err(Kind::Device.fault("a login failed for an unknown reason, and the next attempt is reserved for an agent restart; `reconnect` retries now"))
     }
 
     /// Returns what `work` gives, in a moment when no login is under way: the branches of a
@@ -167,9 +167,8 @@ impl Credential {
                 Err(Kind::Device.fault("the password has been replaced"))
             }
             None if unclear.last_sent.is_none_or(|sent| sent.elapsed() >= backoff) => Ok(()),
-            None => {
-                Err(unclear.fault(&format!("logins rest for {backoff:?}, or until a `reconnect`")))
-            }
+            None => Err(unclear
+                .fault(&format!("logins are paused for {backoff:?}, or until a `reconnect`"))),
         }
     }
 
@@ -203,7 +202,7 @@ impl UnclearLogins {
     fn fault(self, hint: &str) -> Fault {
         let Self { count, .. } = self;
         Kind::Device.fault(format!(
-            "{count} logins failed without saying why, and more might lock the HSM's user; {hint}"
+            "{count} logins failed for an unknown reason, and more might lock the HSM's user; {hint}"
         ))
     }
 }

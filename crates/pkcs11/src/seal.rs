@@ -90,7 +90,7 @@ pub(crate) async fn lock(
 /// Destroys a key that [`lock`] has just made and nobody has heard of: no sweep would list it.
 pub(crate) async fn take_back(link: &Link, id: KeyVersionId, label: String) {
     if let Err(fault) = link.submit(&Job::Destroy { id, label: label.clone() }).await {
-        tracing::warn!(object = %id, label, %fault, "a key that guards nothing may stay in the HSM; the vendor's tool may destroy it");
+        tracing::warn!(object = %id, label, %fault, "an unused key may remain in the HSM; you can destroy it with the vendor's tool");
     }
 }
 
@@ -111,7 +111,7 @@ async fn lock_with(
     if unlock(link, &locked, b"forged").await.is_ok()
         || *unlock(link, &locked, associated_data).await? != text
     {
-        return Err(Kind::Device.fault("the token's GCM gives wrong answers"));
+        return Err(Kind::Device.fault("the token's GCM returns wrong results"));
     }
     Ok(locked)
 }

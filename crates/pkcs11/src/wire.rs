@@ -242,7 +242,7 @@ impl JobOutput {
 }
 
 pub(crate) fn unexpected_output() -> Fault {
-    Kind::Bug.fault("a message between node and agent is out of turn")
+    Kind::Bug.fault("a message between node and agent is out of sequence")
 }
 
 /// Returns the label of an object: whose it is, and what for.

@@ -102,7 +102,7 @@ pub enum RecoveryError {
     #[error("the saved snapshot is refused")]
     Saved(#[from] SnapshotError),
     /// The saved snapshot could not be installed.
-    #[error("the saved snapshot is not opened")]
+    #[error("the saved snapshot cannot be installed")]
     Install(#[from] InstallError),
     /// The saved snapshot covers no entry.
     #[error("the saved snapshot is empty")]

@@ -46,7 +46,7 @@ pub enum StoresError {
     #[error("log and state do not fit together")]
     Log(#[from] twinkeep_storage::log::OpenError),
     /// The applied position cannot be decoded.
-    #[error("the state does not say how far it was applied")]
+    #[error("cannot read the state's last applied index")]
     Applied(#[from] Malformed),
     /// The state could not be read.
     #[error("the state cannot be read")]

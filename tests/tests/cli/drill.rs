@@ -63,8 +63,7 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
     ensure!(output.status.code() == Some(i32::from(!all_hold)), "{}: {printed}", output.status);
 
     let picture = std::fs::read_to_string(cluster.path("loss.svg"))?;
-    for mark in
-        ["mode Degraded +", "first control write +", "mode Sync +", "calls answered a second"]
+    for mark in ["mode Degraded +", "first control write +", "mode Sync +", "responses per second"]
     {
         ensure!(picture.contains(mark), "{mark} is not in the picture");
     }

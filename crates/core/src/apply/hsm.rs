@@ -168,12 +168,12 @@ impl Apply<'_> {
         if new.is_lasting(now)
             && own().filter(|old| old.is_lasting(now)).count() >= Reservation::LASTING_MAX
         {
-            let what =
-                "unfinished imports of an instance; finish one, or wait until it lapses".to_owned();
+            let what = "unfinished imports of an instance; finish one, or wait until it expires"
+                .to_owned();
             return Err(Refusal::LimitReached { what, max: Reservation::LASTING_MAX as u64 }.into());
         }
         if own().count() >= Reservation::OPEN_MAX {
-            let what = "keys of an instance that are being made or imported".to_owned();
+            let what = "keys of an instance that are being created or imported".to_owned();
             return Err(Refusal::LimitReached { what, max: Reservation::OPEN_MAX as u64 }.into());
         }
         for old in lapsed {

@@ -403,7 +403,7 @@ impl Command {
     #[must_use]
     pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
-            Self::Genesis(_) => ("begin the cluster", None),
+            Self::Genesis(_) => ("initialize the cluster", None),
             Self::Clock { .. } => ("move the clock", None),
             Self::SetClock { unix_ms, .. } => {
                 ("set the clock back", Some(Utc(*unix_ms).to_string()))
@@ -419,7 +419,7 @@ impl Command {
             Self::JoinNode { node } => ("record a node", Some(node.id.to_string())),
             Self::SetStandings { changes } => {
                 let nodes: Vec<_> = changes.iter().map(|change| change.node.to_string()).collect();
-                ("change how nodes count", Some(nodes.join(", ")))
+                ("change node membership", Some(nodes.join(", ")))
             }
             Self::MoveNodes { moves } => {
                 let nodes: Vec<_> = moves.iter().map(|one| one.node.to_string()).collect();
@@ -432,7 +432,7 @@ impl Command {
             Self::RenameNode { node, .. } => ("rename a node", Some(node.to_string())),
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),
             Self::SetReplicationMode { to, .. } => ("set the mode", Some(to.to_string())),
-            Self::SetLeadership { .. } => ("say where the lead belongs", None),
+            Self::SetLeadership { .. } => ("set the leadership preference", None),
             Self::Hsm(change) => change.summary(),
             Self::Lifecycle(change) => change.summary(),
             Self::Instance(change) => change.summary(),

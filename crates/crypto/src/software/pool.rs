@@ -158,7 +158,7 @@ fn lower_priority(niceness: i32) {
         tracing::warn!(%error, "a crypto worker keeps its priority");
     }
     if let Err(error) = time_slice::shorten(time_slice::OPERATIONS) {
-        tracing::warn!(%error, "a crypto worker keeps its long turns");
+        tracing::warn!(%error, "cannot shorten a crypto worker's time slice");
     }
 }
 

@@ -263,7 +263,7 @@ fn call_counts(svg: &mut Page, timeline: &Timeline, axis: &Axis) {
             series.push((Series::Block((from, a_second(call_counts)), (to, all)), BAD));
         }
     }
-    svg.caption(&axis.scale(), "calls answered a second", &[(BAD, "failed")]);
+    svg.caption(&axis.scale(), "responses per second", &[(BAD, "failed")]);
     svg.panel(&axis.scale(), YAxis::Linear(most), PANEL, series);
 }
 
@@ -307,7 +307,7 @@ fn control_writes(svg: &mut Page, timeline: &Timeline, axis: &Axis) {
         }
         series.push((Series::Dot((to, took)), colour));
     }
-    svg.caption(&axis.scale(), "new keys: time to the answer, ms", &kinds);
+    svg.caption(&axis.scale(), "key creation latency, ms", &kinds);
     svg.panel(&axis.scale(), MS_AXIS, PANEL, series);
 }
 

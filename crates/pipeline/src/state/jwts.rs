@@ -286,7 +286,7 @@ async fn get(client: &Client, url: &str) -> Result<Bytes, String> {
     match response.status() {
         http::StatusCode::OK => Ok(response.into_body()),
         status => Err(format!(
-            "{uri} answered {status}; it must be readable without credentials or redirects, or give the key set itself"
+            "{uri} returned {status}; it must be readable without credentials or redirects, or give the key set itself"
         )),
     }
 }

@@ -97,5 +97,5 @@ impl Session<'_> {
 
 fn unexpected_iv() -> Fault {
     Kind::Device
-        .fault("the token's GCM treats the IV otherwise than its quirks say; check `vendor`")
+        .fault("the token's GCM handles the IV differently from its quirks file; check `vendor`")
 }

@@ -80,7 +80,7 @@ impl Session<'_> {
     fn check_opens(&self, key: KeyVersionId, sealed: &[u8]) -> Result<(), Fault> {
         let problem = match self.operate(key, &Operation::Open(Gcm::direct(PROBE_TEXT)), sealed) {
             Ok(text) if text == PROBE_TEXT => return Ok(()),
-            Ok(_) | Err(Fault { kind: Kind::Data, .. }) => "the probe key gives a wrong answer",
+            Ok(_) | Err(Fault { kind: Kind::Data, .. }) => "the probe key returned a wrong result",
             Err(Fault { kind: Kind::NotFound | Kind::StaleHandle, .. }) => {
                 "the probe key is missing: the token is gone, or of another HSM cluster"
             }

@@ -153,6 +153,6 @@ fn refuse_context(context: &Context<'_>) -> Result<(), Error> {
     }
     Err(invalid(
         "encryption context",
-        "does not go with RSA, CBC and ECB; leave it out or use an AES_256 key",
+        "cannot be used with RSA, CBC and ECB; leave it out or use an AES_256 key",
     ))
 }

@@ -101,7 +101,7 @@ impl Pkcs11Backend {
         {
             return Ok(key);
         }
-        tracing::debug!(version = %template.version_id, "the HSM's key of this id does not fit its check value");
+        tracing::debug!(version = %template.version_id, "the HSM's key with this id does not match its check value");
         metrics::fault(Kind::NotFound);
         Err(Error::Unavailable(Unavailable::KeyNotFound))
     }
@@ -136,8 +136,8 @@ impl Pkcs11Backend {
             material,
         };
         self.route.submit(call, &Job::Unwrap(self.new_key(template)?, wrapped_material)).await.map_err(|fault| match fault.kind {
-            Kind::Data => invalid("wrapped_material", "does not unwrap to a key of this spec; begin again, and wrap it as BeginImport says"),
-            Kind::Unsupported => invalid("spec", "cannot be imported into this HSM, which lacks the mechanism; have it make the key"),
+            Kind::Data => invalid("wrapped_material", "does not unwrap to a key of this spec; start a new import, and wrap the key with the parameters from BeginImport"),
+            Kind::Unsupported => invalid("spec", "cannot be imported into this HSM, which lacks the mechanism; generate the key in the HSM instead"),
             _ => fault.into(),
         })?;
         self.test_new_key(call, &key).await.map_err(|error| match error {

@@ -207,7 +207,7 @@ impl KeyBackend for Pkcs11Backend {
     fn import<'a>(&'a self, _: Call, _: &'a KeyTemplate, _: SecretBytes) -> Reply<'a, Generated> {
         Reply::ready(Err(invalid(
             "key material",
-            "comes into an HSM only wrapped; begin with BeginImport",
+            "must be wrapped for import into an HSM; call BeginImport first",
         )))
     }
 

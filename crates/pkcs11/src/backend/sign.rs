@@ -67,7 +67,7 @@ impl Pkcs11Backend {
             (Message::ExternalMu(_), _) => Err(Error::mu_needs_ml_dsa()),
             (Message::Digest(_), None) => Err(invalid(
                 "message type",
-                "DIGEST does not go with Ed25519; send the message itself",
+                "DIGEST cannot be used with Ed25519; send the message itself",
             )),
         }
     }

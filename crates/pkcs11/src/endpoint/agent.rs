@@ -98,7 +98,7 @@ impl Agent {
         tokio::select! {
             _ = login.wait_for(|login| *login > lost) => Ok(()),
             why = self.link.ended() => Err(why),
-            () = self.replaced.cancelled() => Err(Kind::Device.fault("the agent has been relieved")),
+            () = self.replaced.cancelled() => Err(Kind::Device.fault("the agent was replaced")),
         }
     }
 

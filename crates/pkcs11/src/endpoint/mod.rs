@@ -64,7 +64,7 @@ impl Endpoint {
         match &*self.state.borrow() {
             State::Starting => Err(Kind::Device.fault("the agent is starting")),
             State::Serving(agent, _) if agent.link.is_stalled() => {
-                Err(Kind::Device.fault("the agent does not answer"))
+                Err(Kind::Device.fault("the agent does not respond"))
             }
             State::Serving(agent, serving) => Ok((Arc::clone(agent), *serving)),
             State::Down(fault) => Err(fault.clone()),

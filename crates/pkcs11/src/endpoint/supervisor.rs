@@ -85,7 +85,7 @@ impl Supervisor {
         loop {
             let (agent, serving) = next;
             self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
-            tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint serves");
+            tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint is available");
             self.agents.retain(|agent| agent.strong_count() > 0);
             self.agents.push(Arc::downgrade(&agent));
             next = tokio::select! {
@@ -134,7 +134,7 @@ impl Supervisor {
         for version in versions {
             match agent.find(version).await {
                 Ok(()) => {
-                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %version, "the HSM's library overlooked a key, and is loaded anew");
+                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %version, "the HSM's library overlooked a key and is being reloaded");
                     return Ok(Some((agent, serving)));
                 }
                 Err(fault) if fault.kind.is_miss() => {
@@ -173,7 +173,7 @@ impl Supervisor {
     }
 
     fn fail(&self, fault: Fault) {
-        tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "an HSM endpoint does not serve");
+        tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "an HSM endpoint is unavailable");
         self.credential.note(&fault);
         self.go_down(if fault.kind == Kind::Credential {
             fault

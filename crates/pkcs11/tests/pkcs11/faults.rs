@@ -410,7 +410,7 @@ async fn vendors_file_says_what_its_codes_mean() {
 #[tokio::test]
 async fn token_wrongly_configured_to_generate_the_iv_is_refused() {
     let seen = Fixture::with_quirks("draws-iv = true").survey(PIN, None).await.unwrap_err();
-    assert!(seen.to_string().contains("treats the IV otherwise"), "{seen}");
+    assert!(seen.to_string().contains("handles the IV differently"), "{seen}");
 }
 
 #[tokio::test]

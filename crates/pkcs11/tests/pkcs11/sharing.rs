@@ -141,7 +141,7 @@ async fn caller_does_not_wait_for_the_login_of_a_replaced_agent() {
     let (signed, ()) = futures::join!(bench.sign(&bench.seen), bench.miss(&bench.overlooked));
     let seen = signed.unwrap_err();
     assert!(
-        matches!(seen, Error::Unavailable(_)) && seen.to_string().contains("relieved"),
+        matches!(seen, Error::Unavailable(_)) && seen.to_string().contains("agent was replaced"),
         "{seen}"
     );
 }

@@ -121,7 +121,7 @@ impl Wait {
             ),
         };
         if self.began.elapsed() > warn_after && self.warned.insert(missing) {
-            tracing::warn!("this node does not take part: {reason}");
+            tracing::warn!("this node is not voting: {reason}");
         }
     }
 }

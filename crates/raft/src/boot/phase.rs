@@ -56,7 +56,7 @@ impl fmt::Display for RolledBack {
             f,
             "the disk of node {node} is an older copy: it holds {disk_state}, and node \
              {reported_by} remembers that node {node} acknowledged {held}; put the newest disk \
-             back, or type `twinkeep heal` on this machine, which replaces node {node} with what \
+             back, or run `twinkeep heal` on this machine, which replaces node {node} with what \
              its peers have"
         )
     }
@@ -64,7 +64,7 @@ impl fmt::Display for RolledBack {
 
 /// This node has not finished its boot handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this node has just started and does not take part yet")]
+#[error("this node has just started and is not voting yet")]
 pub(crate) struct NotParticipating;
 
 /// The state of this node's boot handshake.

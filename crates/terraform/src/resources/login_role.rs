@@ -35,7 +35,7 @@ impl Resource for LoginRole {
             required("caller", Text, "The caller of its tokens.").check(checks::parses::<CallerName>),
             optional("description", Text, "What it is for."),
             optional("ttl_seconds", Number(1..=TTL_S_MAX.into()), "How long a new or renewed token is valid.").default(3600),
-            optional("max_ttl_seconds", positive(), "When a token ends despite renewals; by default after 32 days, or never if `periodic`.").normalized(),
+            optional("max_ttl_seconds", positive(), "When a token expires despite renewals; by default after 32 days, or never if `periodic`.").normalized(),
             optional("periodic", Bool, "Whether every renewal is for `ttl_seconds`.").default(false),
             optional("child_tokens", Bool, "Whether its tokens can create child tokens.").default(true),
             optional("token_cidrs", Set, "Where its logins and tokens work.").check(exact::<Cidr>),

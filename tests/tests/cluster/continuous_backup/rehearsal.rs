@@ -21,10 +21,10 @@ async fn rehearsal_changes_no_object() -> anyhow::Result<()> {
     // An upload in progress has a `#` in its name.
     cluster.succeeds("find buckets -type f ! -name '*#*' -exec sha256sum {} + >hashes")?;
     let report = cluster.succeeds(&rehearse)?;
-    for line in ["secret versions: 1 opened, 0 skipped, 0 failed", "the rehearsal succeeded"] {
+    for line in ["secret versions: 1 decrypted, 0 skipped, 0 failed", "the rehearsal succeeded"] {
         ensure!(report.contains(line), "{report}");
     }
-    ensure!(!report.contains("key versions: 0 opened"), "{report}");
+    ensure!(!report.contains("key versions: 0 decrypted"), "{report}");
     cluster.succeeds("sha256sum --check --quiet hashes; rmdir scratch; mkdir scratch")?;
 
     // All new objects come from production, whose backup and audit trail continue.

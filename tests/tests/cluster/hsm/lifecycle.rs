@@ -247,7 +247,7 @@ async fn import_reports_the_death_of_its_agent() -> anyhow::Result<()> {
     site.cli(RECONNECT)?;
     let printed = format!("{:?}", site.app.import_key(begin_import(&site).await?).await);
     ensure!(
-        printed.contains("start a new import") && printed.contains("the agent has ended"),
+        printed.contains("start a new import") && printed.contains("the agent has exited"),
         "{printed}"
     );
     Ok(())

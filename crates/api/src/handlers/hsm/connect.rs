@@ -113,7 +113,7 @@ impl Hardware {
             };
         if instance.hsm.is_none() {
             // Should the connection not be stored, nothing else names it.
-            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
+            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was created");
         }
         if call.records().cluster()?.version < ClusterVersion::POST_QUANTUM {
             // Older members could not decode these offers.

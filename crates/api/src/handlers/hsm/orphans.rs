@@ -78,7 +78,7 @@ pub async fn sweep_for_ever(ports: &Ports, me: NodeId) {
             found.set(0.0);
         } else if checks_as_leader % CHECKS_PER_SWEEP == 1 {
             if let Err(error) = abandon_expired(ports).await {
-                tracing::warn!(%error, "lapsed reservations stay until the next sweep");
+                tracing::warn!(%error, "expired reservations remain until the next sweep");
             }
             sweep(ports, &mut counts).await;
             found.set(counts.values().sum::<usize>() as f64);

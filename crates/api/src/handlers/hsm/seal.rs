@@ -32,7 +32,7 @@ impl Handle<op::SetHsmSeal> for Hardware {
         let object_id = seal.as_ref().and_then(|(seal, _)| object(seal)).unwrap_or_default();
         if seal.is_some() {
             // Should the change below fail, nothing else names it.
-            tracing::info!(object = object_id, "a key for the seal was made");
+            tracing::info!(object = object_id, "a key for the seal was created");
         }
         let former = SealRecord::all(&*self.ports.control.view())?;
         let change = HsmChange::SetSeal { seal, expected: cluster.revision };

@@ -119,7 +119,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
         ttl: Option<u32>,
     },
-    /// Create a token that has the access of yours, and ends with it.
+    /// Create a token that has the access of yours, and is valid only as long as yours.
     CreateChildToken {
         /// How long it is valid. It cannot be renewed beyond that.
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds(1..=u32::MAX))]

@@ -55,7 +55,7 @@ pub(crate) struct Put {
     /// How long a new or renewed token is valid; at most 32 days. Default: 1h.
     #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
     ttl: Option<u32>,
-    /// How long after the login a token ends despite renewals. Default: 32d, or never with --periodic.
+    /// How long after the login a token expires despite renewals. Default: 32d, or never with --periodic.
     #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
     max_ttl: Option<u32>,
     /// Extend a token by --ttl on every renewal.

@@ -25,7 +25,7 @@ pub(crate) struct Enable {
     /// A vSwitch of that VPC, once for each data zone. Each needs one free address, or four for a hardware instance.
     #[arg(long = "vswitch", value_name = "VSWITCH", required = true)]
     vswitches: Vec<String>,
-    /// Move an instance that is enabled in other vSwitches. It gives up its addresses there.
+    /// Move an instance that is enabled in other vSwitches. It releases its addresses there.
     #[arg(long = "move")]
     allow_move: bool,
     /// Hardware: the HSM endpoints of a zone, once per zone, such as `a=hsm-a`. They name files in the nodes' `hsm.endpoints-dir`.

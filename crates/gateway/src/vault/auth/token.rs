@@ -141,7 +141,7 @@ fn check_child(call: &Call<'_>, parent: &v1::LoginToken) -> Result<(), Error> {
     let params = call.params;
     params.refuse(
         "no_parent",
-        "a child token ends with its parent; use `twinkeep access create-token`",
+        "a child token expires with its parent; use `twinkeep access create-token`",
     )?;
     params.refuse("num_uses", "a token's uses are not counted; give a short ttl")?;
     params.refuse("id", "Twinkeep generates every token")?;

@@ -60,7 +60,7 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} opened, {} skipped, {} failed", self.opened, self.skipped, self.failed)
+        write!(f, "{} decrypted, {} skipped, {} failed", self.opened, self.skipped, self.failed)
     }
 }
 
@@ -75,7 +75,7 @@ impl Findings {
         let failed = keys.failed + secrets.failed;
         ensure!(
             failed == 0,
-            "the rehearsal failed: {failed} key or secret versions cannot be opened"
+            "the rehearsal failed: {failed} key or secret versions cannot be decrypted"
         );
         println!("the rehearsal succeeded; nothing was changed");
         Ok(())
@@ -334,8 +334,8 @@ mod tests {
         deleted.lifecycle.material_deleted = true;
         deleted.store(&mut state);
         let intact = open_all(&state, &keyring).await.unwrap();
-        assert_eq!(intact.keys.to_string(), "2 opened, 2 skipped, 0 failed", "{intact:?}");
-        assert_eq!(intact.secrets.to_string(), "2 opened, 1 skipped, 0 failed", "{intact:?}");
+        assert_eq!(intact.keys.to_string(), "2 decrypted, 2 skipped, 0 failed", "{intact:?}");
+        assert_eq!(intact.secrets.to_string(), "2 decrypted, 1 skipped, 0 failed", "{intact:?}");
         intact.conclude().unwrap();
 
         let place = KeyVersionRecord::material_key(&bad.id, FIRST);
@@ -343,8 +343,8 @@ mod tests {
         value.ciphertext = SealedBlob::from_envelope(vec![0; 32]);
         value.store(&mut state);
         let damaged = open_all(&state, &keyring).await.unwrap();
-        assert_eq!(damaged.keys.to_string(), "1 opened, 2 skipped, 1 failed");
-        assert_eq!(damaged.secrets.to_string(), "1 opened, 1 skipped, 1 failed");
+        assert_eq!(damaged.keys.to_string(), "1 decrypted, 2 skipped, 1 failed");
+        assert_eq!(damaged.secrets.to_string(), "1 decrypted, 1 skipped, 1 failed");
         assert!(damaged.keys.failures[0].starts_with(&format!("key {} version 1: ", bad.id)));
         assert!(damaged.secrets.failures[0].starts_with("secret secret-2 version v1 in "));
         assert!(damaged.conclude().unwrap_err().to_string().contains("2 key or secret"));

@@ -160,9 +160,11 @@ impl Translation {
         }
         let (findings, finding) = match (is_used, missing.is_empty()) {
             (true, true) => return,
-            (true, false) => (&mut self.notes, format!("does not open {}", missing.join(", "))),
+            (true, false) => {
+                (&mut self.notes, format!("does not grant access to {}", missing.join(", ")))
+            }
             (false, false) => {
-                (&mut self.losses, format!("no policy can open {}", missing.join(", ")))
+                (&mut self.losses, format!("no policy can grant access to {}", missing.join(", ")))
             }
             (false, true) => {
                 (&mut self.notes, "matches no request that Twinkeep serves".to_owned())

@@ -120,7 +120,7 @@ impl Show for Report {
             ),
             true => (
                 "of an earlier root key; they no longer unseal the cluster",
-                "of an earlier root key; it opens only snapshots from before the first rotation",
+                "of an earlier root key; it decrypts only snapshots from before the first rotation",
             ),
         };
         for (path, purpose) in [
