@@ -126,6 +126,7 @@ impl Folder {
             binary: true,
             key_id: self.key.clone(),
             custom_metadata,
+            refuse_expiry: true,
             ..Default::default()
         };
         match Box::pin(self.writer.create_secret(request)).await {
@@ -151,6 +152,7 @@ impl Folder {
             value,
             binary: true,
             expected_revision,
+            refuse_expiry: true,
             ..Default::default()
         };
         match Box::pin(self.writer.put_secret_value(request)).await {
@@ -170,7 +172,7 @@ impl Folder {
         deleted.map(drop).map_err(|error| self.failure(&error))
     }
 
-    /// Keeps a client from relying on a key that the instance's defaults will delete.
+    /// Reports an expiry that was set during the write, after the node had checked `refuse_expiry`.
     fn check_lasting(&self, path: &str, version: Option<v1::SecretVersion>) -> Result<()> {
         require!(
             version.is_none_or(|version| version.deletion_unix_ms == 0),

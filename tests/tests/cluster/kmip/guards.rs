@@ -73,8 +73,14 @@ pub(super) fn deleted_values_and_tokens(cluster: &Cluster, agent: &Agent) -> any
     cluster.succeeds(&format!("twinkeep secret undelete-versions kmip/bob/objects/{id} v1"))?;
     cluster.succeeds("twinkeep --as admin secret defaults main --delete-versions-after 90d")?;
     assert_fails(bob.create("expiring"), Reason::GeneralFailure, "--delete-versions-after");
-    assert_fails(bob.on(&id, Activate, &[]), Reason::GeneralFailure, &format!("{id} was written"));
+    assert_fails(bob.on(&id, Activate, &[]), Reason::GeneralFailure, "was not written");
     cluster.succeeds("twinkeep --as admin secret defaults main --delete-versions-after never")?;
+    let update = format!("twinkeep secret update kmip/bob/objects/{id} --delete-versions-after");
+    cluster.succeeds(&format!("{update} 90d"))?;
+    assert_fails(bob.on(&id, Activate, &[]), Reason::GeneralFailure, "secret update");
+    cluster.succeeds(&format!("{update} never"))?;
+    let versions = cluster.succeeds(&format!("twinkeep secret versions kmip/bob/objects/{id}"))?;
+    assert!(versions.contains("v1") && !versions.contains("v2"), "{versions}");
     bob.on(&id, Activate, &[])?;
     bob.create("expiring")?;
     until_metric(agent, r#"kmip_client_ready{client="bob"} 1"#)?;

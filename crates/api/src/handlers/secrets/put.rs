@@ -7,7 +7,7 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     CUSTOM_STAGES_MAX, History, NewSecret, NewVersion, Precondition, SecretEdit, SecretRefusal,
-    Stage, VALUE_BYTES_MAX,
+    SecretSettings, Stage, VALUE_BYTES_MAX,
 };
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -35,6 +35,20 @@ fn check_value(value: &[u8]) -> Result<(), CallError> {
 /// Refuses the field `one` if it is given, because the request has the field `other`.
 fn check_absent(one: &'static str, is_empty: bool, other: &'static str) -> Result<(), Invalid> {
     if is_empty { Ok(()) } else { Err(Invalid::Both { one, other, hint: "give one of them" }) }
+}
+
+/// Refuses a write with `refuse_expiry` if these settings would make its version expire.
+fn check_no_expiry(own: SecretSettings, defaults: SecretSettings) -> Result<(), Invalid> {
+    let command = match (own.delete_after_seconds, defaults.delete_after_seconds) {
+        (None, None) => return Ok(()),
+        (Some(_), _) => "update NAME",
+        (None, Some(_)) => "defaults INSTANCE",
+    };
+    let problem = format!(
+        "the value would expire, and was not written; run `twinkeep secret {command} \
+         --delete-versions-after never`"
+    );
+    Err(Invalid::Text { field: "refuse_expiry", problem })
 }
 
 fn history(request: &v1::PutSecretValueRequest) -> Result<Option<History>, Invalid> {
@@ -100,6 +114,11 @@ impl Handle<op::CreateSecret> for Secrets {
         let create = async move {
             let owner = call.on_new_secret(instance, &name, &tags)?;
             let instance = owner.resource().id;
+            if request.refuse_expiry {
+                let own = metadata.as_ref().map(|change| change.settings).unwrap_or_default();
+                let own = SecretSettings::default().changed(own);
+                check_no_expiry(own, owner.resource().secret_defaults(&name))?;
+            }
             if rotation.is_some() {
                 owner.also_require_on_new_secret(
                     Permission::UpdateSecretRotationPolicy,
@@ -194,6 +213,9 @@ impl Handle<op::PutSecretValue> for Secrets {
             })?;
             let secret = authorized.resource();
             secret.check_active()?;
+            if request.refuse_expiry {
+                check_no_expiry(secret.metadata.settings, instance.secret_defaults(&secret.name))?;
+            }
             if let Some(history) = history {
                 // An import is exempt from the secret's settings.
                 authorized.also_require(Permission::UpdateSecret)?;
