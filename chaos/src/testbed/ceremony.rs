@@ -1,5 +1,5 @@
-//! Initializes the cluster and heals a node, with the commands of docs/operations/install-cluster.md and
-//! docs/operations/incidents.md.
+//! Initializes the cluster and heals a node, with the commands of docs/reference/manual-setup.md and
+//! docs/operations/disk-failures.md.
 //!
 //! All secrets are stored in the shared volume, which is acceptable only for a testbed.
 

@@ -9,7 +9,7 @@ pub(crate) fn hint(error: &(dyn Error + 'static)) -> &'static str {
     let mut failures = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
     if failures.any(|failure| failure.kind() == io::ErrorKind::ReadOnlyFilesystem) {
         "; check the mount. Under systemd, list the directory in the drop-in outbound-directories.conf \
-         (ReadWritePaths=) and restart the node; see docs/operations/packages.md"
+         (ReadWritePaths=) and restart the node; see docs/reference/installation.md"
     } else {
         ""
     }

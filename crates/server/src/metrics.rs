@@ -193,7 +193,7 @@ fn float(value: u64) -> f64 {
     value as f64
 }
 
-/// Returns the Markdown table of all metrics, for docs/operations/observability.md.
+/// Returns the Markdown table of all metrics, for docs/reference/telemetry.md.
 pub(crate) fn table() -> String {
     let registry = Registry::default();
     metrics::with_local_recorder(&registry, describe_all);
@@ -210,7 +210,7 @@ mod tests {
 
     use super::*;
 
-    const DOCS: &str = include_str!("../../../docs/operations/observability.md");
+    const DOCS: &str = include_str!("../../../docs/reference/telemetry.md");
     const CRATES: [&str; 9] =
         ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.

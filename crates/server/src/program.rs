@@ -47,7 +47,7 @@ enum Command {
     },
     /// Print an example configuration with every field documented.
     ConfigExample,
-    /// Print the table of all metrics, for docs/operations/observability.md.
+    /// Print the table of all metrics, for docs/reference/telemetry.md.
     MetricsTable,
     /// Generate an operator key for the recovery bundle and approvals, and print its public key.
     OperatorKey(offline::operator::OperatorKey),

@@ -1,10 +1,12 @@
-//! Runs the commands of docs/operations/incidents.md, docs/operations/maintenance.md and
-//! docs/runbook.md on clusters with the failure that a section describes, and compares the output.
+//! Runs the commands of the incident and maintenance pages and the runbook
+//! ([`PAGES`]) on clusters with the failure that a section describes, and compares the output.
 //!
 //! | in the runbook | meaning |
 //! |---|---|
 //! | ` ```sh runs=loss ` | the scenario `loss` runs the block, blocks of one scenario in their order |
 //! | `on=b2` | on that node's machine: `systemctl`, `journalctl` and the paths are that node's |
+//! | `on=b1,b2` | on each of these machines, in order |
+//! | `then-healthy` | afterwards, the status must report that every node is up |
 //! | `until` | repeated until it prints the expected output |
 //! | `approved` | two operators approve `heal.order` once it is there, and their approvals are pasted in |
 //! | `fails=5` | its last command exits with that code |
@@ -29,10 +31,26 @@ use tokio::time::sleep;
 use twinkeep_client::v1::{self, Durability, ReplicationMode};
 use twinkeep_tests::{Cluster, Node, program};
 
-const PAGES: [(&str, &str); 3] = [
-    ("docs/operations/incidents.md", include_str!("../../../docs/operations/incidents.md")),
-    ("docs/operations/maintenance.md", include_str!("../../../docs/operations/maintenance.md")),
-    ("docs/runbook.md", include_str!("../../../docs/runbook.md")),
+macro_rules! page {
+    ($path:literal) => {
+        ($path, include_str!(concat!("../../../", $path)))
+    };
+}
+
+/// A scenario that spans pages runs in this order.
+const PAGES: [(&str, &str); 12] = [
+    page!("docs/operations/incidents.md"),
+    page!("docs/operations/prepare.md"),
+    page!("docs/operations/disk-failures.md"),
+    page!("docs/operations/expired-certificates.md"),
+    page!("docs/operations/stolen-credentials.md"),
+    page!("docs/operations/quorum-loss.md"),
+    page!("docs/reference/recovery.md"),
+    page!("docs/reference/snapshot-files.md"),
+    page!("docs/operations/maintenance.md"),
+    page!("docs/reference/manual-setup.md"),
+    page!("docs/reference/drill.md"),
+    page!("docs/runbook.md"),
 ];
 /// The scenario names, in the order of the tests below.
 const SCENARIOS: [&str; 21] = [
@@ -86,11 +104,34 @@ impl Block {
     fn is(&self, mark: &str) -> bool {
         self.info.split(' ').any(|word| word == mark)
     }
+
+    /// Returns one block for each machine, and then the status check of `then-healthy`.
+    fn steps(self) -> Vec<Self> {
+        let machines = self.attribute("on").unwrap_or_default();
+        let on = |machine: &str| Self {
+            info: self.info.replace(&format!("on={machines}"), &format!("on={machine}")),
+            ..self.clone()
+        };
+        let mut steps: Vec<_> = machines.split(',').map(on).collect();
+        if self.is("then-healthy") {
+            steps.push(Self {
+                info: format!("sh runs={} until", self.attribute("runs").unwrap_or_default()),
+                commands: "twinkeep cluster watch --count 1\n".to_owned(),
+                printed: Some("…  every node is up, and any one zone may be lost\n".to_owned()),
+                ..self
+            });
+        }
+        steps
+    }
 }
 
 /// Returns the command blocks of all pages, each with its expected output.
 fn blocks() -> Vec<Block> {
-    PAGES.into_iter().flat_map(|(page, book)| blocks_of(page, book)).collect()
+    PAGES
+        .into_iter()
+        .flat_map(|(page, book)| blocks_of(page, book))
+        .flat_map(Block::steps)
+        .collect()
 }
 
 fn blocks_of(page: &'static str, book: &str) -> Vec<Block> {
@@ -364,17 +405,17 @@ fn every_runbook_command_is_run_or_has_a_reason_not_to_be() -> anyhow::Result<()
     let blocks = blocks();
     ensure!(!blocks.is_empty(), "the runbook has no commands");
     for block in &blocks {
-        let line = block.line;
+        let place = format!("{}:{}", block.page, block.line);
         match (block.attribute("runs"), block.attribute("not-run")) {
             (Some(name), None) => {
-                ensure!(SCENARIOS.contains(&name), "line {line}: there is no scenario {name}");
+                ensure!(SCENARIOS.contains(&name), "{place}: there is no scenario {name}");
                 ensure!(
                     !block.is("until") || block.printed.is_some(),
-                    "line {line}: `until` needs an expected output"
+                    "{place}: `until` needs an expected output"
                 );
             }
-            (None, Some(why)) => ensure!(!why.is_empty(), "line {line}: why is it not run?"),
-            _ => bail!("line {line}: say runs=<scenario> or not-run=\"<why>\": {}", block.info),
+            (None, Some(why)) => ensure!(!why.is_empty(), "{place}: why is it not run?"),
+            _ => bail!("{place}: say runs=<scenario> or not-run=\"<why>\": {}", block.info),
         }
     }
     for scenario in SCENARIOS {

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use twinkeep_tests::{Cluster, program};
 
-/// The whole admission of a new node, as in docs/operations/install-cluster.md.
+/// The whole admission of a new node, as in docs/reference/manual-setup.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

@@ -259,7 +259,7 @@ fn families(text: &str) -> BTreeMap<String, bool> {
 async fn metrics_match_the_docs_and_name_no_key_caller_or_instance() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--snapshot-every", "40"]).await?;
     let _load = load(&cluster).await?;
-    let docs = std::fs::read_to_string(folder().join("../../docs/operations/observability.md"))?;
+    let docs = std::fs::read_to_string(folder().join("../../docs/reference/telemetry.md"))?;
     let documented = docs.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let documented: BTreeSet<_> = documented.map(str::to_owned).collect();
     let (key, instance) = (cluster.first_key()?, cluster.first_instance()?);
@@ -287,7 +287,7 @@ async fn metrics_match_the_docs_and_name_no_key_caller_or_instance() -> anyhow::
         let seen: BTreeSet<_> = seen.into_keys().collect();
         let missing: Vec<_> = documented.difference(&seen).collect();
         let strange: Vec<_> = seen.difference(&documented).collect();
-        ensure!(strange.is_empty(), "not in docs/operations/observability.md: {strange:?}");
+        ensure!(strange.is_empty(), "not in docs/reference/telemetry.md: {strange:?}");
         if missing.is_empty() {
             break;
         }

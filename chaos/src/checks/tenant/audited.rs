@@ -1,5 +1,5 @@
 //! Each record in a node's log reaches the bucket once, each acknowledged change has a record there, and the bucket verifies
-//! (docs/operations/audit.md, "Outages").
+//! (docs/reference/audit-delivery.md, "Backlogs").
 //!
 //! A node's disk holds the only copy of its undelivered records, so those of a replaced node may be missing. If its disk was rolled
 //! back first, its last manifests and records may also exist twice.

@@ -9,12 +9,25 @@ use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request};
 use crate::view::{Action, Block, Card, Page, url};
 
+macro_rules! page {
+    ($path:literal) => {
+        ($path, include_str!(concat!("../../../../docs/", $path)))
+    };
+}
+
 /// By path under `docs/`.
-const PAGES: [(&str, &str); 4] = [
-    ("guides/console.md", include_str!("../../../../docs/guides/console.md")),
-    ("runbook.md", include_str!("../../../../docs/runbook.md")),
-    ("operations/incidents.md", include_str!("../../../../docs/operations/incidents.md")),
-    ("operations/auto-unseal.md", include_str!("../../../../docs/operations/auto-unseal.md")),
+const PAGES: [(&str, &str); 11] = [
+    page!("guides/console.md"),
+    page!("runbook.md"),
+    page!("operations/incidents.md"),
+    page!("operations/prepare.md"),
+    page!("operations/disk-failures.md"),
+    page!("operations/expired-certificates.md"),
+    page!("operations/stolen-credentials.md"),
+    page!("operations/quorum-loss.md"),
+    page!("reference/recovery.md"),
+    page!("reference/snapshot-files.md"),
+    page!("operations/auto-unseal.md"),
 ];
 
 struct Section {
@@ -127,6 +140,7 @@ mod tests {
             ("incidents.md", "the seal", true),
             ("incidents.md", "loss of a zone and the witness", true),
             ("runbook.md", "zone-not-counted-on", true),
+            ("operations/disk-failures.md", "failed-sync", true),
             ("backups.md", "", false),
         ] {
             assert_eq!(link(page, section).is_some(), exists, "{page}, {section}");

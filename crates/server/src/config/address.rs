@@ -152,7 +152,7 @@ pub(crate) fn listen_error(
 ) -> anyhow::Error {
     let hint = if error.kind() == std::io::ErrorKind::PermissionDenied && address.port() < 1024 {
         "; a port below 1024 needs CAP_NET_BIND_SERVICE. Under systemd, install the drop-in \
-         privileged-ports.conf; see docs/operations/packages.md"
+         privileged-ports.conf; see docs/reference/installation.md"
     } else {
         ""
     };

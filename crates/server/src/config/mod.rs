@@ -112,7 +112,7 @@ pub(crate) struct NodeConfig {
     #[schemars(with = "String")]
     pub(crate) cidr: IpNet,
     /// The address that callers connect to: an IP address or a host name, and a port. It may change
-    /// within `cidr`; see docs/operations/addresses.md.
+    /// within `cidr`; see docs/reference/addresses.md.
     #[schemars(with = "String")]
     pub(crate) client_address: Address,
     /// The address that other nodes connect to, in the same form.
@@ -343,7 +343,7 @@ impl Default for LogConfig {
     }
 }
 
-/// Metrics for Prometheus; docs/operations/observability.md lists them.
+/// Metrics for Prometheus; docs/reference/telemetry.md lists them.
 #[derive(Debug, Clone, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct MetricsConfig {

@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "\
 
 `twinkeepd` reads one TOML file, and refuses keys that it does not know. `twinkeepd config-example` prints a
 [commented example](../../deploy/twinkeepd.example.toml). Raft timeouts are not in this file: they belong to the cluster's
-[timing profile](../operations/timing.md). [HSM endpoints](hsm.md#endpoint-files) have their own files.
+[timing profile](timing.md). [HSM endpoints](hsm.md#endpoint-files) have their own files.
 ";
 
 fn type_name(node: &Value) -> String {

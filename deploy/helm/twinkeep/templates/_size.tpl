@@ -21,10 +21,10 @@ a: {{ eq .Values.size "one-zone" | ternary 3 1 }}
 {{- $new := include "twinkeep.size" $ }}
 {{- $rank := dict "one-node" 1 "one-zone" 2 "two-zones" 3 }}
 {{- if lt (get $rank $new) (get $rank $old) }}
-{{- fail (printf "size: the release has %s, and %s would delete the pods of its quorum; see docs/operations/helm.md#sizes" $old $new) }}
+{{- fail (printf "size: the release has %s, and %s would delete the pods of its quorum; see docs/reference/helm.md#sizes" $old $new) }}
 {{- end }}
 {{- if and (eq $old "one-zone") (eq $new "two-zones") (not $.Values.keepThirdPod) }}
-{{- fail "keepThirdPod: set it until bootstrap has removed the third node of zone a; see docs/operations/helm.md#sizes" }}
+{{- fail "keepThirdPod: set it until bootstrap has removed the third node of zone a; see docs/reference/helm.md#sizes" }}
 {{- end }}
 {{- end }}
 {{- end }}

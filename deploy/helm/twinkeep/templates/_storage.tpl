@@ -14,7 +14,7 @@ Takes a list of the root context, a zone and its role.
 {{- with lookup "apps/v1" "StatefulSet" $root.Release.Namespace (print $root.Release.Name "-" (index . 1)) }}
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
 {{- $size := $claim.resources.requests.storage }}
-{{- $remedy := "which Kubernetes cannot change; see docs/operations/helm.md#grow-the-volumes" }}
+{{- $remedy := "which Kubernetes cannot change; see docs/reference/helm.md#grow-the-volumes" }}
 {{- if ne (include "twinkeep.bytes" $size) (include "twinkeep.bytes" (get $root.Values $role).storage) }}
 {{- fail (printf "%s.storage: StatefulSet %s has %s, %s" $role .metadata.name $size $remedy) }}
 {{- end }}

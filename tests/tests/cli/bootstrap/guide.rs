@@ -150,7 +150,6 @@ fn follow(shell: &Workstation, guide: &str) -> anyhow::Result<()> {
     let (mut public_keys, mut exports, mut key_id) = (Vec::new(), String::new(), String::new());
     for (info, text) in blocks(guide) {
         match info {
-            "toml" if shell.path("prod.toml").exists() => {}
             "toml" => {
                 let fill = |text: String, key: &String| text.replacen("age1…:…", key.trim(), 1);
                 fs::write(shell.path("prod.toml"), public_keys.iter().fold(text.to_owned(), fill))?;

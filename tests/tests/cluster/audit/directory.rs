@@ -8,11 +8,14 @@ use twinkeep_tests::{Cluster, eventually};
 
 use super::{ADMIN, encrypt, search, second_instance};
 
-const PAGE: &str = include_str!("../../../../docs/operations/audit.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/operations/audit.md"),
+    include_str!("../../../../docs/reference/audit-delivery.md")
+);
 
 /// Runs the shell block that follows a heading of the manual.
 fn documented(cluster: &Cluster, heading: &str) -> anyhow::Result<String> {
-    let block = PAGE
+    let block = PAGES
         .split(heading)
         .nth(1)
         .and_then(|section| section.split("```sh\n").nth(1)?.split("```").next());

@@ -52,7 +52,7 @@ impl ConfigChange {
             ensure!(
                 !key.starts_with("node.") || key.ends_with("-listen-address"),
                 "bootstrap cannot change {key} of a node that has joined; undo that edit of the cluster file, or \
-                 replace the node. To change an address, see docs/operations/addresses.md"
+                 replace the node. To change an address, see docs/reference/addresses.md"
             );
         }
         Ok(Some(change))

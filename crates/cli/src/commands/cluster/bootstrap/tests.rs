@@ -10,19 +10,26 @@ fn key(number: u8) -> String {
     format!("age1{}:{}", "q".repeat(58), hex::encode([number; 32]))
 }
 
-/// Returns the first TOML blocks of the guide as one file.
-fn guide(blocks: usize) -> String {
-    let all = include_str!("../../../../../../docs/operations/install-cluster.md")
-        .split("```toml\n")
-        .skip(1);
-    let text: String = all.take(blocks).filter_map(|rest| rest.split("```").next()).collect();
+fn toml_blocks(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next())
+}
+
+/// Returns the cluster file of the install guide.
+fn guide() -> String {
+    let page = include_str!("../../../../../../docs/operations/install-cluster.md");
+    let text = toml_blocks(page).next().unwrap().to_owned();
     (1..=3).fold(text, |text, number| text.replacen("age1…:…", &key(number), 1))
+}
+
+/// Returns that file with the `[hosts]` section of the reference.
+fn guide_with_hosts() -> String {
+    let page = include_str!("../../../../../../docs/reference/cluster-file.md");
+    guide() + toml_blocks(page).find(|block| block.starts_with("[hosts]")).unwrap()
 }
 
 #[test]
 fn documented_host_settings_are_the_defaults() {
-    assert!(guide(2).contains("[hosts]"));
-    let documented = ClusterFile::parse(&guide(2)).unwrap().hosts;
+    let documented = ClusterFile::parse(&guide_with_hosts()).unwrap().hosts;
     assert_eq!(format!("{documented:?}"), format!("{:?}", Hosts::default()));
 }
 
@@ -30,7 +37,7 @@ fn documented_host_settings_are_the_defaults() {
 fn settings_reach_the_nodes_that_they_apply_to() {
     let own =
         r#""A1.example", listen = "::", peer-port = 9, config.metrics.address = "127.0.0.1:1""#;
-    let text = guide(1)
+    let text = guide()
         .replace("from-peers = false", "from-peers = true\ncredential = \"unseal\"")
         .replace("\"10.66.1.11\"", own)
         .replace("10.66.3.0/24", "fd00::/64")
@@ -97,7 +104,7 @@ fn bad_files_are_refused_by_key() {
         ("\"b\", address = \"10.66.2.12\"", "\"a\", address = \"a3\"", "zone a has 3 of 5 voters"),
     ] {
         let error =
-            format!("{:#}", ClusterFile::parse(&guide(1).replacen(from, to, 1)).expect_err(to));
+            format!("{:#}", ClusterFile::parse(&guide().replacen(from, to, 1)).expect_err(to));
         assert!(error.contains(expected) && !error.contains("SECRET"), "{to}: {error}");
     }
 }
@@ -105,7 +112,7 @@ fn bad_files_are_refused_by_key() {
 #[test]
 fn one_zone_has_one_voter_or_at_least_three_and_no_witness() {
     let parse = |omitted: &[&str]| {
-        let text = guide(1).replace("\"b\", address = \"10.66.2.1", "\"a\", address = \"10.66.1.2");
+        let text = guide().replace("\"b\", address = \"10.66.2.1", "\"a\", address = \"10.66.1.2");
         let omit = |text: String, name| text.replace(&format!("\n{name} = {{ zone"), "\n#");
         ClusterFile::parse(&omitted.iter().fold(text, omit)).map_err(|error| error.to_string())
     };
@@ -126,7 +133,7 @@ async fn login_output_is_ignored_and_failures_never_show_standard_output() {
     ] {
         let hosts =
             format!("[hosts]\nshell = ['sh', '-c', '{shell}']\nlogs = 'echo log of {{node}}'");
-        let cluster = ClusterFile::parse(&(guide(1) + &hosts)).unwrap();
+        let cluster = ClusterFile::parse(&(guide() + &hosts)).unwrap();
         let text = match (Host { cluster: &cluster, node: &cluster.nodes["a1"] })
             .run("show_log", &[])
             .await
@@ -162,8 +169,8 @@ proptest! {
     }
 
     #[test]
-    fn edited_file_is_refused_or_yields_valid_toml(at in 0..guide(2).len(), edit in "[ -~\n]{0,2}") {
-        let mut text = guide(2);
+    fn edited_file_is_refused_or_yields_valid_toml(at in 0..guide_with_hosts().len(), edit in "[ -~\n]{0,2}") {
+        let mut text = guide_with_hosts();
         text.replace_range(at..=at, &edit);
         if let Ok(cluster) = ClusterFile::parse(&text) {
             for node in cluster.nodes.values() {
@@ -178,7 +185,7 @@ proptest! {
 fn differing_operators_become_the_options_of_operator_change() {
     use twinkeep_client::v1::{DescribeRootResponse, RootOperator};
 
-    let cluster = ClusterFile::parse(&guide(1)).unwrap();
+    let cluster = ClusterFile::parse(&guide()).unwrap();
     let operator = |(name, key): (&String, &String)| RootOperator {
         name: name.clone(),
         public_key: key.clone(),
