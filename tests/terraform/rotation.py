@@ -1,4 +1,4 @@
-"""Applies the example of the rotation guide to the PostgreSQL server at the given address."""
+"""Applies the example of the rotation reference to the PostgreSQL server at the given address."""
 
 import json
 import sys
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from workspace import HOME, Workspace, shell
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/database-rotation.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/reference/database-rotation.md"
 EXAMPLE = GUIDE.read_text().split("```hcl")[1].split("```")[0]
 SECRETS = """
 variable "instance" {}
