@@ -40,8 +40,9 @@ def check_dev_credentials(_):
 
 
 def check_policy_of_the_guide(client):
-    for language in ["json", "hcl"]:
-        Path("policy").write_text(guide_example(language, "vault-policies"))
+    native = guide_example("json", "vault-migration", "reference")
+    for language, policy in [("json", native), ("hcl", guide_example("hcl", "vault-policies"))]:
+        Path("policy").write_text(policy)
         put = f"access put-policy --caller shop-{language} --instance {client.name} --file"
         admin(f"{put} policy")
         assert_access_of_shop(client, sign_in(f"shop-{language}"))

@@ -126,9 +126,9 @@ def tenant():
     return client
 
 
-def guide_example(language, page="vault"):
-    """Returns the first code block in this language of a guide."""
-    guide = (Path(__file__).resolve().parents[3] / f"docs/guides/{page}.md").read_text()
+def guide_example(language, page, folder="guides"):
+    """Returns the first code block in this language of a page."""
+    guide = (Path(__file__).resolve().parents[3] / f"docs/{folder}/{page}.md").read_text()
     return re.search(f"```{language}\n(.*?)```", guide, re.S)[1]
 
 
