@@ -1,7 +1,7 @@
 //! Failures as gRPC statuses.
 
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::{Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::error::failure::Failure;
@@ -46,17 +46,6 @@ pub(crate) fn status(failure: Failure) -> Status {
         headers.insert(metadata::NOT_DONE, MetadataValue::from_static("1"));
     }
     status
-}
-
-/// Converts the result of a call.
-pub(crate) fn respond<T>(result: Result<(RequestId, T), Failure>) -> Result<Response<T>, Status> {
-    result.map(|(request, response)| tagged(Response::new(response), request)).map_err(status)
-}
-
-/// Adds the request id to a response's metadata.
-fn tagged<T>(mut response: Response<T>, request: RequestId) -> Response<T> {
-    response.metadata_mut().insert(metadata::REQUEST_ID, id_value(request));
-    response
 }
 
 fn id_value(request: RequestId) -> MetadataValue<tonic::metadata::Ascii> {

@@ -80,6 +80,7 @@ mod tag_changes;
 mod tenancy;
 mod times;
 mod transit_keys;
+mod transport;
 mod trimmed_outcomes;
 mod vault;
 mod verify_versions;

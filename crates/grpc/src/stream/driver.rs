@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use futures::{FutureExt as _, Stream};
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 use twinkeep_pipeline::CallOptions;
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::limits::{STREAM_CALLS_MAX, STREAM_TIME_SLICE};
@@ -24,6 +24,7 @@ use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse, ErrorReason}
 
 use super::pending::PendingCalls;
 use super::{Shared, dispatch};
+use crate::request::Messages;
 use crate::status::with_reason;
 
 /// Longest time between checks of the credential's expiry, since the wall clock may be stepped.
@@ -32,7 +33,7 @@ const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The response stream.
 pub(crate) struct Driver {
     shared: Arc<Shared>,
-    incoming: Streaming<CryptoStreamRequest>,
+    incoming: Messages<CryptoStreamRequest>,
     pending: PendingCalls,
     /// A call that was read while the limit of pending calls was reached. The messages behind it,
     /// including cancellations, wait until it has a slot.
@@ -57,7 +58,7 @@ enum Ending {
 impl Driver {
     pub(super) fn new(
         shared: Arc<Shared>,
-        incoming: Streaming<CryptoStreamRequest>,
+        incoming: Messages<CryptoStreamRequest>,
         stop: CancellationToken,
     ) -> Self {
         // Not left to a zero-length sleep, which ends at the timer's next tick, before or after the

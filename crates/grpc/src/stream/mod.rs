@@ -20,15 +20,16 @@ mod pending;
 
 use std::sync::Arc;
 
-use tonic::{Response, Status, Streaming};
 use twinkeep_api::{Crypto, Operations};
+use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::error::failure::Failure;
 use twinkeep_pipeline::metrics::StreamMeter;
 use twinkeep_pipeline::operation::{CryptoStream, Declared as _};
 use twinkeep_pipeline::{RequestContext, Session};
 use twinkeep_proto::v1;
 
 pub(crate) use self::driver::Driver;
-use super::status::respond;
+use crate::request::Messages;
 
 /// State that all calls of a stream share.
 struct Shared {
@@ -41,12 +42,12 @@ struct Shared {
 pub(super) async fn open(
     operations: &Operations,
     context: RequestContext,
-    incoming: Streaming<v1::CryptoStreamRequest>,
-) -> Result<Response<Driver>, Status> {
+    incoming: Messages<v1::CryptoStreamRequest>,
+) -> Result<(RequestId, Driver), Failure> {
     let opened = operations.gate().open(CryptoStream::SPEC, context).await;
-    respond(opened.map(|(id, session)| {
+    opened.map(|(id, session)| {
         let shared =
             Shared { session, crypto: operations.crypto().clone(), meter: StreamMeter::default() };
         (id, Driver::new(Arc::new(shared), incoming, operations.ports().stop.clone()))
-    }))
+    })
 }

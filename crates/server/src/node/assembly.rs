@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::record::{Admission, ClusterRecord, NodeRecord, Record};
 use twinkeep_core::timing::TimingProfile;
+use twinkeep_grpc::Server;
 use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::certificate::SpkiSha256;
@@ -299,23 +299,20 @@ async fn serve_peers(
         ..Limits::default()
     };
     let connections = incoming(listener, super::trust::peer_port(assembly, data, tls)?, limits);
-    let server = Server::builder()
-        .tcp_nodelay(true)
-        // A peer that loses power does not close its connections.
-        .http2_keepalive_interval(Some(Duration::from_secs(10)));
     let routes = assembly
         .node()
         .peer_service()
         .add_service(JoinServiceServer::new(JoinHandler::new(assembly)))
         .add_service(UnsealServiceServer::new(RootKeyService::new(&config.unseal, assembly)))
         .add_service(FenceServiceServer::new(FenceHandler::new(data, assembly)));
-    let routes = TraceCalls::apply(TraceCalls::of(config, TraceStart::Never), routes);
+    let traced = TraceCalls::of(config, TraceStart::Never);
+    let server = Arc::new(TraceCalls::apply(traced, Server::for_peers(routes)));
     let closed = assembly.peer_port_closed.clone();
     tokio::spawn(async move {
         // The guard also fires on a panic.
         let _closed = closed.drop_guard();
-        let served = twinkeep_grpc::serve(server, routes, connections, None).await;
-        tracing::error!(error = ?served.err(), "the peer port has closed");
+        server.serve(connections, CancellationToken::new()).await;
+        tracing::error!("the peer port has closed");
     });
     Ok(())
 }

@@ -4,21 +4,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use futures::future::{OptionFuture, try_join};
-use futures::{FutureExt as _, TryFutureExt as _};
+use futures::FutureExt as _;
+use futures::future::{OptionFuture, join};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use twinkeep_api::Operations;
 use twinkeep_audit::Log;
-use twinkeep_core::credential::BEARER_BYTES_MAX;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_crypto::SoftwareBackend;
 use twinkeep_delivery::Delivery;
 use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
-use twinkeep_grpc::{health, reflection, routes};
+use twinkeep_grpc::{Server, health};
 use twinkeep_jobs::Schedule;
 use twinkeep_outbound::Guard;
 use twinkeep_pipeline::ports::{Backends, InstanceTable, Ports};
@@ -59,10 +57,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// How long a removed node keeps voting: the other nodes may need its vote to commit the membership
 /// change that removes it.
 const REMOVAL_GRACE: Duration = Duration::from_secs(3);
-/// Maximum number of concurrent calls and streams per connection; the client queues the rest.
-const CONNECTION_CALLS_MAX: u32 = 128;
-/// Maximum size of a call's metadata. hyper's default of 16 KiB has no room for the longest token.
-const METADATA_BYTES_MAX: u32 = 2 * BEARER_BYTES_MAX as u32;
 /// How often the node checks that its data folder still exists.
 const FOLDER_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the node checks whether it was removed.
@@ -529,30 +523,22 @@ impl DataNode<'_> {
         if let Some(traced) = traced {
             trace_streams(Box::new(move |parent, name| traced.on_stream(parent, name)));
         }
-        let server = Server::builder()
-            .tcp_nodelay(true)
-            .http2_keepalive_interval(Some(Duration::from_secs(10)))
-            .max_concurrent_streams(Some(CONNECTION_CALLS_MAX))
-            .http2_max_header_list_size(METADATA_BYTES_MAX);
-        let routes = routes(operations).add_service(health);
-        let routes = if config.api.reflection { reflection(routes) } else { routes };
-        let routes = TraceCalls::apply(traced, routes);
+        let server = Server::for_callers(Arc::clone(operations)).add_service(health);
+        let server = if config.api.reflection { server.with_reflection() } else { server };
+        let server = Arc::new(TraceCalls::apply(traced, server));
         let threads = config.api.threads();
         tracing::info!(address = %config.node.client_address, threads, "serving callers");
         let serve = |lane: Lane| -> LaneServer {
-            let (server, routes) = (server.clone(), routes.clone());
+            let server = Arc::clone(&server);
             let stop = shutdown.ending.clone();
             let https = https_lanes.pop().zip(https_router.clone());
             Box::new(move || {
-                let grpc =
-                    twinkeep_grpc::serve(server, routes, lane.incoming(), Some(stop.clone()));
-                let grpc =
-                    grpc.map_err(|error| anyhow::Error::new(error).context("the endpoint failed"));
+                let grpc = server.serve(lane.incoming(), stop.clone());
                 let https =
                     OptionFuture::from(https.map(|(lane, router)| {
                         twinkeep_gateway::serve(lane.incoming(), router, stop)
                     }));
-                try_join(grpc, https.map(Ok)).map_ok(drop).boxed()
+                join(grpc, https).map(|_| Ok(())).boxed()
             })
         };
         Ok(lanes(grpc, grpc_tls, limits, threads).into_iter().map(serve).collect())

@@ -12,18 +12,16 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::OnceLock;
-use std::task::{Context, Poll};
 
-use http::{HeaderMap, Request};
+use http::HeaderMap;
+use http::request::Parts;
 use opentelemetry::Context as Otel;
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags, TraceId, TraceState};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use tonic::service::Routes;
-use tower::{Layer, Service};
-use tracing::instrument::Instrumented;
-use tracing::{Instrument as _, Span, debug_span};
+use tracing::{Span, debug_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+use twinkeep_grpc::Server;
 use twinkeep_proto::v1::method;
 
 use crate::config::Config;
@@ -48,7 +46,7 @@ pub(crate) struct TraceCalls {
 }
 
 impl TraceCalls {
-    /// Returns the layer; `None` if no collector is configured, so that calls have no tracing
+    /// Returns the settings; `None` if no collector is configured, so that calls have no tracing
     /// overhead.
     pub(crate) fn of(config: &Config, start: TraceStart) -> Option<Self> {
         let tracing = &config.tracing;
@@ -56,20 +54,20 @@ impl TraceCalls {
         tracing.otlp_endpoint.as_ref().map(|_| Self { start, ratio, trust_callers })
     }
 
-    /// Gives each call of `routes` a span, if tracing is on.
-    pub(crate) fn apply(calls: Option<Self>, routes: Routes) -> Routes {
+    /// Gives each call of `server` a span, if tracing is on.
+    pub(crate) fn apply(calls: Option<Self>, server: Server) -> Server {
         match calls {
-            Some(calls) => routes.into_axum_router().layer(calls).into(),
-            None => routes,
+            Some(calls) => server.with_spans(move |request| calls.span(request)),
+            None => server,
         }
     }
 
-    fn span<B>(self, request: &Request<B>) -> Span {
-        let parent = self.parent(&Headers(request.headers()));
+    fn span(self, request: &Parts) -> Span {
+        let parent = self.parent(&Headers(&request.headers));
         if self.start == TraceStart::Never && parent.is_none() {
             return Span::none();
         }
-        child_span(parent, name(request.uri().path()))
+        child_span(parent, name(request.uri.path()))
     }
 
     /// Returns the span of a call on a stream; a disabled span if the call is not sampled.
@@ -157,39 +155,6 @@ impl Extractor for Message<'_> {
 
     fn keys(&self) -> Vec<&str> {
         vec![HEADER]
-    }
-}
-
-impl<S> Layer<S> for TraceCalls {
-    type Service = Traced<S>;
-
-    fn layer(&self, inner: S) -> Traced<S> {
-        Traced { inner, calls: *self }
-    }
-}
-
-/// A service whose calls have spans.
-#[derive(Clone, Debug)]
-pub(crate) struct Traced<S> {
-    inner: S,
-    calls: TraceCalls,
-}
-
-impl<S, B> Service<Request<B>> for Traced<S>
-where
-    S: Service<Request<B>>,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = Instrumented<S::Future>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let span = self.calls.span(&request);
-        self.inner.call(request).instrument(span)
     }
 }
 

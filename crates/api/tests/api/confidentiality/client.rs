@@ -15,7 +15,9 @@ use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use serde_json::{Value, json};
+use tonic::body::Body;
 use tonic::service::Routes;
+use tonic::transport::Channel;
 use tower::ServiceExt as _;
 use twinkeep_core::access_point::{AccessPointChange, AccessPointEdit, ClientKey, ClientKeyId};
 
@@ -58,7 +60,7 @@ struct Credentials {
 }
 
 pub(super) struct Client {
-    grpc: Routes,
+    grpc: Channel,
     https: Routes,
     credentials: BTreeMap<&'static str, Credentials>,
     nonce: u64,
@@ -97,12 +99,7 @@ impl Client {
                 .insert(name, Credentials { token, access_key, client_key, sessions: Vec::new() });
         }
         let https = twinkeep_gateway::router(&node.operations, Default::default()).into();
-        Self {
-            grpc: twinkeep_grpc::routes(&node.operations).prepare(),
-            https,
-            credentials,
-            nonce: 0,
-        }
+        Self { grpc: node.channel.clone(), https, credentials, nonce: 0 }
     }
 
     /// Gives each caller all STS sessions that it can get.
@@ -122,9 +119,12 @@ impl Client {
     ) -> Call {
         self.nonce += 1;
         let (head, body) = self.encode(&self.credentials[caller], action, &request);
-        let routes = if action.api == Api::Grpc { &self.grpc } else { &self.https };
-        let responding = routes.clone().oneshot(head.body(Full::new(Bytes::from(body))).unwrap());
-        let (head, mut body) = responding.await.unwrap().into_parts();
+        let sent = head.body(Body::new(Full::new(Bytes::from(body)))).unwrap();
+        let (head, mut body) = if action.api == Api::Grpc {
+            self.grpc.clone().oneshot(sent).await.unwrap().into_parts()
+        } else {
+            self.https.clone().oneshot(sent).await.unwrap().into_parts()
+        };
         let mut bytes = Vec::new();
         let reading = async {
             while let Some(Ok(frame)) = body.frame().await {

@@ -3,7 +3,7 @@
 //! State, commands and outcomes are the core's own; keys are sealed by the real envelope and used
 //! by the real software backend; the audit log is a real one in a temporary directory. What is
 //! missing is what the API does not know: Raft, RocksDB, the keyring and TLS. Who calls is said by
-//! a header that a layer of this test server turns into the identity that TLS would have proven.
+//! a header that this test server turns into the identity that TLS would have proven.
 
 mod backend;
 mod cluster;
@@ -14,6 +14,7 @@ mod json;
 mod root;
 mod vault;
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -21,13 +22,17 @@ use std::time::{Duration, Instant};
 
 pub(crate) use cluster::FakeCluster;
 pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Interceptor;
-use tonic::service::interceptor::{InterceptedService, InterceptorLayer};
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use twinkeep_api::Operations;
 use twinkeep_audit::call::Call;
@@ -40,7 +45,7 @@ use twinkeep_core::id::{ClusterId, InstanceId, KeyId, NodeId};
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::record::{Roots, SealedRecord};
 use twinkeep_core::state::Read;
-use twinkeep_grpc::arrival::Arrivals;
+use twinkeep_grpc::{Connection, Server};
 use twinkeep_pipeline::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
 use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_pki::{Facts, Identity};
@@ -283,11 +288,13 @@ pub(crate) fn on_key(role: Role, key_id: &str) -> Grant {
 async fn serve(operations: &Arc<Operations>) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = Server::builder()
-        .layer(Arrivals)
-        .layer(InterceptorLayer::new(identify as fn(Request<()>) -> Result<Request<()>, Status>))
-        .add_routes(twinkeep_grpc::reflection(twinkeep_grpc::routes(operations)));
-    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    let server = Arc::new(Server::for_callers(Arc::clone(operations)).with_reflection());
+    tokio::spawn(async move {
+        while let Ok((socket, remote)) = listener.accept().await {
+            socket.set_nodelay(true).unwrap();
+            serve_connection(Arc::clone(&server), socket, Some(remote));
+        }
+    });
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
 
@@ -317,15 +324,25 @@ impl Interceptor for Header {
     }
 }
 
-fn identify(mut request: Request<()>) -> Result<Request<()>, Status> {
-    if let Some(waits) = request.metadata().get(WAITS) {
-        std::thread::sleep(Duration::from_millis(waits.to_str().unwrap().parse().unwrap()));
-    }
-    let name = request.metadata().get(HEADER).map_or("", |value| value.to_str().unwrap());
-    let peer =
-        Peer { remote: request.remote_addr(), principal: principal(name), ..Peer::default() };
-    request.extensions_mut().insert(peer);
-    Ok(request)
+/// Serves each request as if the caller that it names had its own connection.
+pub(crate) fn serve_connection(
+    server: Arc<Server>,
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    remote: Option<SocketAddr>,
+) {
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap());
+        let waits = Duration::from_millis(header(WAITS).map_or(0, |ms| ms.parse().unwrap()));
+        let principal = principal(header(HEADER).unwrap_or_default());
+        let peer = Peer { remote, principal, ..Peer::default() };
+        let responding = Connection::new(Arc::clone(&server), peer, None).respond(request);
+        std::thread::sleep(waits);
+        responding
+    });
+    let mut http2 = http2::Builder::new(TokioExecutor::new());
+    tokio::spawn(
+        http2.max_concurrent_streams(None).serve_connection(TokioIo::new(socket), service),
+    );
 }
 
 /// Returns what TLS would have proven about a name as [`Header`] takes it.

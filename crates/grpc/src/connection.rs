@@ -1,0 +1,108 @@
+//! Serves the requests of one connection: finds each request's sender, queue time and timeout.
+//!
+//! The queue time lasts from reading a call's headers to the first poll of its task. The time that
+//! the caller takes to send the body does not count.
+//!
+//! An overloaded thread runs calls in arrival order, so the wait grows with the queue. Most of the
+//! backlog never reaches the node: a connection has a bounded number of open calls, and flow
+//! control holds the caller back at no cost. The remainder, which comes from many connections at
+//! once, is refused before any work once it has waited for
+//! [`QUEUE_TIME_MAX`](twinkeep_pipeline::limits::QUEUE_TIME_MAX). By then the caller has usually
+//! stopped waiting, and it can try another node. Control calls are never shed, so that an operator
+//! can still reach an overloaded node.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::request::Parts;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Status, TimeoutExpired};
+use tower::ServiceExt as _;
+use tracing::Instrument as _;
+use twinkeep_pipeline::Peer;
+use twinkeep_pki::ConnectInfo;
+
+use crate::handler::Call;
+use crate::headers::Headers;
+use crate::response::{self, ResponseBody};
+use crate::server::Server;
+
+/// What the requests of a connection share.
+pub struct Connection {
+    server: Arc<Server>,
+    peer: Arc<Peer>,
+    tls: Option<ConnectInfo>,
+}
+
+impl Connection {
+    /// Describes a connection from `peer`, whose certificate the transport has verified.
+    #[must_use]
+    pub fn new(server: Arc<Server>, peer: Peer, tls: Option<ConnectInfo>) -> Arc<Self> {
+        Arc::new(Self { server, peer: Arc::new(peer), tls })
+    }
+
+    /// Serves a request that has just arrived. Dropping the future cancels the call.
+    pub fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
+        let arrived = Instant::now();
+        let (head, body) = request.into_parts();
+        let span = self.server.span(&head);
+        let responding = async move {
+            let headers = Headers::read(&head.headers);
+            let timeout = headers.timeout();
+            let deadline = timeout.map(|timeout| arrived + timeout);
+            let response = if let Some((operations, route)) = self.server.route(head.uri.path()) {
+                let waited = arrived.elapsed();
+                let peer = &self.sender(headers.authorization());
+                let call = Call { operations, route, peer, headers, timeout, waited };
+                let outcome = until(deadline, pin!(call.run(body))).await;
+                outcome.map(|(id, body)| response::accepted(head.headers, id, body))
+            } else {
+                until(deadline, self.call_generated(head, body)).await
+            };
+            Ok(response.unwrap_or_else(Status::into_http))
+        };
+        responding.instrument(span)
+    }
+
+    fn sender(&self, authorization: Option<&[u8]>) -> Arc<Peer> {
+        if authorization.is_none() {
+            return Arc::clone(&self.peer);
+        }
+        Arc::new(Peer::clone(&self.peer).with_authorization(authorization, self.tls.as_ref()))
+    }
+
+    /// Passes a request to a generated server, which finds the sender in the request's extensions.
+    fn call_generated(
+        &self,
+        mut head: Parts,
+        body: Incoming,
+    ) -> BoxFuture<'static, Result<Response<ResponseBody>, Status>> {
+        if let Some(tls) = &self.tls {
+            head.extensions.insert(tls.clone());
+        }
+        let responding = self.server.generated.clone().oneshot(Request::from_parts(head, body));
+        Box::pin(async move {
+            let Ok(response) = responding.await;
+            Ok(response.map(ResponseBody::from))
+        })
+    }
+}
+
+/// Cancels `work` at the caller's deadline. The pipeline's own deadline is earlier, so this mainly
+/// ends requests whose body does not arrive.
+async fn until<T>(
+    deadline: Option<Instant>,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let Some(deadline) = deadline else { return work.await };
+    timeout_at(deadline, work)
+        .await
+        .map_err(|_| Status::cancelled(TimeoutExpired(()).to_string()))?
+}

@@ -1,0 +1,145 @@
+//! Maps a path to its RPC, runs the RPC, and audits each request that ends without a call.
+//!
+//! A handler is compiled for each RPC of `CryptoService`. All other RPCs share two handlers, which
+//! pass messages on as protobuf bytes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use tonic::{Code, Status};
+use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations, Rpc};
+use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit, RequestContext};
+use twinkeep_proto::v1::method::{self, Method};
+use twinkeep_proto::{metadata, v1};
+
+use crate::headers::Headers;
+use crate::request::{EncodedRequest, Messages, malformed, single};
+use crate::response::{EncodedResponse, ResponseBody};
+use crate::status::status;
+use crate::stream;
+
+type Outcome = Result<(RequestId, ResponseBody), Status>;
+type Running<'a> = BoxFuture<'a, Outcome>;
+
+/// One public RPC.
+pub(crate) struct Route {
+    name: &'static str,
+    handler: Handler,
+}
+
+enum Handler {
+    Typed(for<'a> fn(&'a Call<'a>, Incoming) -> Running<'a>),
+    Unary(EncodedRpc),
+    Stream(EncodedStreamRpc),
+}
+
+/// Lists the handlers of `CryptoService`.
+macro_rules! forward {
+    (
+        {}
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream {}
+    ) => {
+        fn crypto_handlers() -> Vec<(Method, Handler)> {
+            vec![
+                (method::CRYPTO_STREAM, Handler::Typed(crypto_stream)),
+                $((method::$method, Handler::Typed(typed::<v1::$request>)),)*
+                $((method::$b_method, Handler::Typed(typed::<v1::$b_request>)),)*
+            ]
+        }
+    };
+}
+
+twinkeep_proto::crypto_service_rpcs!(forward {});
+
+/// Returns all public RPCs by path.
+pub(crate) fn routes() -> HashMap<&'static str, Route> {
+    let unary = EncodedRpc::all().map(|rpc| (rpc.method, Handler::Unary(rpc)));
+    let streams = EncodedStreamRpc::all().map(|rpc| (rpc.method, Handler::Stream(rpc)));
+    // The typed handlers come last, and so replace the encoded ones.
+    let all = unary.chain(streams).chain(crypto_handlers());
+    all.map(|(method, handler)| (method.path, Route { name: method.name, handler })).collect()
+}
+
+/// A request to the public API, without its body.
+pub(crate) struct Call<'a> {
+    pub(crate) operations: &'a Operations,
+    /// `None` if the path is unknown.
+    pub(crate) route: Option<&'a Route>,
+    pub(crate) peer: &'a Arc<Peer>,
+    pub(crate) headers: Headers<'a>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) waited: Duration,
+}
+
+impl Call<'_> {
+    pub(crate) async fn run(&self, body: Incoming) -> Outcome {
+        let outcome = match self.start(body) {
+            Ok(running) => running.await,
+            Err(status) => Err(status),
+        };
+        let Err(status) = outcome else { return outcome };
+        // The pipeline has audited every failure that has a request id.
+        if !status.metadata().contains_key(metadata::REQUEST_ID) {
+            Box::pin(self.audit_refusal(status.code())).await;
+        }
+        Err(status)
+    }
+
+    fn start(&self, body: Incoming) -> Result<Running<'_>, Status> {
+        let route = self.route.ok_or_else(|| Status::unimplemented(""))?;
+        self.headers.check_encoding()?;
+        Ok(match &route.handler {
+            Handler::Typed(start) => start(self, body),
+            Handler::Unary(rpc) => Box::pin(unary(self, rpc, body)),
+            Handler::Stream(rpc) => Box::pin(server_stream(self, rpc, body)),
+        })
+    }
+
+    async fn audit_refusal(&self, code: Code) {
+        let name = self.route.map(|route| route.name);
+        let request = RequestAudit::of_peer(FrontEnd::Grpc, Arc::clone(self.peer), name);
+        self.operations.gate().audit_request(&request, code).await;
+    }
+
+    fn context(&self) -> RequestContext {
+        RequestContext::new(Arc::clone(self.peer), FrontEnd::Grpc, self.timeout, self.waited)
+            .with_may_shed(self.headers.may_shed())
+            .with_trace(self.headers.traceparent().map(str::to_owned))
+    }
+}
+
+fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
+    Box::pin(async move {
+        let request: R = single(body).await?;
+        let (id, response) = call.operations.call(call.context(), request).await.map_err(status)?;
+        Ok((id, ResponseBody::unary(&response)))
+    })
+}
+
+fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
+    Box::pin(async move {
+        let opened = stream::open(call.operations, call.context(), Messages::new(body)).await;
+        opened.map(|(id, driver)| (id, ResponseBody::stream(driver))).map_err(status)
+    })
+}
+
+async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: Incoming) -> Outcome {
+    let EncodedRequest(request) = single(body).await?;
+    let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
+    let (id, response) = running.await.map_err(status)?;
+    Ok((id, ResponseBody::unary(&EncodedResponse(response))))
+}
+
+async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: Incoming) -> Outcome {
+    let EncodedRequest(request) = single(body).await?;
+    let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
+    let (id, responses) = opening.await.map_err(status)?;
+    Ok((id, ResponseBody::stream(responses.map_ok(EncodedResponse).map_err(status))))
+}
