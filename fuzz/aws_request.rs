@@ -5,8 +5,8 @@
 
 use twinkeep_core::arn::Account;
 use twinkeep_gateway::aws::{ACTIONS, parse_errors, sts_parse_errors};
+use twinkeep_gateway::sigv4::Claim;
 use twinkeep_pipeline::parse::aws_policy;
-use twinkeep_xks::sigv4::Claim;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let Some((action, rest)) = bytes.split_first() else { return };
@@ -32,6 +32,6 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if let Ok(request) = request.body(())
         && let Ok(claim) = Claim::for_service(&request.into_parts().0, "kms", 0)
     {
-        assert!(!claim.is_signed_with(b"secret", body));
+        assert!(!claim.signature(body).matches_secret(b"secret"));
     }
 });

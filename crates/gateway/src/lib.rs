@@ -14,6 +14,7 @@
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
 //! | `signed_body`         | reads a body before its signature can be checked                  |
+//! | [`sigv4`]             | AWS Signature Version 4                                           |
 //! | `audit`               | the audit record of a request that makes no call                  |
 //! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
@@ -37,6 +38,7 @@ mod routes;
 pub mod routing;
 mod server;
 mod signed_body;
+pub mod sigv4;
 pub mod vault;
 mod xks;
 
@@ -52,7 +54,7 @@ mod tests {
             &[
                 &["limits", "encoding"],
                 &["json", "http", "routing", "audit"],
-                &["client", "signed_body"],
+                &["client", "signed_body", "sigv4"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],
                 &["routes", "error"],

@@ -15,19 +15,19 @@ use twinkeep_api::{Operations, Rpc, XksStatus};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_crypto::gcm::{IV_LEN, TAG_LEN};
-use twinkeep_pipeline::{EncryptMode, Failure, Peer, Principal};
+use twinkeep_pipeline::{EncryptMode, Failure, Peer, Principal, SignatureError, Unauthenticated};
 use twinkeep_proto::v1::{self, ErrorReason};
 use twinkeep_xks::messages::{
     self, AES_256, AES_GCM, ENABLED, ErrorName, RequestMetadata, SHA_256, USAGES, bytes_of,
     printable,
 };
-use twinkeep_xks::sigv4::Claim;
 use zeroize::Zeroizing;
 
 use crate::audit;
 use crate::client::LocalClient;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::limits::XKS_BODY_BYTES_MAX;
+use crate::sigv4::Claim;
 
 /// The sizes that every proxy must support.
 const TEXT_BYTES_MAX: usize = 4300;
@@ -193,15 +193,17 @@ impl<'a> Target<'a> {
             .map_err(|problem| error(ErrorName::Validation, problem))?;
         self.peer.principal = match Claim::of(head, operations.directory().unix_ms()) {
             Err(why) => Principal::Rejected(why),
-            Ok(claim) => operations
+            Ok(claim) => match operations
                 .directory()
-                .authenticate(&claim.access_key_id, |secret| claim.is_signed_with(secret, body))
-                .ok_or_else(|| {
-                    error(
-                        ErrorName::DependencyTimeout,
-                        "this node is sealed or has no leader; call another node",
-                    )
-                })?,
+                .authenticate(&claim.access_key_id, &claim.signature(body))
+            {
+                Ok(signed) => Principal::AccessKey(signed),
+                Err(SignatureError::Unavailable) => {
+                    let why = "this node is sealed or has no leader; call another node";
+                    return Err(error(ErrorName::DependencyTimeout, why));
+                }
+                Err(_) => Principal::Rejected(Unauthenticated::ACCESS_KEY),
+            },
         };
         let (key_id, is_signed) =
             (self.key.to_owned(), matches!(self.peer.principal, Principal::AccessKey(_)));

@@ -27,6 +27,7 @@ mod steps;
 pub use error::failure::{Failure, name as code_name};
 pub use error::{CallError, Invalid, Unauthenticated};
 pub use limits::OverLimit;
+pub use state::signing_keys::{Scheme, Signature, SignatureError};
 pub use steps::trace::{StreamSpans, trace_streams};
 pub use steps::*;
 

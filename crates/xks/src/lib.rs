@@ -1,6 +1,6 @@
 //! The XKS Proxy API, version 1: the public protocol between a KMS and a customer's key manager.
 //!
-//! [`XksBackend`] is its client. The gateway serves it with the same [`messages`] and [`sigv4`].
+//! [`XksBackend`] is its client. The gateway serves it with the same [`messages`].
 
 mod backend;
 mod config;

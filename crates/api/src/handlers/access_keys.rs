@@ -8,10 +8,10 @@ use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_crypto::random;
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::change::{Effect, unexpected_outcome};
-use twinkeep_pipeline::error::{CallError, Unauthenticated};
+use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Freshness;
-use twinkeep_pipeline::{AdmittedCall, Handle, Principal, Signed, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, Signature, SignatureError, Signed, operation as op};
 use twinkeep_proto::v1;
 
 use super::Directory;
@@ -114,26 +114,24 @@ impl Handle<op::ListAccessKeys> for Access {
 }
 
 impl Directory<'_> {
-    /// Returns the principal of a request that claims to be signed with an AccessKey. `verify`
-    /// checks the signature against the secret.
-    ///
-    /// `None` if this node cannot tell, because it is sealed or may not have heard of the AccessKey
-    /// yet.
+    /// Verifies the signature of a request that claims to be signed with an AccessKey.
     pub fn authenticate(
         &self,
         id: &AccessKeyId,
-        verify: impl FnOnce(&[u8]) -> bool,
-    ) -> Option<Principal> {
-        let rejected = Principal::Rejected(Unauthenticated::ACCESS_KEY);
-        self.ports.vault.generation()?;
-        let Some(key) = self.caches.records.active_access_key(id).ok()? else {
-            return (self.ports.control.freshness() == Freshness::Fresh).then_some(rejected);
+        signature: &Signature<'_>,
+    ) -> Result<Signed, SignatureError> {
+        let records = &self.caches.records;
+        self.ports.vault.generation().ok_or(SignatureError::Unavailable)?;
+        let key = match records.active_access_key(id) {
+            Ok(Some(key)) => key,
+            Ok(None) if self.ports.control.freshness() == Freshness::Fresh => {
+                return Err(SignatureError::Unknown);
+            }
+            // This node may not have heard of the AccessKey yet.
+            _ => return Err(SignatureError::Unavailable),
         };
-        let secret = self.ports.vault.open_access_key(&*self.ports.control.view(), id).ok()?;
-        Some(match secret.is_some_and(|secret| verify(secret.danger_expose())) {
-            true => Principal::AccessKey(Signed { id: key.id.clone(), caller: key.caller.clone() }),
-            false => rejected,
-        })
+        self.caches.signing_keys.verify(&key, signature, records)?;
+        Ok(Signed { id: key.id.clone(), caller: key.caller.clone() })
     }
 
     /// Returns this node's time, against which signatures are checked.

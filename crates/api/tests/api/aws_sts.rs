@@ -19,11 +19,11 @@ use crate::front_ends::signed_v4;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, on_instance};
 
-const WORKS: &str = "\"Keys\"";
-const UNKNOWN: &str = "UnrecognizedClientException";
+pub(crate) const WORKS: &str = "\"Keys\"";
+pub(crate) const UNKNOWN: &str = "UnrecognizedClientException";
 
 #[track_caller]
-fn has(response: &str, words: &str) {
+pub(crate) fn has(response: &str, words: &str) {
     assert!(response.contains(words), "no {words} in {response}");
 }
 
@@ -41,10 +41,10 @@ pub(crate) async fn send(node: &Json, request: Builder, body: &str) -> String {
 }
 
 #[derive(Clone)]
-struct Keys {
-    id: String,
-    secret: String,
-    token: String,
+pub(crate) struct Keys {
+    pub(crate) id: String,
+    pub(crate) secret: String,
+    pub(crate) token: String,
 }
 
 impl Keys {
@@ -70,12 +70,12 @@ impl Keys {
         self.send(node, Request::post("/"), "us-east-1/sts", form).await
     }
 
-    async fn kms(&self, node: &Json, region: &str, action: &str, body: Value) -> String {
+    pub(crate) async fn kms(&self, node: &Json, region: &str, action: &str, body: Value) -> String {
         let request = Request::post("/").header("x-amz-target", format!("TrentService.{action}"));
         self.send(node, request, &format!("{region}/kms"), &body.to_string()).await
     }
 
-    async fn list(&self, node: &Json) -> String {
+    pub(crate) async fn list(&self, node: &Json) -> String {
         self.kms(node, "us-east-1", "ListKeys", json!({})).await
     }
 }
@@ -93,7 +93,7 @@ fn assume() -> String {
 }
 
 /// Returns a node, the AccessKey of `ci`, and its session as `web`.
-async fn start() -> (Json, Keys, Keys) {
+pub(crate) async fn start() -> (Json, Keys, Keys) {
     let node = Json::start().await;
     node.bind("web", &[on_instance(Role::KeyAdmin, MAIN), on_instance(Role::KeyAdmin, OTHER)]);
     node.ok("admin", "PutLoginRole", role(json!({}))).await;

@@ -80,7 +80,7 @@ fn outdated(node: &Json) -> Vec<Wrapped> {
     Wrapped::outdated(&*node.control.view(), epoch, &Cursor::default(), 10_000).unwrap().0
 }
 
-fn run_scheduler(node: &Json) {
+pub(crate) fn run_scheduler(node: &Json) {
     tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST, &Default::default()));
 }
 

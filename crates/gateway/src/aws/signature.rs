@@ -8,9 +8,8 @@ use http::request::Parts;
 use twinkeep_api::{Home, Operations};
 use twinkeep_core::login::SessionName;
 use twinkeep_core::name::CallerName;
-use twinkeep_pipeline::{Principal, SessionCheck};
+use twinkeep_pipeline::{Principal, SessionCheck, SignatureError};
 use twinkeep_pki::ConnectInfo;
-use twinkeep_xks::sigv4::{Claim, Rejection};
 
 use super::TARGET;
 use super::error::{Code, Error};
@@ -18,6 +17,7 @@ use super::key_name::KeyName;
 use crate::audit;
 use crate::client::{LocalClient, peer_as, rpc_named, signer_as};
 use crate::limits::KEEP_SIGNED_CONNECTION;
+use crate::sigv4::{Claim, Rejection};
 
 type Refusal = (Code, &'static str);
 
@@ -146,6 +146,12 @@ fn authenticate<'a>(
         return Err((Code::INCOMPLETE_SIGNATURE, "the signature must cover x-amz-target"));
     }
     let sender = |names, principal| Ok(Sender { principal, names, region: claim.region });
+    let refused = |error, unknown| match error {
+        SignatureError::Unknown => unknown,
+        SignatureError::Mismatch => MISMATCH,
+        SignatureError::Unavailable => UNAVAILABLE,
+    };
+    let signature = claim.signature(body);
     // A stored AccessKey ignores the session token, which may be left over from a login to AWS.
     if claim.access_key_id.is_temporary() {
         let token = head.headers.get("x-amz-security-token").and_then(|value| value.to_str().ok());
@@ -153,29 +159,17 @@ fn authenticate<'a>(
             &claim.access_key_id,
             token.ok_or(UNKNOWN_SESSION)?,
             &peer_as(Principal::Anonymous, head),
-            |secret| claim.is_signed_with(secret, body),
+            &signature,
         );
-        return match checked.ok_or(UNAVAILABLE)? {
-            SessionCheck::Valid(principal, claims) => {
-                sender(Some((claims.caller, claims.aws_session)), principal)
-            }
-            SessionCheck::Refused(principal) => sender(None, principal),
-            SessionCheck::Unknown => Err(UNKNOWN_SESSION),
-            SessionCheck::WrongSignature => Err(MISMATCH),
-        };
+        let SessionCheck { principal, token } =
+            checked.map_err(|error| refused(error, UNKNOWN_SESSION))?;
+        let names =
+            token.map(|token| (token.claims.caller.clone(), token.claims.aws_session.clone()));
+        return sender(names, principal);
     }
-    let mut exists = false;
-    let principal = operations.directory().authenticate(&claim.access_key_id, |secret| {
-        exists = true;
-        claim.is_signed_with(secret, body)
-    });
-    match principal.ok_or(UNAVAILABLE)? {
-        Principal::AccessKey(signed) => {
-            sender(Some((signed.caller().clone(), None)), Principal::AccessKey(signed))
-        }
-        _ if exists => Err(MISMATCH),
-        _ => Err(UNKNOWN),
-    }
+    let signed = operations.directory().authenticate(&claim.access_key_id, &signature);
+    let signed = signed.map_err(|error| refused(error, UNKNOWN))?;
+    sender(Some((signed.caller().clone(), None)), Principal::AccessKey(signed))
 }
 
 fn refusal(rejection: Rejection) -> Refusal {

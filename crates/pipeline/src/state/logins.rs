@@ -78,7 +78,7 @@ impl ShortLived {
         self.rows.iter().all(|row| row.holds(&**records.control()))
     }
 
-    fn heap_bytes(&self) -> usize {
+    pub(super) fn heap_bytes(&self) -> usize {
         let role = self.role.as_ref().and_then(|role| minicbor::to_vec(role).ok());
         1024 + role.map_or(0, |bytes| 2 * bytes.len())
     }

@@ -16,6 +16,7 @@ pub mod peers;
 pub(crate) mod quota;
 pub(crate) mod rate_limiter;
 pub mod records;
+pub mod signing_keys;
 mod tenant;
 pub(crate) mod usage;
 
@@ -36,6 +37,8 @@ pub struct Caches {
     pub records: Records,
     /// Decrypted key material.
     pub open_keys: OpenKeys,
+    /// The keys that verify signed requests.
+    pub signing_keys: signing_keys::SigningKeys,
     pub(crate) orders: orders::Orders,
     pub(crate) jwts: jwts::Jwts,
     pub(crate) logins: logins::Logins,
@@ -62,6 +65,7 @@ impl Caches {
         Self {
             records: Records::new(ports, budget),
             open_keys: OpenKeys::new(ports, budget.open_keys),
+            signing_keys: signing_keys::SigningKeys::new(ports),
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
             logins: logins::Logins::new(Arc::clone(&ports.vault)),
             delivery: Arc::clone(&ports.delivery),
@@ -74,5 +78,11 @@ impl Caches {
             rate_limiter: rate_limiter::RateLimiter::default(),
             peers: peers::Peers::new(ports.cluster.status().node),
         }
+    }
+
+    /// Drops all decrypted and derived keys, after the vault was sealed.
+    pub fn forget_keys(&self) {
+        self.open_keys.forget_all();
+        self.signing_keys.forget_all();
     }
 }

@@ -1,70 +1,98 @@
 //! The temporary credentials of AWS STS (ADR 99): who gets them, and how a request proves them.
 
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use twinkeep_core::access::Permission;
 use twinkeep_core::access_key::AccessKeyId;
-use twinkeep_core::login::{Claims, LoginRole, Method, SESSION_TTL_S_MAX, SessionName, Via};
+use twinkeep_core::login::{LoginRole, Method, SESSION_TTL_S_MAX, SessionName, Via};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::login::{short_lived, source, unless_stale};
-use super::{Bearer, Gate, Peer, Principal, Signed};
+use super::{Bearer, Gate, Peer, Principal, Proof, Signed};
 use crate::error::{CallError, Invalid, Unauthenticated};
 use crate::parse::field;
 use crate::ports::Freshness;
-use crate::state::logins::mac_key;
+use crate::state::Caches;
+use crate::state::logins::{ShortLived, mac_key};
 use crate::state::records::Records;
+use crate::state::signing_keys::{Session, Signature, SignatureError};
 
 /// One text for both causes, so that a caller learns nothing about another tenant's roles.
 const NOT_TRUSTED: &str = "the role does not exist or does not name you as a source caller; see `twinkeep access login-role describe sts/NAME`";
 
-/// The result of checking a request that is signed with temporary credentials.
+/// The sender of a request that is correctly signed with temporary credentials.
 #[derive(Debug)]
-pub enum SessionCheck {
-    /// The request can run with this principal.
-    Valid(Principal, Box<Claims>),
-    /// The signature is right, but every call with this principal fails, and says why.
-    Refused(Principal),
-    /// The session token is not authentic, or belongs to another AccessKey id.
-    Unknown,
-    /// The sender lacks the secret.
-    WrongSignature,
+pub struct SessionCheck {
+    /// The principal of its calls.
+    pub principal: Principal,
+    /// `None` if the session is expired, revoked or not valid here. Every call then fails, and says
+    /// why.
+    pub token: Option<Arc<ShortLived>>,
 }
 
 impl Gate {
-    /// Checks temporary credentials. `verify` checks the request's signature against the secret.
-    /// Returns `None` if this node cannot tell, because it is sealed or its state may be old.
+    /// Verifies a signature of temporary credentials.
     pub fn check_session(
         &self,
         id: &AccessKeyId,
         session_token: &str,
         peer: &Peer,
-        verify: impl FnOnce(&[u8]) -> bool,
-    ) -> Option<SessionCheck> {
-        let records = &self.caches.records;
-        self.caches.logins.vault.generation()?;
-        let key = mac_key(&*self.caches.logins.vault, records).ok()?;
-        let claims = key
+        signature: &Signature<'_>,
+    ) -> Result<SessionCheck, SignatureError> {
+        let Caches { records, signing_keys, logins, .. } = &*self.caches;
+        if let Some(cached) = signing_keys.find(id, signature.scheme, records)
+            && let Some(session) = &cached.session
+            && verify_slices_are_equal(session.token.as_bytes(), session_token.as_bytes()).is_ok()
+            && signature.matches(&cached.key)
+        {
+            return self.session_of(session.bearer.clone(), peer);
+        }
+        let origin = signing_keys.session_origin(records)?;
+        let mac_key = mac_key(&*logins.vault, records).map_err(|_| SignatureError::Unavailable)?;
+        let claims = mac_key
             .as_ref()
             .and_then(|key| key.verify_session(session_token))
             .filter(|claims| claims.access_key_id() == *id);
-        let Some((key, claims)) = key.zip(claims) else {
-            return (records.control().freshness() == Freshness::Fresh)
-                .then_some(SessionCheck::Unknown);
+        let Some((mac_key, claims)) = mac_key.zip(claims) else {
+            return Err(match records.control().freshness() {
+                Freshness::Fresh => SignatureError::Unknown,
+                _ => SignatureError::Unavailable,
+            });
         };
-        if !verify(key.session_secret(session_token).as_bytes()) {
-            return Some(SessionCheck::WrongSignature);
+        let key = signature.scheme.derive(mac_key.session_secret(session_token).as_bytes());
+        if !signature.matches(&key) {
+            return Err(SignatureError::Mismatch);
         }
-        // The request continues with a bearer token that never leaves this node, so that every rule
-        // for short-lived tokens applies to it.
-        let bearer = Bearer::new(Zeroizing::new(key.issue(&claims)), None);
-        match short_lived(&bearer.0, peer, &self.caches, self.clock.unix_ms()) {
-            Ok(_) => Some(SessionCheck::Valid(Principal::Bearer(bearer), Box::new(claims))),
+        let bearer = Zeroizing::new(mac_key.issue(&claims));
+        let checked = self.session_of(bearer.clone(), peer)?;
+        if let Some(state) = checked.token.clone() {
+            let session =
+                Session { token: Zeroizing::new(session_token.to_owned()), bearer, state };
+            signing_keys.keep_session((signature.scheme, key), session, origin, records);
+        }
+        Ok(checked)
+    }
+
+    /// The request continues with a bearer token that never leaves this node, so that every rule for
+    /// short-lived tokens applies to it.
+    fn session_of(
+        &self,
+        bearer: Zeroizing<String>,
+        peer: &Peer,
+    ) -> Result<SessionCheck, SignatureError> {
+        let bearer = Bearer::new(bearer, None);
+        let known = short_lived(&bearer.0, peer, &self.caches, self.clock.unix_ms());
+        let token = match known.map(|known| known.proof) {
+            Ok(Proof::ShortLived(token)) => Some(token),
             Err(CallError::Unauthenticated(refusal)) => {
                 bearer.0.refusal.get_or_init(|| refusal);
-                Some(SessionCheck::Refused(Principal::Bearer(bearer)))
+                None
             }
-            Err(_) => None,
-        }
+            _ => return Err(SignatureError::Unavailable),
+        };
+        Ok(SessionCheck { principal: Principal::Bearer(bearer), token })
     }
 }
 

@@ -38,7 +38,7 @@ impl Handle<op::Seal> for Cluster {
         self.cluster.seal().await?;
         // In this order: a call that opens a key meanwhile sees that the vault is sealed and takes
         // it out itself.
-        self.caches.open_keys.forget_all();
+        self.caches.forget_keys();
         self.cluster.save_seal().await?;
         Ok(v1::SealResponse { state_index: 0 })
     }

@@ -191,7 +191,7 @@ impl Operations {
 
     /// Drops all open keys. Call it after the vault was sealed by other means than the `Seal` call.
     pub fn forget_open_keys(&self) {
-        self.caches.open_keys.forget_all();
+        self.caches.forget_keys();
     }
 }
 

@@ -19,7 +19,7 @@ use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{
     Binding, ClusterRecord, ClusterVersion, CommandKey, InstanceKind, InstanceRecord, KeyRecord,
-    NodeRecord, Operator, Record as _, ReplicationRecord, Roots,
+    NodeRecord, Operator, Record as _, ReplicationRecord, Roots, SealedRecord,
 };
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Read, RowMark};
@@ -61,6 +61,8 @@ pub(crate) struct MemoryControl {
     /// The last entry whose command was not routine.
     pub(super) last_change: AtomicU64,
     rows_read: Arc<AtomicU64>,
+    /// Rows of sealed records whose stamp follows their contents.
+    pub(crate) exact_rows: Mutex<Vec<Vec<u8>>>,
     no_leader: AtomicBool,
     usable_up_to: AtomicU64,
     freshness: Mutex<Freshness>,
@@ -88,6 +90,7 @@ impl MemoryControl {
             applied: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
             rows_read: Arc::default(),
+            exact_rows: Mutex::default(),
             no_leader: AtomicBool::new(false),
             usable_up_to: AtomicU64::new(u64::MAX),
             freshness: Mutex::new(Freshness::Fresh),
@@ -312,12 +315,17 @@ impl ControlPlane for MemoryControl {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// A group of instances changes with its rows, also those that a test writes directly. Any other
-    /// row changes with every entry.
+    /// A group of instances changes with its rows, also those that a test writes directly, and so
+    /// does each of `exact_rows`. Any other row changes with every entry.
     fn changed_at(&self, row: RowMark) -> u64 {
         static GROUPS: LazyLock<HashMap<RowMark, u8>> = LazyLock::new(|| {
             (0..=u8::MAX).map(|group| (InstanceRecord::group_mark(group), group)).collect()
         });
+        let is_marked = |key: &&Vec<u8>| RowMark::of(SealedRecord::TABLE, key) == row;
+        if let Some(key) = self.exact_rows.lock().iter().find(is_marked) {
+            let rows = self.state.lock().scan(SealedRecord::TABLE, key, &[], 1);
+            return BuildHasherDefault::<DefaultHasher>::default().hash_one(rows.unwrap());
+        }
         let Some(group) = GROUPS.get(&row) else { return self.applied_index() };
         let rows = self.state.lock().scan(InstanceRecord::TABLE, &[*group], &[], usize::MAX);
         BuildHasherDefault::<DefaultHasher>::default().hash_one(rows.unwrap())

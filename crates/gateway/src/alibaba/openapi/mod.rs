@@ -24,7 +24,7 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_pipeline::{Peer, Principal};
+use twinkeep_pipeline::{Peer, Principal, SignatureError};
 use twinkeep_pki::ConnectInfo;
 
 use self::actions::table;
@@ -50,7 +50,7 @@ const NONCES_MAX: usize = 1_000_000;
 #[must_use]
 pub fn is_signed(head: &Parts, body: &[u8], secret: &[u8]) -> bool {
     Params::parse(head.uri.query().unwrap_or_default(), body).is_ok_and(|params| {
-        Claim::of(head, &params, body).is_ok_and(|claim| claim.is_signed_with(secret))
+        Claim::of(head, &params, body).is_ok_and(|claim| claim.signature.matches_secret(secret))
     })
 }
 
@@ -176,24 +176,19 @@ impl OpenApi {
             ));
         }
         let id = claim.access_key_id.parse().map_err(|_| UNKNOWN)?;
-        let mut exists = false;
-        let principal = operations.directory().authenticate(&id, |secret| {
-            exists = true;
-            claim.is_signed_with(secret)
-        });
-        match principal {
-            None => {
+        match operations.directory().authenticate(&id, &claim.signature) {
+            Err(SignatureError::Unavailable) => {
                 Err((Code::UNAVAILABLE, "this node is sealed or has no leader; call another node"))
             }
-            Some(signed @ Principal::AccessKey(_)) => {
+            Ok(signed) => {
                 self.nonces.insert(claim.access_key_id, claim.nonce, claim.unix_s, now_s)?;
-                Ok(signed)
+                Ok(Principal::AccessKey(signed))
             }
-            Some(_) if exists => Err((
+            Err(SignatureError::Mismatch) => Err((
                 Code::SIGNATURE,
                 "the signature does not match; check the AccessKey secret, and that no proxy changes the request",
             )),
-            Some(_) => Err(UNKNOWN),
+            Err(SignatureError::Unknown) => Err(UNKNOWN),
         }
     }
 }

@@ -5,7 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use ring::{digest, hmac};
+use ring::digest;
+use twinkeep_pipeline::{Scheme, Signature};
 
 use super::error::{Code, Error, Refusal};
 use super::params::{Param, Params, invalid, missing};
@@ -25,16 +26,7 @@ pub(super) struct Claim<'a> {
     pub(super) access_key_id: &'a str,
     pub(super) nonce: &'a str,
     pub(super) unix_s: u64,
-    scheme: Scheme<'a>,
-    string_to_sign: Vec<u8>,
-    signature: Vec<u8>,
-}
-
-enum Scheme<'a> {
-    Sha1,
-    Acs3,
-    /// With its scope: date, region, product and terminator, separated by `/`.
-    Acs4(&'a str),
+    pub(super) signature: Signature<'a>,
 }
 
 fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
@@ -145,11 +137,13 @@ impl<'a> Claim<'a> {
             access_key_id: get("AccessKeyId")?,
             nonce: get("SignatureNonce")?,
             unix_s: time(params.get("Timestamp"))?,
-            scheme: Scheme::Sha1,
-            string_to_sign,
-            signature: STANDARD
-                .decode(get("Signature")?)
-                .map_err(|_| (Code::SIGNATURE, "Signature must be base64"))?,
+            signature: Signature {
+                scheme: Scheme::Sha1,
+                string_to_sign,
+                mac: STANDARD
+                    .decode(get("Signature")?)
+                    .map_err(|_| (Code::SIGNATURE, "Signature must be base64"))?,
+            },
         })
     }
 
@@ -179,27 +173,12 @@ impl<'a> Claim<'a> {
             access_key_id,
             nonce: header(head, "x-acs-signature-nonce").ok_or(MALFORMED)?,
             unix_s: time(date)?,
-            scheme,
-            string_to_sign: format!("{algorithm}\n{hash}").into_bytes(),
-            signature: hex::decode(field("Signature=")?).map_err(|_| MALFORMED)?,
+            signature: Signature {
+                scheme,
+                string_to_sign: format!("{algorithm}\n{hash}").into_bytes(),
+                mac: hex::decode(field("Signature=")?).map_err(|_| MALFORMED)?,
+            },
         })
-    }
-
-    /// Compares in constant time.
-    pub(super) fn is_signed_with(&self, secret: &[u8]) -> bool {
-        let sha256 = |key: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, key);
-        let key = match self.scheme {
-            Scheme::Sha1 => {
-                hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &[secret, b"&"].concat())
-            }
-            Scheme::Acs3 => sha256(secret),
-            Scheme::Acs4(scope) => {
-                scope.split('/').fold(sha256(&[b"aliyun_v4", secret].concat()), |key, part| {
-                    sha256(hmac::sign(&key, part.as_bytes()).as_ref())
-                })
-            }
-        };
-        hmac::verify(&key, &self.string_to_sign, &self.signature).is_ok()
     }
 }
 
