@@ -1,10 +1,9 @@
-//! Gives every request with a known credential an audit record. The layer wraps all routes, and
+//! Gives every request with a known credential an audit record. [`serve`] wraps all routes, and
 //! records each request that made no call, whichever front end responded to it.
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::extract::Request;
 use axum::response::Response;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, StatusCode};
@@ -25,15 +24,16 @@ pub(crate) fn note(head: &Parts, note: impl FnOnce(&mut RequestNotes)) {
     }
 }
 
-pub(crate) async fn layer(
-    State(operations): State<Arc<Operations>>,
+/// Runs a front end, and records its request unless that made a call.
+pub(crate) async fn serve<F: Future<Output = Response>>(
+    operations: &Operations,
     mut request: Request,
-    next: Next,
+    front_end: impl FnOnce(Request) -> F,
 ) -> Response {
     let audit = Arc::new(RequestAudit::new(FrontEnd::Https, credentials(&request)));
     request.extensions_mut().insert(Arc::clone(&audit));
-    let _on_disconnect = OnDisconnect(&operations, &audit);
-    let response = next.run(request).await;
+    let _on_disconnect = OnDisconnect(operations, &audit);
+    let response = front_end(request).await;
     if !audit.is_settled() {
         let code = audit.note(|notes| outcome(response.status(), notes));
         Box::pin(operations.gate().audit_request(&audit, code)).await;

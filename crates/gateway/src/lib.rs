@@ -7,7 +7,8 @@
 //! | module                | contents                                                          |
 //! |-----------------------|-------------------------------------------------------------------|
 //! | `server`, `drain`     | HTTP/1.1 and HTTP/2 on TLS connections                            |
-//! | `routes`, `error`     | the router, and the JSON API                                      |
+//! | `routes`              | the router                                                        |
+//! | `json_api`, `error`   | the JSON API                                                      |
 //! | [`alibaba`], `xks`    | other products' APIs                                              |
 //! | [`aws`]               | the AWS KMS API                                                   |
 //! | [`vault`]             | Vault's transit and KV APIs                                       |
@@ -32,6 +33,7 @@ mod encoding;
 mod error;
 mod http;
 pub mod json;
+mod json_api;
 pub mod limits;
 pub mod openapi;
 mod routes;
@@ -42,7 +44,7 @@ pub mod sigv4;
 pub mod vault;
 mod xks;
 
-pub use self::routes::{Readiness, router};
+pub use self::routes::{Readiness, Router, router};
 pub use self::server::serve;
 
 #[cfg(test)]
@@ -57,7 +59,8 @@ mod tests {
                 &["client", "signed_body", "sigv4"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],
-                &["routes", "error"],
+                &["json_api", "error"],
+                &["routes"],
                 &["server", "drain"],
             ],
         );

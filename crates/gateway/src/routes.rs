@@ -1,37 +1,34 @@
-//! The routes, and the translation of one JSON call.
+//! Passes each request to its front end.
 
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
 
-use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{any, get, post};
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use futures::future::BoxFuture;
+use http::header::{ALLOW, AUTHORIZATION, CONTENT_LENGTH};
+use http::{Method, StatusCode};
 use twinkeep_api::{EncodedRpc, Operations};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_pipeline::Peer;
-use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 
 use crate::alibaba::Alibaba;
 use crate::alibaba::openapi::body_error;
 use crate::aws::{self, Aws};
-use crate::client::LocalClient;
-use crate::encoding::wiped;
 use crate::error::Error;
-use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
-use crate::json::{self, PATH_PREFIX, Schema, TIMEOUT_HEADER};
-use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
+use crate::http::{BodyError, json_response};
+use crate::json::PATH_PREFIX;
+use crate::json_api::Route;
 use crate::signed_body::BodyReader;
+use crate::vault::VaultApi;
 use crate::{audit, openapi, routing, vault, xks};
-
-const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
 
 /// Built at the first request, so that it does not delay a node's start.
 static OPENAPI: LazyLock<String> = LazyLock::new(|| openapi::document().to_string());
@@ -56,72 +53,125 @@ impl Readiness {
 /// Returns all routes. Each request must carry its sender in an `Arc<Peer>` extension, or it is
 /// anonymous.
 pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
-    let node = Arc::clone(operations);
-    let (vault_api, is_ready) =
-        (Arc::new(vault::VaultApi::new(operations)), Arc::clone(&readiness.0));
-    let ready = move || async move {
-        let stale = [(routing::STALE, if node.is_fresh() { "0" } else { "1" })];
-        match (readiness.0.load(Ordering::Relaxed), node.records_https()) {
-            (true, true) => (StatusCode::OK, stale, "ready\n"),
-            _ => (StatusCode::SERVICE_UNAVAILABLE, stale, "not ready\n"),
+    Router(Arc::new(FrontEnds {
+        operations: Arc::clone(operations),
+        readiness,
+        json: EncodedRpc::all().map(|rpc| (rpc.method.name, Route::new(rpc))).collect(),
+        aws: Aws::new(operations),
+        alibaba: Alibaba::new(operations),
+        vault: VaultApi::new(operations),
+        bodies: BodyReader::new(),
+    }))
+}
+
+/// The service of the HTTPS listener. Clones share their state.
+#[derive(Clone)]
+pub struct Router(Arc<FrontEnds>);
+
+impl Router {
+    pub(crate) async fn respond(self, request: Request) -> Response {
+        let is_head = request.method() == Method::HEAD;
+        let mut response = match self.0.status_page(&request) {
+            Some(page) if is_head || request.method() == Method::GET => page,
+            Some(_) => wrong_method("GET,HEAD"),
+            None => {
+                audit::serve(&self.0.operations, request, |request| self.0.start(request)).await
+            }
+        };
+        if is_head && let Some(length) = std::mem::take(response.body_mut()).size_hint().exact() {
+            response.headers_mut().insert(CONTENT_LENGTH, length.into());
         }
-    };
-    let mut router = Router::new();
-    let (aws, alibaba) = (Aws::new(operations), Alibaba::new(operations));
-    let bodies = Arc::new(BodyReader::new());
-    let root = move |request: Request| async move {
-        match is_for_aws(request, &bodies).await {
-            Ok((true, request)) => aws.serve(request).await,
-            Ok((false, request)) => alibaba.serve(request).await,
+        response
+    }
+}
+
+impl<B> tower::Service<http::Request<B>> for Router
+where
+    B: HttpBody<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<B>) -> Self::Future {
+        Box::pin(self.clone().respond(request.map(Body::new)).map(Ok))
+    }
+}
+
+struct FrontEnds {
+    operations: Arc<Operations>,
+    readiness: Readiness,
+    /// By the RPC's name.
+    json: HashMap<&'static str, Route>,
+    aws: Arc<Aws>,
+    alibaba: Alibaba,
+    vault: VaultApi,
+    bodies: BodyReader,
+}
+
+impl FrontEnds {
+    /// These paths ignore credentials, and are not audited.
+    fn status_page(&self, request: &Request) -> Option<Response> {
+        Some(match request.uri().path() {
+            "/healthz" => "ok\n".into_response(),
+            "/readyz" => {
+                let stale = [(routing::STALE, if self.operations.is_fresh() { "0" } else { "1" })];
+                match self.readiness.get() && self.operations.records_https() {
+                    true => (StatusCode::OK, stale, "ready\n").into_response(),
+                    false => {
+                        (StatusCode::SERVICE_UNAVAILABLE, stale, "not ready\n").into_response()
+                    }
+                }
+            }
+            "/openapi.json" => json_response(StatusCode::OK, OPENAPI.as_str()),
+            _ => return None,
+        })
+    }
+
+    /// Each front end has its own box, so that a request does not pay for the largest future.
+    fn start(&self, request: Request) -> BoxFuture<'_, Response> {
+        let (node, path) = (&self.operations, request.uri().path());
+        if path == "/" {
+            Box::pin(routing::serve(node, request, |request| self.serve_root(request)))
+        } else if let Some(route) =
+            path.strip_prefix(PATH_PREFIX).and_then(|rpc| self.json.get(rpc))
+        {
+            if request.method() != Method::POST {
+                return Box::pin(async { wrong_method("POST") });
+            }
+            let call = move |request| route.call(node, request).map(Result::into_response);
+            Box::pin(routing::serve(node, request, call))
+        } else if vault::is_call(&request) {
+            let call = move |request| self.vault.serve(request, self.readiness.get());
+            Box::pin(routing::serve(node, request, call))
+        } else if path.contains(ProxyPath::SUFFIX) {
+            Box::pin(xks::serve(node, request))
+        } else {
+            let message = "no such path; calls are POST /v1/NAME, and /openapi.json lists them";
+            Box::pin(async move { unimplemented(StatusCode::NOT_FOUND, message).into_response() })
+        }
+    }
+
+    async fn serve_root(&self, request: Request) -> Response {
+        match is_for_aws(request, &self.bodies).await {
+            Ok((true, request)) => self.aws.serve(request).await,
+            Ok((false, request)) => Box::pin(self.alibaba.serve(request)).await,
             Err(error) => body_error(error),
         }
-    };
-    let node = Arc::clone(operations);
-    let root = move |request: Request| async move { routing::serve(&node, request, root).await };
-    router = router.route("/", any(root));
-    for rpc in EncodedRpc::all() {
-        let route =
-            Arc::new(Route { operations: Arc::clone(operations), rpc, schemas: OnceLock::new() });
-        let handler = move |request: Request| async move {
-            let call = |request| route.call(request).map(Result::into_response);
-            routing::serve(&route.operations, request, call).await
-        };
-        router = router.route(&format!("{PATH_PREFIX}{}", rpc.method.name), post(handler));
     }
-    let refuse = |status, message: &'static str| {
-        move || async move { Error::Request(status, ErrorReason::Unimplemented, message.to_owned()) }
-    };
-    let (node, not_found) = (
-        Arc::clone(operations),
-        refuse(
-            StatusCode::NOT_FOUND,
-            "no such path; calls are POST /v1/NAME, and /openapi.json lists them",
-        ),
-    );
-    let fallback = move |request: Request| async move {
-        if vault::is_call(&request) {
-            let call = |request| vault_api.serve(request, is_ready.load(Ordering::Relaxed));
-            return routing::serve(&node, request, call).await;
-        }
-        match request.uri().path().contains(ProxyPath::SUFFIX) {
-            true => Box::pin(xks::serve(&node, request)).await,
-            false => not_found().await.into_response(),
-        }
-    };
-    let wrong_method =
-        refuse(StatusCode::METHOD_NOT_ALLOWED, "calls use POST, and the other paths GET");
-    router = router
-        .fallback(fallback)
-        .method_not_allowed_fallback(wrong_method)
-        .layer(axum::middleware::from_fn_with_state(Arc::clone(operations), audit::layer));
-    // These paths ignore credentials, and are not audited.
-    router = router
-        .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(ready))
-        .route("/openapi.json", get(async || json_response(StatusCode::OK, OPENAPI.as_str())))
-        .method_not_allowed_fallback(wrong_method);
-    // Without this, axum builds a service from the handler for every request.
-    router.with_state(())
+}
+
+fn unimplemented(status: StatusCode, message: &str) -> Error {
+    Error::Request(status, ErrorReason::Unimplemented, message.to_owned())
+}
+
+fn wrong_method(allowed: &'static str) -> Response {
+    let message = "calls use POST, and the other paths GET";
+    ([(ALLOW, allowed)], unimplemented(StatusCode::METHOD_NOT_ALLOWED, message)).into_response()
 }
 
 /// Tells whether a request to `/` is for AWS's APIs or Alibaba's. AssumeRoleWithWebIdentity has no
@@ -138,128 +188,4 @@ async fn is_for_aws(request: Request, bodies: &BodyReader) -> Result<(bool, Requ
     let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
     let body = bodies.read(body, source).await?;
     Ok((aws::is_sts_form(&head, &body), Request::from_parts(head, Body::from(body))))
-}
-
-struct Route {
-    operations: Arc<Operations>,
-    rpc: EncodedRpc,
-    /// Of the request and the response, from the first call on.
-    schemas: OnceLock<[Schema; 2]>,
-}
-
-impl Route {
-    async fn call(&self, request: Request) -> Result<Response, Error> {
-        if !self.operations.records_https() {
-            return Err(Error::Request(
-                StatusCode::BAD_REQUEST,
-                ErrorReason::ClusterVersionTooLow,
-                VERSION_TOO_LOW.to_owned(),
-            ));
-        }
-        let [input, output] = self.schemas.get_or_init(|| {
-            let descriptor = json::descriptor(self.rpc.method);
-            [descriptor.input(), descriptor.output()].map(Schema::of)
-        });
-        let (mut head, body) = request.into_parts();
-        check_repeated_headers(&head.headers, &["authorization", "content-type", TIMEOUT_HEADER])
-            .map_err(invalid)?;
-        let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
-        let peer = match head.headers.get(AUTHORIZATION) {
-            Some(header) => Arc::new(
-                Peer::clone(&peer)
-                    .with_authorization(Some(header.as_bytes()), head.extensions.get()),
-            ),
-            None => peer,
-        };
-        audit::note(&head, |notes| {
-            (notes.peer, notes.operation) = (Some(Arc::clone(&peer)), Some(self.rpc.method.name));
-        });
-        let message = if self.rpc.method == twinkeep_proto::v1::method::LOGIN {
-            let body = read_body(body, crate::limits::VAULT_AUTH_BODY_BYTES_MAX).await;
-            let body = body.map_err(|_| {
-                invalid("the body of a login is incomplete or over the limit of 32 KiB".to_owned())
-            })?;
-            check_content_type(&head.headers)?;
-            json::to_protobuf(input, &body).map_err(invalid)?
-        } else if self.operations.accepts(&peer).await {
-            let body = read(body).await?;
-            check_content_type(&head.headers)?;
-            json::to_protobuf(input, &body).map_err(invalid)?
-        } else if self.operations.gate().knows(&peer) {
-            // The call will be refused, and its record names the key.
-            let body = read_body(body, REVOKED_BODY_BYTES_MAX).await.unwrap_or_default();
-            json::to_protobuf(input, &body).unwrap_or_default()
-        } else {
-            // The call will be refused and audited. A stranger's body gets no memory.
-            Vec::new()
-        };
-        let trace = head.headers.get("traceparent").and_then(|value| value.to_str().ok());
-        let client = LocalClient::new(&self.operations, peer)
-            .with_report(&head.extensions)
-            .with_timeout(call_timeout(&head.headers)?)
-            .with_trace(trace);
-        let (id, response) = client
-            .call_encoded(&self.rpc, wiped(message))
-            .await
-            .map_err(|_| invalid("the request cannot be decoded".to_owned()))?
-            .map_err(Error::Call)?;
-        let body = json::from_protobuf(output, &response).ok_or_else(|| {
-            tracing::error!(request = %id, "a response cannot be written as JSON");
-            Error::Request(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                ErrorReason::Internal,
-                format!("the service failed; request id {id}"),
-            )
-        })?;
-        let mut response = json_response(StatusCode::OK, wiped(body));
-        response.headers_mut().insert(
-            metadata::REQUEST_ID,
-            HeaderValue::try_from(id.to_string()).expect("an id is ASCII"),
-        );
-        Ok(response)
-    }
-}
-
-fn invalid(message: String) -> Error {
-    Error::Request(StatusCode::BAD_REQUEST, ErrorReason::InvalidField, message)
-}
-
-/// A browser sends this type to another origin only after a CORS preflight, which fails here. A web
-/// page therefore cannot make calls with a client certificate that the browser holds.
-fn check_content_type(headers: &HeaderMap) -> Result<(), Error> {
-    let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    if given.is_some_and(|given| given.trim().eq_ignore_ascii_case("application/json")) {
-        return Ok(());
-    }
-    let message = "send the header `Content-Type: application/json`; curl's --json does".to_owned();
-    Err(Error::Request(StatusCode::UNSUPPORTED_MEDIA_TYPE, ErrorReason::InvalidField, message))
-}
-
-fn call_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
-    let Some(value) = headers.get(TIMEOUT_HEADER) else { return Ok(None) };
-    let ms = value.to_str().ok().and_then(|text| text.parse().ok()).filter(|ms| *ms > 0);
-    let ms = ms.ok_or_else(|| {
-        invalid(format!("{TIMEOUT_HEADER} must be a positive number of milliseconds"))
-    })?;
-    Ok(Some(Duration::from_millis(ms)))
-}
-
-async fn read(body: Body) -> Result<Bytes, Error> {
-    match read_body(body, BODY_BYTES_MAX).await {
-        Ok(whole) => Ok(whole),
-        Err(BodyError::TooLarge) => {
-            let message =
-                format!("the body is over the limit of {BODY_BYTES_MAX} bytes; split the request");
-            Err(Error::Request(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                ErrorReason::RequestTooLarge,
-                message,
-            ))
-        }
-        Err(BodyError::Incomplete) => Err(invalid("the body is incomplete".to_owned())),
-        Err(BodyError::TimedOut) => {
-            let message = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
-            Err(Error::Request(StatusCode::REQUEST_TIMEOUT, ErrorReason::DeadlineExceeded, message))
-        }
-    }
 }

@@ -1,10 +1,10 @@
 //! Serves HTTP/1.1 and HTTP/2 on TLS connections.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use futures::StreamExt as _;
 use http::header::{CONNECTION, HeaderValue};
@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
-use tower::ServiceExt as _;
 use twinkeep_pipeline::Peer;
 use twinkeep_pki::Incoming;
 use twinkeep_pki::server::TlsConnection;
 
 use crate::drain::SharedBody;
 use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX};
+use crate::routes::Router;
 
 const PING_EVERY: Duration = Duration::from_secs(10);
 
@@ -51,14 +51,14 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
             && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
         let request = request.map(|body| SharedBody::new(Body::new(body)));
         let body = request.body().clone();
-        let responding = router.clone().oneshot(request);
+        let router = router.clone();
         async move {
-            let mut response = responding.await;
-            if is_last && let Ok(response) = &mut response {
+            let mut response = router.respond(request.map(Body::new)).await;
+            if is_last {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             body.drain().await;
-            response
+            Ok::<_, Infallible>(response)
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());

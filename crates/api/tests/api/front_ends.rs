@@ -154,6 +154,19 @@ fn as_admin(rpc: &str) -> Builder {
 }
 
 #[tokio::test]
+async fn wrong_method_is_told_the_right_one_and_head_gets_no_body() {
+    let site = Site::start("key-user").await;
+    for (request, allowed) in
+        [(Request::get("/v1/Encrypt"), "POST"), (Request::post("/readyz"), "GET,HEAD")]
+    {
+        let response = site.respond(request, "").await;
+        assert!(response.status() == 405 && response.headers()["allow"] == allowed, "{response:?}");
+    }
+    let response = site.respond(Request::head("/healthz"), "").await;
+    assert!(response.body().is_empty() && response.headers()["content-length"] == "3");
+}
+
+#[tokio::test]
 async fn json_field_that_is_given_twice_is_refused() {
     let site = Site::start("key-user").await;
     let target = r#""target":{"caller":"shop","instanceId":"main"}"#;

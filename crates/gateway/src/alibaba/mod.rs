@@ -13,7 +13,6 @@ use axum::response::Response;
 use twinkeep_api::Operations;
 
 /// Both APIs of one node.
-#[derive(Clone)]
 pub(crate) struct Alibaba {
     operations: Arc<Operations>,
     openapi: Arc<openapi::OpenApi>,
@@ -24,10 +23,10 @@ impl Alibaba {
         Self { operations: Arc::clone(operations), openapi: Arc::new(openapi::OpenApi::new()) }
     }
 
-    pub(crate) async fn serve(self, request: Request) -> Response {
+    pub(crate) async fn serve(&self, request: Request) -> Response {
         match instance::is_call(request.headers()) {
-            true => instance::serve(&self.operations, request).await,
-            false => self.openapi.serve(&self.operations, request).await,
+            true => Box::pin(instance::serve(&self.operations, request)).await,
+            false => Arc::clone(&self.openapi).serve(&self.operations, request).await,
         }
     }
 }

@@ -1,15 +1,14 @@
 //! AWS's error types, and the one for each `ErrorReason`.
 
 use axum::response::Response;
-use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::{Value, json};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
-use zeroize::Zeroizing;
 
+use crate::encoding::wiped;
 use crate::http::json_response;
 
 pub(super) const JSON: &str = "application/x-amz-json-1.1";
@@ -151,11 +150,14 @@ pub(super) fn response(
     body: Vec<u8>,
 ) -> Response {
     let status = StatusCode::from_u16(status).expect("each code has a valid status");
-    let mut response = json_response(status, Bytes::from_owner(Zeroizing::new(body)));
+    let mut response = json_response(status, wiped(body));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if let Some(id) = request {
-        headers.insert("x-amzn-requestid", id.to_string().try_into().expect("an id is ASCII"));
+        headers.insert(
+            const { HeaderName::from_static("x-amzn-requestid") },
+            id.to_string().try_into().expect("an id is ASCII"),
+        );
     }
     response
 }

@@ -93,18 +93,18 @@ impl Aws {
         Arc::new(Self { operations, bodies, is_enabled: AtomicBool::new(false) })
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, request: Request) -> Response {
+    pub(crate) async fn serve(self: &Arc<Self>, request: Request) -> Response {
         if request.headers().contains_key(TARGET) {
             return self.serve_kms(request).await.unwrap_or_else(Error::into_response);
         }
         let outcome = match self.read(request).await {
-            Ok((head, body)) => sts::call(&self.operations, &head, &body).await,
+            Ok((head, body)) => Box::pin(sts::call(&self.operations, &head, &body)).await,
             Err(error) => Err(error),
         };
         outcome.unwrap_or_else(|error| sts::error_response(&error))
     }
 
-    async fn serve_kms(self: Arc<Self>, request: Request) -> Result<Response, Error> {
+    async fn serve_kms(self: &Arc<Self>, request: Request) -> Result<Response, Error> {
         if request.method() != Method::POST {
             return Err(Code::UNKNOWN_ACTION.with("use POST"));
         }
@@ -131,20 +131,28 @@ impl Aws {
             }
         };
         let (head, body) = self.read(request).await?;
-        let running = async move {
-            let asked = (action.name, action.rpcs[0]);
-            let signed = signature::verify(&self.operations, &head, &body, "kms", asked).await?;
-            let outcome = async { Session::new(signed, action, &head, &body)?.run().await }.await;
-            if outcome.as_ref().is_err_and(|error| error.request.is_none()) {
-                signature::note_key(&self.operations, &head, &body);
-            }
-            outcome
-        };
         if action.kind != Kind::Write {
-            return running.await;
+            return self.run(action, &head, &body).await;
         }
         // In its own task, so that a disconnect cannot stop an action between two RPCs.
-        tokio::spawn(running).await.map_err(|_| Code::INTERNAL.with("the service failed"))?
+        let aws = Arc::clone(self);
+        let task = tokio::spawn(async move { aws.run(action, &head, &body).await });
+        task.await.map_err(|_| Code::INTERNAL.with("the service failed"))?
+    }
+
+    async fn run(
+        &self,
+        action: &'static Action,
+        head: &Parts,
+        body: &[u8],
+    ) -> Result<Response, Error> {
+        let asked = (action.name, action.rpcs[0]);
+        let signed = signature::verify(&self.operations, head, body, "kms", asked).await?;
+        let outcome = async { Session::new(signed, action, head, body)?.run().await }.await;
+        if outcome.as_ref().is_err_and(|error| error.request.is_none()) {
+            signature::note_key(&self.operations, head, body);
+        }
+        outcome
     }
 
     async fn read(&self, request: Request) -> Result<(Parts, Bytes), Error> {

@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 use twinkeep_core::tag::{InvalidTag, KEY_TAGS_MAX, Tags};
 use twinkeep_proto::v1;
 use twinkeep_xks::messages::printable;
-use zeroize::{Zeroize as _, Zeroizing};
+use zeroize::Zeroize as _;
 
 use super::error::{Code, Error};
-use crate::encoding::BASE64;
+use crate::encoding::{BASE64, wiped};
 use crate::json::check_shape;
 
 pub(super) const NO_GRANTS: &str =
@@ -84,6 +84,11 @@ impl Params {
         Ok(params)
     }
 
+    /// An action has so few parameters that a scan is faster than hashing the name.
+    fn get(&self, name: &str) -> Option<&Value> {
+        self.0.iter().find(|(given, _)| *given == name).map(|(_, value)| value)
+    }
+
     fn typed<'a, T>(
         &'a self,
         name: &str,
@@ -91,11 +96,11 @@ impl Params {
         read: impl FnOnce(&'a Value) -> Option<T>,
     ) -> Result<Option<T>, Error> {
         let wrong = || Code::SERIALIZATION.with(format!("{name} must be {expected}"));
-        self.0.get(name).map(|value| read(value).ok_or_else(wrong)).transpose()
+        self.get(name).map(|value| read(value).ok_or_else(wrong)).transpose()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.get(name).is_some()
     }
 
     pub(super) fn text(&self, name: &str) -> Result<Option<&str>, Error> {
@@ -136,11 +141,11 @@ impl Params {
 
     pub(super) fn blob(&self, name: &str, bytes_max: usize) -> Result<Bytes, Error> {
         let bytes = self.typed(name, "base64", |value| BASE64.decode(value.as_str()?).ok())?;
-        let bytes = Zeroizing::new(bytes.ok_or_else(|| missing(name))?);
+        let bytes = wiped(bytes.ok_or_else(|| missing(name))?);
         if !(1..=bytes_max).contains(&bytes.len()) {
             return Err(invalid(name, format!("1 to {bytes_max} bytes long")));
         }
-        Ok(Bytes::from_owner(bytes))
+        Ok(bytes)
     }
 
     pub(super) fn choice<T: Copy>(
@@ -230,7 +235,7 @@ pub(super) fn wipe(members: &mut Map<String, Value>) {
             Value::String(text),
         ) = (name.as_str(), value)
         {
-            text.zeroize();
+            text.as_mut_str().zeroize();
         }
     }
 }

@@ -16,6 +16,7 @@ use super::key_name::{KeyName, Target};
 use super::params::{Params, invalid, wipe};
 use super::signature::Signer;
 use crate::client::{ActionCalls, CatchUp, Kind, Retries, decode, rpc_of};
+use crate::json::from_object;
 
 /// SDKs send the same random value with every attempt of a call.
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
@@ -91,7 +92,7 @@ impl<'a> Session<'a> {
             ..self.name_missing(error)
         })?;
         remove_nulls(&mut reply);
-        let body = (!is_dry_run).then(|| serde_json::to_vec(&reply).expect("a value serializes"));
+        let body = (!is_dry_run).then(|| from_object(&reply));
         reply.as_object_mut().into_iter().for_each(wipe);
         body.map(|body| response(200, JSON, request, body)).ok_or_else(|| Error {
             request,
@@ -221,6 +222,11 @@ region.as_deref().unwrap_or("the region in the key's ARN")
         let region =
             instance_id.parse().ok().and_then(|id| self.operations().directory().aws_region(id));
         region.ok_or_else(|| Code::INTERNAL.with("the instance cannot be read"))
+    }
+
+    pub(super) async fn fast<R: Rpc + Clone>(&self, request: R) -> Result<R::Response, Error> {
+        let outcome = self.calls.fast(&self.signer.client, request).await;
+        outcome.map_err(|failure| Error::of(failure, R::METHOD.name))
     }
 
     pub(super) async fn rpc<R: Rpc<Response: Default>>(

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use twinkeep_api::EncodedRpc;
+use twinkeep_api::{EncodedRpc, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::Failure;
 
@@ -16,6 +16,13 @@ use super::{LocalClient, Retries};
 macro_rules! rpc {
     ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
         $session.rpc(v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
+    };
+}
+
+/// As `rpc!`, for an RPC of `CryptoService`, whose messages are not encoded.
+macro_rules! fast {
+    ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        $session.fast(v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
     };
 }
 
@@ -70,13 +77,26 @@ impl ActionCalls {
         if retries.is_write && retries.continues_action && self.catch_up == CatchUp::BetweenCalls {
             client.operations().catch_up().await;
         }
-        let outcome = client.call_with_retries(rpc, request, retries).await;
-        let (id, response) = outcome.expect("this process encoded the request")?;
+        let (id, response) = client.call_encoded_with_retries(rpc, request, retries).await?;
         if retries.is_write && self.catch_up == CatchUp::AfterCalls {
             client.operations().catch_up().await;
         }
         self.offer_request(rpc, id);
         Ok(Bytes::from_owner(response))
+    }
+
+    /// Calls the only RPC of an action that uses a key, with retries and without encoding its
+    /// messages.
+    pub(crate) async fn fast<R: Rpc + Clone>(
+        &self,
+        client: &LocalClient<'_>,
+        request: R,
+    ) -> Result<R::Response, Failure> {
+        debug_assert!(self.rpcs == [R::METHOD.name] && !R::METHOD.is_write);
+        let attempt = || client.clone().call(request.clone());
+        let outcome = client.retry(R::METHOD, true, false, attempt).await;
+        self.set_request(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
+        Ok(outcome?.1)
     }
 
     /// Returns the id of the action's main RPC, or else of its first.

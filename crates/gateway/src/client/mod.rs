@@ -8,7 +8,8 @@
 //!
 //! | method                                | use                                                    |
 //! |---------------------------------------|--------------------------------------------------------|
-//! | [`LocalClient::call`]                 | a few hot RPCs; compiles the pipeline for each of them |
+//! | [`LocalClient::call`]                 | crypto RPCs; compiles the pipeline for each of them    |
+//! | [`ActionCalls::fast`]                 | the same with retries, for another product's action    |
 //! | [`LocalClient::call_encoded`]         | any unary RPC, as protobuf bytes                       |
 //! | [`ActionCalls::call`]                 | the same with retries, for another product's action    |
 //! | [`LocalClient::retry_after_catch_up`] | read-your-writes without `min_state_index`             |

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use prost::DecodeError;
 use twinkeep_api::EncodedRpc;
 use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
-use zeroize::Zeroizing;
+use twinkeep_proto::v1::method::Method;
 
 use super::{Encoded, LocalClient, Outcome};
+use crate::encoding::wiped;
 use crate::json::descriptor;
 use crate::routing::is_outcome_unknown;
 
@@ -44,17 +43,33 @@ fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -
 }
 
 impl LocalClient<'_> {
-    /// As [`Self::call_encoded`], with retries. Returns the outcome of the last attempt, unless that
-    /// would hide that an earlier attempt may have been applied.
-    pub(super) async fn call_with_retries(
+    /// As [`Self::call_encoded`], with retries.
+    pub(super) async fn call_encoded_with_retries(
         &self,
         rpc: &EncodedRpc,
         mut request: Vec<u8>,
         Retries { is_write, continues_action, token }: Retries,
-    ) -> Result<Outcome<Encoded>, DecodeError> {
-        use ErrorReason as R;
+    ) -> Outcome<Encoded> {
         let is_repeatable = !is_write || add_token(rpc, &mut request, token);
-        let (request, started) = (Bytes::from_owner(Zeroizing::new(request)), Instant::now());
+        let request = wiped(request);
+        let attempt = || async {
+            let outcome = self.clone().call_encoded(rpc, request.clone()).await;
+            outcome.expect("this process encoded the request")
+        };
+        self.retry(rpc.method, is_repeatable, continues_action, attempt).await
+    }
+
+    /// Returns the outcome of the last attempt, unless that would hide that an earlier attempt may
+    /// have been applied.
+    pub(super) async fn retry<T, F: Future<Output = Outcome<T>>>(
+        &self,
+        method: Method,
+        is_repeatable: bool,
+        continues_action: bool,
+        attempt: impl Fn() -> F,
+    ) -> Outcome<T> {
+        use ErrorReason as R;
+        let started = Instant::now();
         let may_retry = |failure: &Failure| {
             let is_transient = matches!(
                 failure.reason,
@@ -67,16 +82,14 @@ impl LocalClient<'_> {
         };
         let mut unknown = None;
         loop {
-            match self.clone().call_encoded(rpc, request.clone()).await? {
-                Err(failure) if may_retry(&failure) => {
-                    if rpc.method.is_write && is_outcome_unknown(&failure) {
-                        unknown = Some(failure);
-                    }
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Err(failure) => return Ok(Err(unknown.unwrap_or(failure))),
-                outcome => return Ok(outcome),
+            let failure = match attempt().await {
+                Err(failure) if may_retry(&failure) => failure,
+                outcome => return outcome.map_err(|failure| unknown.unwrap_or(failure)),
+            };
+            if method.is_write && is_outcome_unknown(&failure) {
+                unknown = Some(failure);
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn to_protobuf(schema: &Schema, body: &[u8]) -> Option<Vec<u8>> {
     Some(out.bytes)
 }
 
-fn unusual<E: Error>() -> E {
+pub(super) fn unusual<E: Error>() -> E {
     E::custom("left to the general parser")
 }
 
@@ -82,11 +82,7 @@ impl<'de> Visitor<'de> for Object<'_> {
         out.count::<A::Error>()?;
         let mut excluded = 0_u128;
         while let Some(name) = object.next_key::<&str>()? {
-            let mut fields = schema.fields.iter();
-            let field = fields.find(|field| field.json_name == name || field.name == name);
-            let field = field.filter(|field| field.excludes & excluded == 0);
-            let field = field.ok_or_else(unusual::<A::Error>)?;
-            excluded |= field.excludes;
+            let field = schema.take_field(name, &mut excluded).ok_or_else(unusual::<A::Error>)?;
             object.next_value_seed(Value { field, is_list: field.is_list, out })?;
         }
         Ok(())

@@ -1,10 +1,12 @@
 //! Converts between proto3 JSON and protobuf bytes.
 //!
-//! `direct` reads the usual requests and `write` all responses. prost-reflect's general parser reads
-//! the other requests, and tests compare both modules with that library.
+//! `direct` reads the usual requests and `write` all responses. `typed` skips the protobuf bytes for
+//! crypto RPCs. prost-reflect's general parser reads the other requests, and tests compare all three
+//! modules with that library.
 
 mod direct;
 mod schema;
+mod typed;
 mod write;
 
 use std::sync::LazyLock;
@@ -20,7 +22,8 @@ use twinkeep_pki::json::check_unique_keys;
 use twinkeep_proto::v1::method::Method;
 
 pub use self::schema::Schema;
-pub(crate) use self::write::from_protobuf;
+pub(crate) use self::typed::{FromJson, ToJson};
+pub(crate) use self::write::{from_object, from_protobuf};
 use crate::limits::{NESTING_MAX, VALUES_MAX};
 
 /// The start of every RPC's path; the RPC's name follows.
@@ -55,12 +58,26 @@ pub fn to_protobuf(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
 #[doc(hidden)]
 #[must_use]
 pub fn assert_parsers_agree(schema: &Schema, body: &[u8]) -> bool {
+    if schema.descriptor.name() == "EncryptRequest" {
+        assert_typed_agrees::<twinkeep_proto::v1::EncryptRequest>(schema, body);
+    }
     let Some(direct) = direct::to_protobuf(schema, body) else { return false };
     let canonical = |bytes: Vec<u8>| {
         let decoded = DynamicMessage::decode(schema.descriptor.clone(), &bytes[..]);
         decoded.expect("the request decodes").encode_to_vec()
     };
     assert_eq!(parse_any_form(&schema.descriptor, body).map(canonical), Ok(canonical(direct)));
+    true
+}
+
+/// As [`assert_parsers_agree`], for the typed conversion.
+fn assert_typed_agrees<M: FromJson + prost::Message + PartialEq>(
+    schema: &Schema,
+    body: &[u8],
+) -> bool {
+    let Some(typed) = M::from_json(schema, body) else { return false };
+    let general = parse_any_form(&schema.descriptor, body).expect("the general parser accepts it");
+    assert!(M::decode(&general[..]).is_ok_and(|general| general == typed));
     true
 }
 

@@ -50,6 +50,14 @@ impl Schema {
         let fields = all.iter().map(|field| Field::of(field, &all)).collect();
         Self { descriptor, fields }
     }
+
+    /// Finds a field by either spelling, unless it or another field of its oneof was taken before.
+    pub(super) fn take_field(&self, name: &str, excluded: &mut u128) -> Option<&Field> {
+        let field = self.fields.iter().find(|field| field.json_name == name || field.name == name);
+        let field = field.filter(|field| field.excludes & *excluded == 0)?;
+        *excluded |= field.excludes;
+        Some(field)
+    }
 }
 
 impl Field {

@@ -157,6 +157,52 @@ fn every_request_is_read_as_the_library_reads_it() {
     assert!(direct * 10 > all * 9, "{direct} of {all} requests were read directly");
 }
 
+fn check_typed<R: twinkeep_api::Rpc<Response: ToJson + Default> + FromJson + PartialEq>() {
+    let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let [input, output] =
+        [descriptor(R::METHOD).input(), descriptor(R::METHOD).output()].map(Schema::of);
+    for _ in 0..100 {
+        let options = SerializeOptions::new()
+            .use_proto_field_name(random.random())
+            .skip_default_fields(random.random());
+        let json = library_json(&random_message(&input.descriptor, &mut random), &options);
+        assert!(assert_typed_agrees::<R>(&input, json.as_bytes()), "{json}");
+        let mut body = json.into_bytes();
+        let at = random.random_range(0..body.len());
+        body[at] = b"\"[]{},:-+0e. =\\\n"[random.random_range(0..16)];
+        assert_typed_agrees::<R>(&input, &body);
+
+        let response = random_message(&output.descriptor, &mut random);
+        let written = response.transcode_to::<R::Response>().unwrap().to_json(&output).unwrap();
+        let expected = library_json(&response, &SerializeOptions::new().skip_default_fields(false));
+        assert_eq!(String::from_utf8(written).unwrap(), expected + "\n");
+    }
+}
+
+#[test]
+fn crypto_messages_are_read_and_written_as_the_library_does() {
+    check_typed::<v1::EncryptRequest>();
+    check_typed::<v1::DecryptRequest>();
+    check_typed::<v1::ReEncryptRequest>();
+    check_typed::<v1::GenerateDataKeyRequest>();
+    check_typed::<v1::GenerateDataKeyWithoutPlaintextRequest>();
+    check_typed::<v1::SignRequest>();
+    check_typed::<v1::VerifyRequest>();
+    check_typed::<v1::GenerateMacRequest>();
+    check_typed::<v1::VerifyMacRequest>();
+    check_typed::<v1::GenerateRandomRequest>();
+}
+
+#[test]
+fn object_is_written_as_serde_json_writes_it() {
+    let members = ('\0'..='é').map(|c| (c.to_string(), format!("a{c}"))).collect();
+    for object in
+        [members, serde_json::json!({}), serde_json::json!({"a": [1, {"b": null}], "c": ","})]
+    {
+        assert_eq!(from_object(&object), serde_json::to_vec(&object).unwrap());
+    }
+}
+
 #[test]
 fn direct_conversion_leaves_repeated_and_excessive_fields_to_the_general_parser() {
     let is_direct = |method, body: &str| {
@@ -166,6 +212,9 @@ fn direct_conversion_leaves_repeated_and_excessive_fields_to_the_general_parser(
     assert!(!is_direct(method::ENCRYPT, r#"{"keyId":"a","key_id":"b"}"#));
     assert!(!is_direct(method::ENCRYPT, r#"{"plaintextCrc32c":4294967296}"#));
     assert!(!is_direct(method::ENCRYPT, r#"{"keyId":["a"]}"#));
+    assert!(!is_direct(method::ENCRYPT, r#"{"plaintext":[97,71,107,61]}"#));
+    assert!(!is_direct(method::ENCRYPT, r#"{"encryptionContext":[["a","b"]]}"#));
+    assert!(!is_direct(method::ENCRYPT, r#"{"minStateIndex":"+1"}"#));
     assert!(!is_direct(method::ENCRYPT_BATCH, r#"{"items":[[{}]]}"#));
     assert!(is_direct(method::CREATE_KEY, r#"{"whenStale":{"graceS":1}}"#));
     assert!(!is_direct(method::CREATE_KEY, r#"{"whenStale":{"graceS":1,"failClosed":{}}}"#));

@@ -1,15 +1,16 @@
-//! Converts a response from protobuf to proto3 JSON, without building a message.
+//! Writes responses as JSON. Protobuf bytes are converted without building a message.
 
 use base64::Engine as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde::Serialize;
+use serde_json::Value;
 
 use super::schema::{Field, Kind, Schema};
 use crate::encoding::BASE64;
 
 /// A value as it is on the wire.
 #[derive(Clone, Copy)]
-enum Wire<'a> {
+pub(super) enum Wire<'a> {
     Number(u64),
     Delimited(&'a [u8]),
 }
@@ -21,6 +22,42 @@ pub(crate) fn from_protobuf(schema: &Schema, bytes: &[u8]) -> Option<Vec<u8>> {
     message(schema, bytes, &mut out)?;
     out.push(b'\n');
     Some(out)
+}
+
+/// Writes a response that has one value for each field.
+pub(super) fn from_values(schema: &Schema, values: &[Wire<'_>]) -> Option<Vec<u8>> {
+    let room = |value: &Wire<'_>| match value {
+        Wire::Number(_) => 48,
+        Wire::Delimited(bytes) => 32 + bytes.len() / 3 * 4,
+    };
+    let mut out = Vec::with_capacity(values.iter().map(room).sum());
+    out.push(b'{');
+    for (field, given) in schema.fields.iter().zip(values) {
+        name(field, &mut out);
+        value(&field.kind, *given, &mut out)?;
+    }
+    close(b'}', &mut out);
+    out.push(b'\n');
+    Some(out)
+}
+
+/// Returns what `serde_json::to_vec` does, but is much faster for an object with long base64 members.
+pub(crate) fn from_object(object: &Value) -> Vec<u8> {
+    let members = || object.as_object().expect("a response is an object").iter();
+    let room = members().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len) + 16);
+    let mut out = Vec::with_capacity(room.sum());
+    out.push(b'{');
+    for (name, value) in members() {
+        string(name, &mut out);
+        out.push(b':');
+        match value {
+            Value::String(text) => string(text, &mut out),
+            other => plain(other, &mut out),
+        }
+        out.push(b',');
+    }
+    close(b'}', &mut out);
+    out
 }
 
 fn message(schema: &Schema, mut bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
@@ -110,7 +147,7 @@ fn value(kind: &Kind, value: Wire<'_>, out: &mut Vec<u8>) -> Option<()> {
             Some(known) => quoted(out, |out| out.extend_from_slice(known.name().as_bytes())),
             None => plain(&(number as i32), out),
         },
-        (Kind::String, Wire::Delimited(text)) => plain(std::str::from_utf8(text).ok()?, out),
+        (Kind::String, Wire::Delimited(text)) => string(std::str::from_utf8(text).ok()?, out),
         (Kind::Bytes, Wire::Delimited(bytes)) => quoted(out, |out| {
             let start = out.len();
             out.resize(start + bytes.len().div_ceil(3) * 4, 0);
@@ -130,6 +167,15 @@ fn name(field: &Field, out: &mut Vec<u8>) {
 
 fn plain(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("a vector takes all bytes");
+}
+
+fn string(text: &str, out: &mut Vec<u8>) {
+    // Without an early exit, so that the compiler vectorizes the loop.
+    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    match text.bytes().fold(false, |found, byte| found | is_escaped(byte)) {
+        true => plain(text, out),
+        false => quoted(out, |out| out.extend_from_slice(text.as_bytes())),
+    }
 }
 
 /// Quotes text that needs no escapes.

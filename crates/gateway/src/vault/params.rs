@@ -12,7 +12,7 @@ use twinkeep_pki::json::check_unique_keys;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::Error;
-use crate::encoding::BASE64;
+use crate::encoding::{BASE64, wiped};
 use crate::json::check_shape;
 
 /// Like Vault, it ignores the unused bits of the last character.
@@ -124,9 +124,7 @@ impl<'a> Params<'a> {
     }
 
     pub(super) fn base64(self, name: &str) -> Result<Option<Bytes>, Error> {
-        self.read(name, "base64 with padding", |value| {
-            Some(Bytes::from_owner(Zeroizing::new(decode_base64(&text(value)?)?)))
-        })
+        self.read(name, "base64 with padding", |value| Some(wiped(decode_base64(&text(value)?)?)))
     }
 
     pub(super) fn object(self, name: &str) -> Result<Option<Self>, Error> {

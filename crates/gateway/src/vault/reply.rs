@@ -1,7 +1,6 @@
 //! Responses in Vault's envelope.
 
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,6 +10,7 @@ use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
 
 use super::error::Error;
+use crate::encoding::wiped;
 use crate::http::json_response;
 
 pub(super) type Outcome = Result<Reply, Error>;
@@ -103,7 +103,7 @@ impl Reply {
             .member("mount_type", mount_type);
         body.extend_from_slice(br#""lease_id":"","renewable":false,"wrap_info":null}"#);
         body.push(b'\n');
-        json_response(status, Bytes::from_owner(body))
+        json_response(status, wiped(std::mem::take(&mut *body)))
     }
 }
 

@@ -16,7 +16,6 @@ use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use serde_json::{Value, json};
 use tonic::body::Body;
-use tonic::service::Routes;
 use tonic::transport::Channel;
 use tower::ServiceExt as _;
 use twinkeep_core::access_point::{AccessPointChange, AccessPointEdit, ClientKey, ClientKeyId};
@@ -61,7 +60,7 @@ struct Credentials {
 
 pub(super) struct Client {
     grpc: Channel,
-    https: Routes,
+    https: twinkeep_gateway::Router,
     credentials: BTreeMap<&'static str, Credentials>,
     nonce: u64,
 }
@@ -98,7 +97,7 @@ impl Client {
             credentials
                 .insert(name, Credentials { token, access_key, client_key, sessions: Vec::new() });
         }
-        let https = twinkeep_gateway::router(&node.operations, Default::default()).into();
+        let https = twinkeep_gateway::router(&node.operations, Default::default());
         Self { grpc: node.channel.clone(), https, credentials, nonce: 0 }
     }
 
@@ -123,7 +122,7 @@ impl Client {
         let (head, mut body) = if action.api == Api::Grpc {
             self.grpc.clone().oneshot(sent).await.unwrap().into_parts()
         } else {
-            self.https.clone().oneshot(sent).await.unwrap().into_parts()
+            self.https.clone().oneshot(sent).await.unwrap().map(tonic::body::Body::new).into_parts()
         };
         let mut bytes = Vec::new();
         let reading = async {

@@ -39,6 +39,7 @@ use self::signature::Claim;
 use crate::audit;
 use crate::client::signer_as;
 use crate::http::{BodyError, check_repeated_headers, json_response};
+use crate::json::from_object;
 use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
 use crate::signed_body::BodyReader;
 
@@ -104,10 +105,7 @@ impl OpenApi {
             reply
         });
         match task.await.unwrap_or_else(|_| Err(Code::INTERNAL.with("the service failed"))) {
-            Ok(reply) => json_response(
-                StatusCode::OK,
-                serde_json::to_vec(&reply).expect("a JSON value serializes"),
-            ),
+            Ok(reply) => json_response(StatusCode::OK, from_object(&reply)),
             Err(error) => error.into_response(),
         }
     }

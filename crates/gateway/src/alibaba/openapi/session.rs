@@ -71,7 +71,7 @@ impl<'a> Session<'a> {
     pub(super) async fn refuse(mut self, (code, why): Refusal) -> Error {
         self.client = self.client.with_details([("alibaba-error", code.1.to_owned())]);
         let rpc = rpc_named(self.action.rpcs[0]).expect("actions name existing RPCs");
-        let refused = self.call(&self.client, rpc, Vec::new()).await.err();
+        let refused = self.call(rpc, Vec::new()).await.err();
         Error { request: refused.and_then(|error| error.request), ..code.with(why) }
     }
 
@@ -112,28 +112,30 @@ impl<'a> Session<'a> {
             .await
     }
 
-    pub(super) fn rpc<R: Rpc<Response: Default>>(
+    pub(super) fn fast<R: Rpc + Clone>(
         &self,
         request: R,
     ) -> impl Future<Output = Result<R::Response, Error>> {
-        self.rpc_as(&self.client, request)
+        self.fast_as(&self.client, request)
     }
 
-    /// As [`Self::rpc`], with a client that has other settings.
-    pub(super) async fn rpc_as<R: Rpc<Response: Default>>(
+    /// As [`Self::fast`], with a client that has other settings.
+    pub(super) async fn fast_as<R: Rpc + Clone>(
         &self,
         client: &LocalClient<'_>,
         request: R,
     ) -> Result<R::Response, Error> {
-        Ok(decode(self.call(client, rpc_of(&R::METHOD), request.encode_to_vec()).await?))
+        self.calls.fast(client, request).await.map_err(|failure| Error::of(failure, R::METHOD.name))
     }
 
-    async fn call(
+    pub(super) async fn rpc<R: Rpc<Response: Default>>(
         &self,
-        client: &LocalClient<'_>,
-        rpc: &EncodedRpc,
-        request: Vec<u8>,
-    ) -> Result<Bytes, Error> {
+        request: R,
+    ) -> Result<R::Response, Error> {
+        Ok(decode(self.call(rpc_of(&R::METHOD), request.encode_to_vec()).await?))
+    }
+
+    async fn call(&self, rpc: &EncodedRpc, request: Vec<u8>) -> Result<Bytes, Error> {
         let earlier_calls = self.call_count.fetch_add(1, Ordering::Relaxed);
         if earlier_calls >= CALLS_MAX {
             return Err(Code::LIMIT.with(format!(
@@ -142,7 +144,7 @@ impl<'a> Session<'a> {
         }
         let is_write = self.action.kind == Kind::Write;
         let retries = Retries { is_write, continues_action: earlier_calls > 0, token: None };
-        self.calls.call(client, rpc, request, retries).await.map_err(|failure| {
+        self.calls.call(&self.client, rpc, request, retries).await.map_err(|failure| {
             self.calls.offer_request(rpc, failure.request);
             Error::of(failure, rpc.method.name)
         })

@@ -18,7 +18,7 @@ macro_rules! data_key {
         let length_bytes = length($params)?;
         let encryption_context = $params.context("EncryptionContext")?;
         let key_id = $session.key_or_alias("KeyId")?;
-        let out = rpc!($session, $request { key_id, length_bytes, encryption_context })?;
+        let out = fast!($session, $request { key_id, length_bytes, encryption_context })?;
         let reply = json!({
             "KeyId": $session.arn(&out.key_id)?,
             "KeyMaterialId": material_id(&out.key_version_id),
@@ -67,6 +67,6 @@ pub(super) async fn encrypted_pair(session: &Session<'_>, params: &Params) -> Re
 pub(super) async fn random(session: &Session<'_>, params: &Params) -> Reply {
     let length_bytes =
         params.number("NumberOfBytes", 1..=1024)?.ok_or_else(|| missing("NumberOfBytes"))?;
-    let out = rpc!(session, GenerateRandomRequest { length_bytes })?;
+    let out = fast!(session, GenerateRandomRequest { length_bytes })?;
     Ok(with_secret("Plaintext", &out.data, json!({})))
 }

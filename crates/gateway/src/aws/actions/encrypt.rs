@@ -80,7 +80,7 @@ pub(super) async fn encrypt(session: &Session<'_>, params: &Params) -> Reply {
         scheme(params, "EncryptionAlgorithm", "EncryptionContext")?;
     let plaintext = params.blob("Plaintext", PLAINTEXT_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
-    let out = rpc!(session, EncryptRequest { key_id, plaintext, encryption_context, algorithm })?;
+    let out = fast!(session, EncryptRequest { key_id, plaintext, encryption_context, algorithm })?;
     Ok(json!({
         "KeyId": session.arn(&out.key_id)?,
         "CiphertextBlob": base64(&out.ciphertext),
@@ -93,7 +93,7 @@ pub(super) async fn decrypt(session: &Session<'_>, params: &Params) -> Reply {
         scheme(params, "EncryptionAlgorithm", "EncryptionContext")?;
     let source = Source::of(session, params, "KeyId", algorithm)?;
     let (key_id, ciphertext) = (source.key_id.clone(), source.ciphertext.clone());
-    let out = rpc!(session, DecryptRequest { key_id, ciphertext, encryption_context, algorithm })
+    let out = fast!(session, DecryptRequest { key_id, ciphertext, encryption_context, algorithm })
         .map_err(|error| source.explain(session, error))?;
     let reply = json!({
         "KeyId": session.arn(&out.key_id)?,
@@ -109,7 +109,7 @@ pub(super) async fn re_encrypt(session: &Session<'_>, params: &Params) -> Reply 
     let (destination_algorithm, destination_encryption_context) =
         scheme(params, "DestinationEncryptionAlgorithm", "DestinationEncryptionContext")?;
     let source = Source::of(session, params, "SourceKeyId", source_algorithm)?;
-    let out = rpc!(
+    let out = fast!(
         session,
         ReEncryptRequest {
             ciphertext: source.ciphertext.clone(),

@@ -19,7 +19,7 @@ pub(super) async fn sign(session: &Session<'_>, params: &Params) -> Reply {
     let (algorithm, message_type) = scheme(params)?;
     let message = params.blob("Message", PLAINTEXT_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
-    let out = rpc!(session, SignRequest { key_id, message, message_type, algorithm })?;
+    let out = fast!(session, SignRequest { key_id, message, message_type, algorithm })?;
     Ok(json!({
         "KeyId": session.arn(&out.key_id)?,
         "Signature": base64(&out.signature),
@@ -32,7 +32,8 @@ pub(super) async fn verify(session: &Session<'_>, params: &Params) -> Reply {
     let message = params.blob("Message", PLAINTEXT_BYTES_MAX)?;
     let signature = params.blob("Signature", CIPHERTEXT_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
-    let out = rpc!(session, VerifyRequest { key_id, message, message_type, signature, algorithm })?;
+    let out =
+        fast!(session, VerifyRequest { key_id, message, message_type, signature, algorithm })?;
     if !out.valid {
         return Err(Code(400, "KMSInvalidSignatureException").with("the signature is not valid"));
     }
@@ -54,7 +55,7 @@ pub(super) async fn generate_mac(session: &Session<'_>, params: &Params) -> Repl
     let algorithm = params.required_choice("MacAlgorithm", MAC)?.into();
     let message = params.blob("Message", PLAINTEXT_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
-    let out = rpc!(session, GenerateMacRequest { key_id, message, algorithm })?;
+    let out = fast!(session, GenerateMacRequest { key_id, message, algorithm })?;
     Ok(json!({
         "KeyId": session.arn(&out.key_id)?,
         "Mac": base64(&out.mac),
@@ -67,7 +68,7 @@ pub(super) async fn verify_mac(session: &Session<'_>, params: &Params) -> Reply 
     let message = params.blob("Message", PLAINTEXT_BYTES_MAX)?;
     let mac = params.blob("Mac", CIPHERTEXT_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
-    let out = rpc!(session, VerifyMacRequest { key_id, message, mac, algorithm })?;
+    let out = fast!(session, VerifyMacRequest { key_id, message, mac, algorithm })?;
     if !out.valid {
         return Err(Code::MAC.with("the MAC is not valid"));
     }

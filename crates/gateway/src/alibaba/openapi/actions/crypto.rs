@@ -106,7 +106,7 @@ pub(super) async fn encrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
         ..Default::default()
     };
     let client = session.client.clone().with_encrypt_mode(mode);
-    let out = session.rpc_as(&client, request).await?;
+    let out = session.fast_as(&client, request).await?;
     Ok(reply(out.key_id, out.key_version_id, [("CiphertextBlob", out.ciphertext)]))
 }
 
@@ -118,7 +118,7 @@ pub(super) async fn decrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
     }
     let encryption_context = context(params, "EncryptionContext")?;
     let has_flag = text::has_flag(&ciphertext);
-    let out = rpc!(session, DecryptRequest { ciphertext, encryption_context })?;
+    let out = fast!(session, DecryptRequest { ciphertext, encryption_context })?;
     if has_flag && out.algorithm == ENVELOPE {
         let plaintext = str::from_utf8(&out.plaintext)
             .map_err(|_| invalid("CiphertextBlob", "a ciphertext that Encrypt returned"))?;
@@ -130,7 +130,7 @@ pub(super) async fn decrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
 }
 
 pub(super) async fn re_encrypt(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    let out = rpc!(
+    let out = fast!(
         session,
         ReEncryptRequest {
             ciphertext: params.base64("CiphertextBlob")?,
@@ -153,7 +153,7 @@ pub(super) async fn re_encrypt(session: &Session<'_>, params: &Params<'_>) -> Re
 pub(super) async fn data_key(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (key_id, length_bytes) = (params.key()?, data_key_length(params)?);
     let encryption_context = context(params, "EncryptionContext")?;
-    let out = rpc!(session, GenerateDataKeyRequest { key_id, length_bytes, encryption_context })?;
+    let out = fast!(session, GenerateDataKeyRequest { key_id, length_bytes, encryption_context })?;
     let data = [("CiphertextBlob", out.ciphertext), ("Plaintext", out.plaintext)];
     Ok(reply(out.key_id, out.key_version_id, data))
 }
@@ -161,7 +161,7 @@ pub(super) async fn data_key(session: &Session<'_>, params: &Params<'_>) -> Repl
 pub(super) async fn encrypted_data_key(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (key_id, length_bytes) = (params.key()?, data_key_length(params)?);
     let encryption_context = context(params, "EncryptionContext")?;
-    let out = rpc!(
+    let out = fast!(
         session,
         GenerateDataKeyWithoutPlaintextRequest { key_id, length_bytes, encryption_context }
     )?;
@@ -199,7 +199,7 @@ pub(super) async fn export(session: &Session<'_>, params: &Params<'_>) -> Reply 
 pub(super) async fn asymmetric_encrypt(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (key_id, plaintext) = (params.key()?, params.base64_data("Plaintext")?);
     let algorithm = params.required_choice("Algorithm", OAEP)?;
-    let out = rpc!(session, EncryptRequest { key_id, plaintext, algorithm })?;
+    let out = fast!(session, EncryptRequest { key_id, plaintext, algorithm })?;
     check_version(params, &out.key_version_id)?;
     Ok(reply(out.key_id, out.key_version_id, [("CiphertextBlob", out.ciphertext)]))
 }
@@ -208,20 +208,20 @@ pub(super) async fn asymmetric_decrypt(session: &Session<'_>, params: &Params<'_
     let (key_id, key_version_id) = (params.key()?, params.text("KeyVersionId"));
     let ciphertext = params.base64("CiphertextBlob")?;
     let algorithm = params.required_choice("Algorithm", OAEP)?;
-    let out = rpc!(session, DecryptRequest { key_id, key_version_id, ciphertext, algorithm })?;
+    let out = fast!(session, DecryptRequest { key_id, key_version_id, ciphertext, algorithm })?;
     Ok(reply(out.key_id, out.key_version_id, [("Plaintext", out.plaintext)]))
 }
 
 pub(super) async fn sign(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (key_id, message) = (params.key()?, params.base64("Digest")?);
     let algorithm = params.required_choice("Algorithm", SIGNATURES)?;
-    let out = rpc!(session, SignRequest { key_id, message, algorithm, message_type: DIGEST })?;
+    let out = fast!(session, SignRequest { key_id, message, algorithm, message_type: DIGEST })?;
     check_version(params, &out.key_version_id)?;
     Ok(reply(out.key_id, out.key_version_id, [("Value", out.signature)]))
 }
 
 pub(super) async fn verify(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    let out = rpc!(
+    let out = fast!(
         session,
         VerifyRequest {
             key_id: params.key()?,
@@ -245,7 +245,7 @@ pub(super) async fn public_key(session: &Session<'_>, params: &Params<'_>) -> Re
 pub(super) async fn generate_mac(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (key_id, message) = (params.key()?, params.base64_data("Message")?);
     let algorithm = params.required_choice("Algorithm", MACS)?;
-    let out = rpc!(session, GenerateMacRequest { key_id, message, algorithm })?;
+    let out = fast!(session, GenerateMacRequest { key_id, message, algorithm })?;
     Ok(
         json!({ "KeyId": out.key_id, "Algorithm": params.get("Algorithm"), "Mac": base64(&out.mac) }),
     )
@@ -255,6 +255,6 @@ pub(super) async fn verify_mac(session: &Session<'_>, params: &Params<'_>) -> Re
     let (key_id, message, mac) =
         (params.key()?, params.base64_data("Message")?, params.base64("Mac")?);
     let algorithm = params.required_choice("Algorithm", MACS)?;
-    let out = rpc!(session, VerifyMacRequest { key_id, message, mac, algorithm })?;
+    let out = fast!(session, VerifyMacRequest { key_id, message, mac, algorithm })?;
     Ok(json!({ "KeyId": out.key_id, "Algorithm": params.get("Algorithm"), "Value": out.valid }))
 }
