@@ -23,7 +23,7 @@ pub(crate) fn expand(
 ) {
     debug_assert!(!label.as_bytes().contains(&0), "a label has no zero byte");
     let bits = u32::try_from(out.len() * 8).expect("outputs are 32 or 64 bytes");
-    let key = hmac::Key::new(hmac::HMAC_SHA256, parent.danger_expose());
+    let key = parent.danger_hmac_key();
     for (counter, block) in (1u32..).zip(out.chunks_mut(32)) {
         let mut mac = hmac::Context::with_key(&key);
         mac.update(&counter.to_be_bytes());

@@ -27,4 +27,4 @@ mod tests;
 
 pub use context::{Context, InvalidContext};
 pub use frame::{Malformed, OVERHEAD_BYTES, PLAINTEXT_BYTES_MAX, Randomness, SealError};
-pub use secret::{ExposeKey, OpenKey, RandomnessFailed, SecretBytes};
+pub use secret::{EnvelopeKey, ExposeKey, OpenKey, RandomnessFailed, SecretBytes};

@@ -8,8 +8,10 @@
 //! behind, and are wiped on drop. What a provider leaves on the stack or in its key schedules is a
 //! stated limit.
 
+use std::borrow::Cow;
 use std::fmt;
 
+use ring::hmac;
 use ring::rand::SecureRandom;
 use subtle::ConstantTimeEq as _;
 use zeroize::{Zeroize as _, Zeroizing};
@@ -19,6 +21,11 @@ use zeroize::{Zeroize as _, Zeroizing};
 pub trait ExposeKey {
     /// Shows the key bytes. For handing them to a cipher; whoever copies them has to wipe the copy.
     fn danger_expose(&self) -> &[u8; OpenKey::LEN];
+
+    /// Returns the key's HMAC-SHA-256 state, from which [`crate::kdf`] derives keys.
+    fn danger_hmac_key(&self) -> Cow<'_, hmac::Key> {
+        Cow::Owned(hmac::Key::new(hmac::HMAC_SHA256, self.danger_expose()))
+    }
 }
 
 impl ExposeKey for OpenKey {
@@ -78,6 +85,38 @@ impl OpenKey {
 impl fmt::Debug for OpenKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "OpenKey({} bytes)", Self::LEN)
+    }
+}
+
+/// A key for many messages. It keeps its HMAC state, which saves two of the eight SHA-256 blocks
+/// that derive a message's key. The state is as secret as the key, and is wiped with it.
+pub struct EnvelopeKey {
+    key: OpenKey,
+    /// Has one element. ring does not wipe its keys, and safe code can wipe a vector's memory.
+    hmac: Vec<hmac::Key>,
+}
+
+impl From<OpenKey> for EnvelopeKey {
+    fn from(key: OpenKey) -> Self {
+        let hmac = vec![key.danger_hmac_key().into_owned()];
+        Self { key, hmac }
+    }
+}
+
+impl ExposeKey for EnvelopeKey {
+    fn danger_expose(&self) -> &[u8; OpenKey::LEN] {
+        self.key.danger_expose()
+    }
+
+    fn danger_hmac_key(&self) -> Cow<'_, hmac::Key> {
+        Cow::Borrowed(&self.hmac[0])
+    }
+}
+
+impl Drop for EnvelopeKey {
+    fn drop(&mut self) {
+        self.hmac.clear();
+        self.hmac.spare_capacity_mut().zeroize();
     }
 }
 

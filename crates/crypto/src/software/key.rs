@@ -2,7 +2,7 @@
 //! slow; the caller chooses the thread.
 
 use twinkeep_core::key::KeySpec;
-use twinkeep_envelope::{OpenKey, SecretBytes};
+use twinkeep_envelope::{EnvelopeKey, OpenKey, SecretBytes};
 
 use super::asymmetric::{self, Pair, invalid_input};
 use crate::backend::{Error, Generated, InvalidInput, KeyHandle, KeyTemplate, Material, PublicKey};
@@ -10,7 +10,7 @@ use crate::{limits, random};
 
 /// What a handle of this backend holds.
 pub(super) enum Key {
-    Aes(OpenKey),
+    Aes(EnvelopeKey),
     Gcm(OpenKey),
     Hmac(SecretBytes),
     Pair(Pair),
@@ -83,7 +83,7 @@ pub(super) fn open(template: &KeyTemplate, material: Material) -> Result<KeyHand
         (Material::Sealable(raw), Some(len)) => {
             check_raw(template.spec, len, &raw)?;
             match (template.spec, OpenKey::from_slice(raw.danger_expose())) {
-                (KeySpec::Aes256, Some(key)) => Key::Aes(key),
+                (KeySpec::Aes256, Some(key)) => Key::Aes(key.into()),
                 (KeySpec::Aes256Gcm, Some(key)) => Key::Gcm(key),
                 _ => Key::Hmac(raw),
             }

@@ -77,6 +77,12 @@ impl SoftwareBackend {
         Self::with_niceness(pool::NICENESS)
     }
 
+    /// Tells whether every operation on an open key of this spec runs on the calling thread.
+    #[must_use]
+    pub const fn never_waits(spec: KeySpec) -> bool {
+        !is_slow_in_private(spec)
+    }
+
     /// As [`Self::new`], with another niceness for the worker threads. Tests that share their cores
     /// with other tests use 0: by default, generating an RSA key takes 30 times as long there.
     ///

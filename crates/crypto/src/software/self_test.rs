@@ -11,7 +11,7 @@ use std::fmt;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
-use twinkeep_envelope::{Context, OpenKey, SecretBytes};
+use twinkeep_envelope::{Context, EnvelopeKey, OpenKey, SecretBytes};
 
 use self::vectors as v;
 use super::asymmetric::Pair;
@@ -121,6 +121,7 @@ fn envelope() -> Result<bool, Error> {
     let pairs: [(&[u8], &[u8]); 2] = [(b"tenant", b"acme"), (b"app", b"billing")];
     let Ok(context) = Context::from_pairs(pairs) else { return Ok(false) };
     let template = template(KeySpec::Aes256, KeyUsage::EncryptDecrypt);
+    let key = EnvelopeKey::from(key);
     let opened = symmetric::decrypt(&template, &key, &v::ENVELOPE_BLOB, &context)?;
     let elsewhere = symmetric::decrypt(&template, &key, &v::ENVELOPE_BLOB, &Context::NONE);
     Ok(*opened == b"key management" && elsewhere.is_err())

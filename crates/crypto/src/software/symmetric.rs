@@ -1,14 +1,14 @@
 //! AES-256 (envelope format 1, suite 1) and HMAC, on ring. Plain functions, two microseconds each.
 //!
 //! ring's key objects are made per call from the caller's bytes and are not wiped by ring: what
-//! they leave on the stack is a stated limit. What lives longer is the [`OpenKey`] or
+//! they leave on the stack is a stated limit. What lives longer is the [`EnvelopeKey`] or
 //! [`SecretBytes`] alone.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ring::hmac;
 use twinkeep_core::key::Algorithm;
 use twinkeep_envelope::ciphertext::{self, Header};
-use twinkeep_envelope::{Context, OVERHEAD_BYTES, OpenKey, Randomness, SealError, SecretBytes};
+use twinkeep_envelope::{Context, EnvelopeKey, OVERHEAD_BYTES, Randomness, SealError, SecretBytes};
 use zeroize::Zeroizing;
 
 use crate::backend::{Error, Failure, KeyTemplate, Verdict};
@@ -20,7 +20,7 @@ use crate::limits::{self, PLAINTEXT_BYTES_MAX};
 /// [`Error::InvalidInput`] over [`PLAINTEXT_BYTES_MAX`]; [`Failure::Randomness`].
 pub fn encrypt(
     template: &KeyTemplate,
-    key: &OpenKey,
+    key: &EnvelopeKey,
     plaintext: &[u8],
     context: &Context<'_>,
 ) -> Result<Vec<u8>, Error> {
@@ -29,7 +29,7 @@ pub fn encrypt(
 
 pub(super) fn encrypt_with(
     template: &KeyTemplate,
-    key: &OpenKey,
+    key: &EnvelopeKey,
     plaintext: &[u8],
     context: &Context<'_>,
     randomness: Option<Randomness>,
@@ -41,7 +41,7 @@ pub(super) fn encrypt_with(
 /// Encrypts a plaintext whose length the caller has checked.
 pub(super) fn seal(
     template: &KeyTemplate,
-    key: &OpenKey,
+    key: &EnvelopeKey,
     plaintext: &[u8],
     context: &Context<'_>,
     randomness: Option<Randomness>,
@@ -64,7 +64,7 @@ pub(super) fn seal(
 /// longer than any that [`encrypt`] makes.
 pub fn decrypt(
     template: &KeyTemplate,
-    key: &OpenKey,
+    key: &EnvelopeKey,
     blob: &[u8],
     context: &Context<'_>,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
@@ -76,7 +76,7 @@ pub fn decrypt(
 /// Decrypts a ciphertext whose length the caller has checked.
 pub(super) fn open(
     template: &KeyTemplate,
-    key: &OpenKey,
+    key: &EnvelopeKey,
     blob: &[u8],
     context: &Context<'_>,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {

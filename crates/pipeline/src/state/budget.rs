@@ -26,10 +26,10 @@ impl Budget {
     pub(super) const fn of(key_bytes: usize, secret_bytes: usize) -> Self {
         let (percent, secret_percent) = (key_bytes / 100, secret_bytes / 100);
         Self {
-            keys: 40 * percent,
-            versions: 17 * percent,
-            aliases: 15 * percent,
-            open_keys: 28 * percent,
+            keys: 36 * percent,
+            versions: 16 * percent,
+            aliases: 14 * percent,
+            open_keys: 34 * percent,
             secrets: 62 * secret_percent,
             secret_names: 16 * secret_percent,
             secret_values: 22 * secret_percent,
@@ -107,11 +107,13 @@ pub(super) fn secret_value_bytes(value: &Value) -> usize {
 
 /// A key pair is parsed by the library, which precomputes values for RSA.
 pub(super) fn handle_bytes(handle: &KeyHandle) -> usize {
-    use twinkeep_core::key::KeySpec::{Rsa2048, Rsa3072, Rsa4096};
+    use twinkeep_core::key::KeySpec::{Aes256, Rsa2048, Rsa3072, Rsa4096};
     let bytes = match handle.template().spec {
         Rsa2048 | Rsa3072 | Rsa4096 => 12 << 10,
         spec if spec.is_post_quantum() => 20 << 10,
         spec if spec.secret_bytes().is_none() => 2 << 10,
+        // With its HMAC state.
+        Aes256 => 512,
         _ => 320,
     };
     // A transit key also holds an HMAC key, and an RSA key once for each usage.

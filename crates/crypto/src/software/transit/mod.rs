@@ -14,7 +14,7 @@ use aws_lc_rs::{aead, hmac};
 use ring::hkdf;
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::transit::{Cipher, Transit};
-use twinkeep_envelope::{Context, OpenKey, SecretBytes};
+use twinkeep_envelope::{Context, EnvelopeKey, OpenKey, SecretBytes};
 use zeroize::Zeroizing;
 
 pub(super) use self::signature::PssSigner;
@@ -172,7 +172,7 @@ pub fn decrypt_long(
     super::symmetric::open(key.template(), aes(key, algorithm)?, ciphertext, context)
 }
 
-fn aes(key: &KeyHandle, algorithm: Algorithm) -> Result<&OpenKey, Error> {
+fn aes(key: &KeyHandle, algorithm: Algorithm) -> Result<&EnvelopeKey, Error> {
     key.template().check(algorithm)?;
     match key.key()? {
         Key::Aes(open) => Ok(open),
@@ -265,7 +265,7 @@ impl Version {
     }
 
     fn envelope_key(&self, context: &[u8]) -> KeyHandle {
-        KeyHandle::new(self.template, Key::Aes(self.derive(ENVELOPE_SALT, context)))
+        KeyHandle::new(self.template, Key::Aes(self.derive(ENVELOPE_SALT, context).into()))
     }
 
     /// HKDF-SHA-256 (RFC 5869).
@@ -336,7 +336,7 @@ mod tests {
         let Key::Aes(key) = key.key().unwrap() else { unreachable!() };
         // Computed with Python's hmac module.
         assert_eq!(
-            hex::encode(key.danger_expose()),
+            hex::encode(twinkeep_envelope::ExposeKey::danger_expose(key)),
             "43a92ed38b68f3ab846bbe24f2bb5beeaaed001d311651d466e2904ead623d8f"
         );
     }
