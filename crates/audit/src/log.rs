@@ -142,6 +142,10 @@ pub struct Log {
 pub struct Permit {
     shared: Option<Arc<Shared>>,
     is_disk_slow: bool,
+    /// The places that the queue has promised.
+    places: usize,
+    /// The entries of [`Permit::stage`], each with its time.
+    staged: Vec<(Vec<u8>, u64)>,
 }
 
 impl Log {
@@ -266,7 +270,12 @@ impl Log {
     /// done.
     pub fn permit(&self) -> Result<Permit, AppendError> {
         let is_disk_slow = self.shared.queue.promise(self.shared.clock.elapsed())?;
-        Ok(Permit { shared: Some(Arc::clone(&self.shared)), is_disk_slow })
+        Ok(Permit {
+            shared: Some(Arc::clone(&self.shared)),
+            is_disk_slow,
+            places: 1,
+            staged: Vec::new(),
+        })
     }
 
     /// Queues a record for which no permit was asked.
@@ -365,16 +374,31 @@ impl Permit {
         self.is_disk_slow
     }
 
-    /// Queues a further record of the same call, before the one that the permit is for. Waiting for
-    /// that one covers both.
-    ///
-    /// # Errors
-    /// As [`Permit::append`].
-    pub fn append_also(&self, call: &Call) -> Result<(), AppendError> {
+    /// Extends the permit to at most `calls` further calls, and returns how many the log has room
+    /// for.
+    pub fn extend(&mut self, calls: usize) -> usize {
         let shared = self.shared.as_ref().expect("a permit is used once");
-        shared.queue.promise_another();
-        let another = Self { shared: Some(Arc::clone(shared)), is_disk_slow: self.is_disk_slow };
-        another.append(call).map(drop)
+        let granted = shared.queue.promise_more(calls);
+        self.places += granted;
+        self.staged.reserve(granted);
+        granted
+    }
+
+    /// Adds a record that [`Permit::append`] queues before its own, in the same step. Its ticket
+    /// covers all of them.
+    pub fn stage(&mut self, call: &Call) {
+        let last = self.encode(call);
+        self.staged.push(last);
+    }
+
+    /// Returns the entry of a call's last record, and stages the records before it.
+    fn encode(&mut self, call: &Call) -> (Vec<u8>, u64) {
+        let mut parts = call.resources.parts();
+        let Some(last) = parts.pop() else { return (record::call_entry(call), call.time_unix_ns) };
+        for resources in parts {
+            self.stage(&Call { resources, ..call.clone() });
+        }
+        self.encode(&Call { resources: last, ..call.clone() })
     }
 
     /// Queues the record of the call that the permit was for. A call with more resources than fit
@@ -395,17 +419,12 @@ impl Permit {
     /// # Errors
     /// As [`Permit::append`].
     pub fn append_at(mut self, call: &Call, now: Duration) -> Result<Ticket, AppendError> {
-        let mut parts = call.resources.parts();
-        if let Some(last) = parts.pop() {
-            for resources in parts {
-                self.append_also(&Call { resources, ..call.clone() })?;
-            }
-            return self.append_at(&Call { resources: last, ..call.clone() }, now);
-        }
+        let last = self.encode(call);
         let shared = self.shared.take().expect("a permit is used once");
-        let (time_unix_ns, age) = (call.time_unix_ns, Duration::from_micros(call.latency_us));
-        let entry = record::call_entry(call);
-        let Position { sequence, oldest, crowded } = shared.queue.push(entry, time_unix_ns, now)?;
+        let age = Duration::from_micros(call.latency_us);
+        let entries = self.staged.drain(..).chain([last]);
+        let Position { sequence, oldest, crowded } =
+            shared.queue.push(self.places, entries, now)?;
         let late = crowded || now.saturating_sub(oldest) >= LOSS_WINDOW;
         Ok(Ticket::new(shared, sequence, age, late))
     }
@@ -414,7 +433,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         if let Some(shared) = &self.shared {
-            shared.queue.release();
+            shared.queue.release(self.places);
         }
     }
 }

@@ -112,6 +112,10 @@ impl State {
         self.in_commit_since.or_else(|| self.pending.front().map(|first| first.queued_at))
     }
 
+    fn taken(&self) -> usize {
+        self.pending.len() + self.in_commit + self.promised
+    }
+
     fn is_slow(&self, now: Duration) -> bool {
         now < self.slow_until
             || self.oldest().is_some_and(|oldest| now.saturating_sub(oldest) >= SLOW_AFTER)
@@ -196,17 +200,19 @@ impl Queue {
         if self.is_stalled(&state, now) {
             return Err(Outage::Stalled.into());
         }
-        if state.pending.len() + state.in_commit + state.promised >= self.records_max {
+        if state.taken() >= self.records_max {
             return Err(AppendError::QueueFull { records: self.records_max });
         }
         state.promised += 1;
         Ok(state.is_slow(now))
     }
 
-    /// Promises a further place to a call that has one, even in a full queue: its work is done, so
-    /// it can no longer be refused.
-    pub(crate) fn promise_another(&self) {
-        self.state.lock().promised += 1;
+    /// Promises up to `wanted` further places, and returns how many there was room for.
+    pub(crate) fn promise_more(&self, wanted: usize) -> usize {
+        let mut state = self.state.lock();
+        let granted = wanted.min(self.records_max.saturating_sub(state.taken()));
+        state.promised += granted;
+        granted
     }
 
     fn is_stalled(&self, state: &State, now: Duration) -> bool {
@@ -219,10 +225,10 @@ impl Queue {
         state.outage.or_else(|| self.is_stalled(&state, now).then_some(Outage::Stalled))
     }
 
-    /// Takes back a promise that was not used.
-    pub(crate) fn release(&self) {
+    /// Takes back promised places that were not used.
+    pub(crate) fn release(&self, places: usize) {
         let mut state = self.state.lock();
-        state.promised -= 1;
+        state.promised -= places;
         let wakes = state.gathering && state.is_complete();
         drop(state);
         if wakes {
@@ -230,23 +236,31 @@ impl Queue {
         }
     }
 
-    /// Queues a record in a promised place.
+    /// Queues entries, each with its time, in exchange for the promised places. Returns the position
+    /// of the last. They may outnumber the places even in a full queue: their work is done, so it
+    /// can no longer be refused.
     pub(crate) fn push(
         &self,
-        entry: Vec<u8>,
-        time_unix_ns: u64,
+        places: usize,
+        entries: impl IntoIterator<Item = (Vec<u8>, u64)>,
         now: Duration,
     ) -> Result<Position, AppendError> {
         let mut state = self.state.lock();
         // Whoever is refused here needs to wake nobody: the writer ends, or tries again by itself.
-        state.promised -= 1;
+        state.promised -= places;
         state.check_available()?;
-        let sequence = state.next_sequence;
-        state.next_sequence += 1;
-        state.pending.push_back(Pending { sequence, time_unix_ns, entry, queued_at: now });
+        let was_small = state.pending.len() < self.crowd();
+        for (entry, time_unix_ns) in entries {
+            let sequence = state.next_sequence;
+            state.next_sequence += 1;
+            state.pending.push_back(Pending { sequence, time_unix_ns, entry, queued_at: now });
+        }
+        let sequence = state.next_sequence - 1;
         let oldest = state.oldest().unwrap_or(now);
         let crowded = state.pending.len() + state.in_commit >= self.records_max / 2;
-        let wakes = !state.gathering || state.is_complete() || state.pending.len() == self.crowd();
+        let wakes = !state.gathering
+            || state.is_complete()
+            || (was_small && state.pending.len() >= self.crowd());
         drop(state);
         if wakes {
             self.work.notify_one();
@@ -438,7 +452,7 @@ mod tests {
     /// Queues a record; returns its sequence.
     fn push(queue: &Queue) -> u64 {
         queue.promise(Duration::ZERO).unwrap();
-        queue.push(vec![1], 0, Duration::ZERO).unwrap().sequence
+        queue.push(1, [(vec![1], 0)], Duration::ZERO).unwrap().sequence
     }
 
     fn gathers(queue: &Queue) -> Duration {
@@ -486,6 +500,16 @@ mod tests {
     }
 
     #[test]
+    fn further_places_are_limited_by_the_room_and_unused_ones_return() {
+        let queue = queue();
+        queue.promise(Duration::ZERO).unwrap();
+        assert_eq!(queue.promise_more(2000), 999);
+        assert!(queue.promise(Duration::ZERO).is_err());
+        let last = queue.push(1000, vec![(vec![1], 0); 3], Duration::ZERO).unwrap();
+        assert_eq!((last.sequence, queue.promise_more(2000)), (3, 997));
+    }
+
+    #[test]
     fn records_that_nobody_waits_for_gather() {
         let queue = queue();
         push(&queue);
@@ -510,7 +534,7 @@ mod tests {
         let by = queue.state.lock().awaited_by.unwrap();
         assert!((before + MS..=Instant::now() + MS).contains(&by), "an eighth of it");
         assert_eq!(queue.state.lock().gather_until(before), by, "another call is under way");
-        queue.release();
+        queue.release(1);
         assert_eq!(gathers(&queue), Duration::ZERO, "nobody is any more");
     }
 

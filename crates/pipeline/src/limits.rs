@@ -42,6 +42,11 @@ pub const BATCH_ITEMS_MAX: usize = 256;
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Total cost of the items of a batch, in units of about 5 µs of one core: a tenth of a second.
 pub const BATCH_COST_MAX: u32 = 20_000;
+/// Total cost of the calls that run as one group, in the same units. A group does not yield, so it
+/// must fit into [`STREAM_TIME_SLICE`].
+pub const GROUP_COST_MAX: usize = 40;
+/// Bytes of input that add one unit to the cost of a call in a group.
+pub const GROUP_BYTES_PER_UNIT: usize = 4096;
 /// How many items of a batch are worked on side by side.
 pub const BATCH_PARALLEL: usize = 16;
 /// Largest message that is decoded at all: tonic refuses a longer one by its length prefix.

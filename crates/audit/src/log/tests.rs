@@ -18,8 +18,8 @@ fn large_call_is_written_in_full_although_its_permit_filled_the_queue() {
     let named =
         |n: u32| Resource::Named { kind: Text::new("grant"), name: Text::new(format!("{n:0256}")) };
     let given: Vec<_> = (0..150).map(named).collect();
-    let permit = log.permit().unwrap();
-    permit.append_also(&call(1)).unwrap();
+    let mut permit = log.permit().unwrap();
+    permit.stage(&call(1));
     drop(
         permit.append(&Call { resources: Resources::new(given.clone()), ..large_call(2) }).unwrap(),
     );

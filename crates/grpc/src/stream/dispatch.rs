@@ -1,18 +1,15 @@
 //! Maps a stream message to its operation, and the result to a stream message.
 
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::CatchUnwind;
-use twinkeep_api::Crypto;
+use futures::future::{BoxFuture, CatchUnwind};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::error::reason::code_of;
-use twinkeep_pipeline::operation::{Declared, Operation};
-use twinkeep_pipeline::{CallOptions, Handle, operation as op};
+use twinkeep_pipeline::{CallOptions, Follower, StreamCall, operation as op};
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 use twinkeep_proto::v1::{self, ErrorReason};
@@ -22,20 +19,27 @@ use super::Shared;
 /// A call in progress. Never panics: a bug in one call fails only that call.
 pub(super) struct RunningCall {
     call_id: u64,
-    future: CatchUnwind<AssertUnwindSafe<ResponseFuture>>,
+    id: RequestId,
+    future: CatchUnwind<AssertUnwindSafe<BoxFuture<'static, CallResult>>>,
 }
 
-type ResponseFuture = Pin<Box<dyn Future<Output = v1::CryptoStreamResponse> + Send>>;
+impl RunningCall {
+    pub(super) fn new(call_id: u64, id: RequestId, future: BoxFuture<'static, CallResult>) -> Self {
+        Self { call_id, id, future: AssertUnwindSafe(future).catch_unwind() }
+    }
+}
 
 impl Future for RunningCall {
     type Output = v1::CryptoStreamResponse;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let call_id = self.call_id;
-        let failed =
-            |_| failed(call_id, ErrorReason::Internal, "internal error; see the service's logs");
-        self.future.poll_unpin(context).map(|ended| ended.unwrap_or_else(failed))
+        let ended = std::task::ready!(self.future.poll_unpin(context));
+        Poll::Ready(respond(self.call_id, Some(self.id), ended.unwrap_or_else(|_| panicked())))
     }
+}
+
+fn panicked() -> CallResult {
+    error(ErrorReason::Internal, "internal error; see the service's logs")
 }
 
 /// Refuses a call that never became one.
@@ -52,52 +56,48 @@ fn error(reason: ErrorReason, message: &str) -> CallResult {
     })
 }
 
-fn respond(call_id: u64, id: Option<RequestId>, result: CallResult) -> v1::CryptoStreamResponse {
+pub(super) fn respond(
+    call_id: u64,
+    id: Option<RequestId>,
+    result: CallResult,
+) -> v1::CryptoStreamResponse {
     let request_id = id.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(id.as_bytes()));
     v1::CryptoStreamResponse { call_id, request_id, result: Some(result) }
 }
 
-/// Runs the call of one message. The future is boxed here, where the operation is known. A future
-/// that could be any operation would be as large as the largest, and would be copied at each move.
-fn call<O>(
-    shared: &Arc<Shared>,
-    call_id: u64,
-    options: CallOptions,
-    message: O::Request,
-    wrap: fn(O::Response) -> CallResult,
-) -> ResponseFuture
-where
-    O: Operation + Declared,
-    Crypto: Handle<O>,
-{
-    let shared = Arc::clone(shared);
-    Box::pin(async move {
-        let Shared { session, crypto, .. } = &*shared;
-        let (id, result) = session.call::<O, _>(crypto, options, message).await;
-        respond(call_id, Some(id), result.map_or_else(CallResult::Error, wrap))
-    })
-}
-
 macro_rules! dispatch {
     ($($operation:ident)+) => {
-        /// Starts the call of one message.
-        pub(super) fn begin(
-            shared: &Arc<Shared>,
-            call_id: u64,
+        /// Starts the call of one message, and of the `following` ones that join its group, and adds
+        /// them to `calls`. Returns the result of a message that does not become a call.
+        pub(super) fn start<'a>(
+            shared: &Shared,
             options: CallOptions,
             body: Option<Body>,
-        ) -> RunningCall {
-            let future = match body {
+            following: impl Fn(usize) -> Option<&'a v1::CryptoStreamRequest>,
+            calls: &mut Vec<(RequestId, StreamCall)>,
+        ) -> Option<CallResult> {
+            let Shared { session, crypto, .. } = shared;
+            let start = || match body {
                 $(Some(Body::$operation(message)) => {
-                    call::<op::$operation>(shared, call_id, options, message, CallResult::$operation)
+                    let follower = |at| {
+                        let next = following(at)?;
+                        let Some(Body::$operation(request)) = &next.body else { return None };
+                        Some(Follower { request, trace: &next.traceparent })
+                    };
+                    let (first, wrap) = ((options, message), CallResult::$operation);
+                    session.start::<op::$operation, _>(crypto, first, follower, wrap, calls);
+                    None
                 })+
                 // Cancellations are not calls and do not get here.
                 Some(Body::Cancel(_)) | None => {
-                    shared.session.audit_refusal(tonic::Code::Unimplemented);
-                    Box::pin(std::future::ready(respond(call_id, None, unknown())))
+                    session.audit_refusal(tonic::Code::Unimplemented);
+                    Some(unknown())
                 }
             };
-            RunningCall { call_id, future: AssertUnwindSafe(future).catch_unwind() }
+            catch_unwind(AssertUnwindSafe(start)).unwrap_or_else(|_| {
+                calls.clear();
+                Some(panicked())
+            })
         }
     };
 }

@@ -5,8 +5,8 @@
 //! [`STREAM_TIME_SLICE`], and then yields to the thread's other streams. Responses that are ready
 //! immediately are yielded back to back, and the transport writes them together.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -14,14 +14,17 @@ use futures::{FutureExt as _, Stream};
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
-use twinkeep_pipeline::CallOptions;
+use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::limits::{STREAM_CALLS_MAX, STREAM_TIME_SLICE};
 use twinkeep_pipeline::metrics::GaugeGuard;
+use twinkeep_pipeline::{CallOptions, StreamCall};
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse, ErrorReason};
 
+use super::dispatch::RunningCall;
+use super::inbox::Inbox;
 use super::pending::PendingCalls;
 use super::{Shared, dispatch};
 use crate::request::Messages;
@@ -32,8 +35,12 @@ const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The response stream.
 pub(crate) struct Driver {
-    shared: Arc<Shared>,
-    incoming: Messages<CryptoStreamRequest>,
+    shared: Shared,
+    inbox: Inbox,
+    /// The calls of one group; kept for its memory.
+    started: Vec<(RequestId, StreamCall)>,
+    /// The responses of the last group that are not yielded yet.
+    ready: VecDeque<CryptoStreamResponse>,
     pending: PendingCalls,
     /// A call that was read while the limit of pending calls was reached. The messages behind it,
     /// including cancellations, wait until it has a slot.
@@ -57,7 +64,7 @@ enum Ending {
 
 impl Driver {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Shared,
         incoming: Messages<CryptoStreamRequest>,
         stop: CancellationToken,
     ) -> Self {
@@ -67,7 +74,9 @@ impl Driver {
         Self {
             _counted: shared.meter.stream(),
             shared,
-            incoming,
+            inbox: Inbox::new(incoming),
+            started: Vec::new(),
+            ready: VecDeque::new(),
             pending: PendingCalls::default(),
             held: None,
             slice_start: None,
@@ -100,16 +109,12 @@ impl Driver {
         }
     }
 
-    /// Handles one message; returns the response if it is ready immediately.
-    fn take(
-        &mut self,
-        message: CryptoStreamRequest,
-        context: &mut Context<'_>,
-    ) -> Option<CryptoStreamResponse> {
+    /// Handles one message, and the following ones that join its group.
+    fn take(&mut self, message: CryptoStreamRequest, context: &mut Context<'_>) {
         let CryptoStreamRequest { call_id, timeout_ms, traceparent, body, may_shed } = message;
         if let Some(Body::Cancel(_)) = body {
             self.pending.cancel(call_id);
-            return None;
+            return;
         }
         if self.pending.contains(call_id) {
             // The caller could not tell two responses with the same id apart.
@@ -122,29 +127,61 @@ impl Driver {
             );
             self.shared.session.audit_refusal(status.code());
             self.ending = Some(Ending::With(status));
-            return None;
+            return;
         }
         let options = CallOptions { timeout_ms, trace: traceparent, may_shed };
-        let mut call = dispatch::begin(&self.shared, call_id, options, body);
-        match call.poll_unpin(context) {
-            Poll::Ready(response) => {
-                self.end_if_unauthenticated(&response);
-                Some(response)
-            }
-            Poll::Pending => {
-                self.pending.spawn(call_id, call, self.shared.meter.message());
-                None
-            }
+        let (arrived, pending) = (&self.inbox.arrived, &self.pending);
+        // Each call of a group may become pending, and then needs a slot and its own id.
+        let following = |at: usize| {
+            arrived.get(at).filter(|next| {
+                next.may_shed == may_shed
+                    && pending.len() + 1 + at < STREAM_CALLS_MAX
+                    && next.call_id != call_id
+                    && !pending.contains(next.call_id)
+                    && arrived.range(..at).all(|earlier| earlier.call_id != next.call_id)
+            })
+        };
+        match dispatch::start(&self.shared, options, body, following, &mut self.started) {
+            Some(refusal) => self.respond(dispatch::respond(call_id, None, refusal)),
+            None => self.track_group(call_id, context),
         }
     }
 
-    /// Ends the stream if a call was refused because the credential is no longer valid.
-    fn end_if_unauthenticated(&mut self, response: &CryptoStreamResponse) {
+    /// Makes each started call ready or pending, and removes the followers from the inbox.
+    fn track_group(&mut self, first_id: u64, context: &mut Context<'_>) {
+        let mut started = std::mem::take(&mut self.started);
+        let followers = started.len() - 1;
+        for (at, (id, call)) in started.drain(..).enumerate() {
+            let call_id = at.checked_sub(1).map_or(first_id, |at| self.inbox.arrived[at].call_id);
+            match call {
+                StreamCall::Done(result) => {
+                    self.respond(dispatch::respond(call_id, Some(id), result))
+                }
+                StreamCall::Waiting(future) => {
+                    let mut call = RunningCall::new(call_id, id, future);
+                    // Followers share the first call's wait.
+                    if at == 0
+                        && let Poll::Ready(response) = call.poll_unpin(context)
+                    {
+                        self.respond(response);
+                    } else {
+                        self.pending.spawn(call_id, call, self.shared.meter.message());
+                    }
+                }
+            }
+        }
+        self.inbox.arrived.drain(..followers);
+        self.started = started;
+    }
+
+    /// Queues a response. Ends the stream if the call's credential is no longer valid.
+    fn respond(&mut self, response: CryptoStreamResponse) {
         if let Some(CallResult::Error(error)) = &response.result
             && error.code == Code::Unauthenticated as i32
         {
             self.ending = Some(Ending::With(with_reason(error.reason(), &error.message)));
         }
+        self.ready.push_back(response);
     }
 
     /// Ends the stream once no call is pending.
@@ -170,15 +207,16 @@ impl Driver {
             }
         };
         loop {
+            if let Some(response) = self.ready.pop_front() {
+                return Poll::Ready(Some(Ok(response)));
+            }
             if let Poll::Ready(response) = self.pending.poll_response(context) {
                 return Poll::Ready(Some(Ok(response)));
             }
             let is_full = self.pending.len() >= STREAM_CALLS_MAX;
             if !is_full && let Some(held) = self.held.take() {
-                match self.take(held, context) {
-                    Some(response) => return Poll::Ready(Some(Ok(response))),
-                    None => continue,
-                }
+                self.take(held, context);
+                continue;
             }
             if self.ending.is_some() {
                 return self.end();
@@ -191,15 +229,11 @@ impl Driver {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            match Pin::new(&mut self.incoming).poll_next(context) {
+            match self.inbox.poll_next(context) {
                 Poll::Ready(Some(Ok(message))) if is_full && !is_cancel(&message) => {
                     self.held = Some(message);
                 }
-                Poll::Ready(Some(Ok(message))) => {
-                    if let Some(response) = self.take(message, context) {
-                        return Poll::Ready(Some(Ok(response)));
-                    }
-                }
+                Poll::Ready(Some(Ok(message))) => self.take(message, context),
                 // Only the transport knows why a message cannot be decoded.
                 Poll::Ready(Some(Err(status))) => {
                     // A broken connection has a source, and is not a request.

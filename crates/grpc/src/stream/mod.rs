@@ -7,6 +7,7 @@
 //! | file          | contents                                                              |
 //! |---------------|-----------------------------------------------------------------------|
 //! | `driver.rs`   | [`Driver`]: reads calls, yields responses, and ends the stream        |
+//! | `inbox.rs`    | [`inbox::Inbox`]: the messages that have arrived and not started      |
 //! | `pending.rs`  | [`pending::PendingCalls`]: the calls that did not finish immediately  |
 //! | `dispatch.rs` | maps a message to its operation                                       |
 //!
@@ -16,6 +17,7 @@
 
 mod dispatch;
 mod driver;
+mod inbox;
 mod pending;
 
 use std::sync::Arc;
@@ -34,7 +36,7 @@ use crate::request::Messages;
 /// State that all calls of a stream share.
 struct Shared {
     session: Session,
-    crypto: Crypto,
+    crypto: Arc<Crypto>,
     meter: StreamMeter,
 }
 
@@ -46,8 +48,11 @@ pub(super) async fn open(
 ) -> Result<(RequestId, Driver), Failure> {
     let opened = operations.gate().open(CryptoStream::SPEC, context).await;
     opened.map(|(id, session)| {
-        let shared =
-            Shared { session, crypto: operations.crypto().clone(), meter: StreamMeter::default() };
-        (id, Driver::new(Arc::new(shared), incoming, operations.ports().stop.clone()))
+        let shared = Shared {
+            session,
+            crypto: Arc::new(operations.crypto().clone()),
+            meter: StreamMeter::default(),
+        };
+        (id, Driver::new(shared, incoming, operations.ports().stop.clone()))
     })
 }

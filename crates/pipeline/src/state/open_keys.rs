@@ -93,7 +93,7 @@ impl OpenKeys {
     }
 
     /// Returns a key version that is open and still valid.
-    fn find(
+    pub(crate) fn find(
         &self,
         key: &KeyRecord,
         id: (KeyId, KeyVersionNumber),

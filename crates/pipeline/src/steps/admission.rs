@@ -34,11 +34,17 @@ impl AdmittedCall {
         if self.caches.delivery.refuses(instance.id) {
             return Err(CallError::AuditBacklogFull(instance.id));
         }
-        let Some(qps) = instance.settings.terms.qps else { return Ok(()) };
         // Once for each call, which may use two keys or start again.
-        if self.counted_in.lock().replace(instance.id) == Some(instance.id) {
+        if instance.settings.terms.qps.is_none()
+            || self.counted_in.lock().replace(instance.id) == Some(instance.id)
+        {
             return Ok(());
         }
+        self.count_against_quota(instance)
+    }
+
+    pub(super) fn count_against_quota(&self, instance: &InstanceRecord) -> Result<(), CallError> {
+        let Some(qps) = instance.settings.terms.qps else { return Ok(()) };
         self.caches.quotas.admit(instance.id, qps).map_err(|retry_after| CallError::Throttled {
             instance: instance.id,
             qps,

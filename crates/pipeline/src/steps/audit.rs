@@ -3,6 +3,7 @@
 //! A [`PendingRecord`] is created before anything else is known about a call. It takes a permit
 //! from the log, so that no key is used unless the use can be recorded. It produces exactly one
 //! record: in [`PendingRecord::complete`], or when it is dropped because the client disconnected.
+//! The followers in its group get copies of that record with their own inputs.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tonic::Code;
-use twinkeep_audit::call::{Call, Decision, Principal, Resources, Surface, UNANSWERED};
+use twinkeep_audit::call::{Call, Context, Decision, Principal, Resources, Surface, UNANSWERED};
 use twinkeep_audit::{AppendError, Log, Outage, Permit, Text, Ticket, Wait};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{InstanceId, RequestId};
@@ -35,6 +36,19 @@ use crate::steps::operation::AuditClass;
 
 /// A record, and its resources in each other trail that shows it.
 type Copies = (Call, Vec<(InstanceId, Resources)>);
+
+/// The fields in which a follower's record differs from that of its group's first call.
+pub(super) struct FollowerRecord {
+    /// The request id and client trace of a call on a stream. The items of a batch share theirs.
+    pub(super) own_request: Option<(RequestId, Option<Text<64>>)>,
+    pub(super) context: Option<Context>,
+    pub(super) input_bytes: usize,
+    pub(super) output_bytes: usize,
+}
+
+/// A queued record that must be synced before its call returns.
+#[must_use = "the call's result must wait for `PendingRecord::synced`"]
+pub(super) struct Unsynced(Ticket, Code);
 
 /// The audit record of a call that has no response yet.
 pub struct PendingRecord {
@@ -79,6 +93,8 @@ struct Inner {
     private_key: bool,
     instance_type: InstanceType,
     end: End,
+    /// This call and its followers, for metrics.
+    calls: u32,
 }
 
 /// How a call ended, for metrics.
@@ -110,6 +126,7 @@ impl Inner {
             private_key: false,
             instance_type: InstanceType::None,
             end: End::Open,
+            calls: 1,
         }
     }
 }
@@ -137,7 +154,7 @@ impl PendingRecord {
             plan,
         } = context;
         request_audit.iter().for_each(|request| request.settle());
-        meter.began();
+        meter.began(1);
         let mut inner = Inner::of(peer.principal(None));
         peer.access_key().iter().for_each(|id| inner.fields.detail("access-key", id));
         details.into_iter().for_each(|(kind, value)| inner.fields.truncated_detail(kind, value));
@@ -166,7 +183,7 @@ impl PendingRecord {
     /// Creates the record of one item of a batch.
     pub(crate) fn item(&self) -> Self {
         let inner = Inner::of(self.inner.lock().principal.clone());
-        self.meter.began();
+        self.meter.began(1);
         Self {
             method: self.method,
             request: self.request,
@@ -211,6 +228,11 @@ impl PendingRecord {
             Err(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Reserves room for the records of up to `followers` more calls, and returns for how many.
+    pub(super) fn extend_permit(&self, followers: usize) -> usize {
+        self.inner.lock().permit.as_mut().map_or(0, |permit| permit.extend(followers))
     }
 
     /// Sheds the call, if it allows that, before any work whose record would wait for the disk.
@@ -323,6 +345,19 @@ impl PendingRecord {
         error: Option<&CallError>,
         output_bytes: usize,
     ) -> Result<(), CallError> {
+        let queued = self.queue(refusals, error, output_bytes, &mut std::iter::empty())?;
+        let Some(unsynced) = queued else { return Ok(()) };
+        self.synced(unsynced).await
+    }
+
+    /// The part of [`Self::complete`] that does not wait. Also queues the followers' records.
+    pub(super) fn queue(
+        &self,
+        refusals: &Refusals,
+        error: Option<&CallError>,
+        output_bytes: usize,
+        followers: &mut dyn ExactSizeIterator<Item = FollowerRecord>,
+    ) -> Result<Option<Unsynced>, CallError> {
         let code = error.map_or(Code::Ok, |error| error.code());
         let shed = error.and_then(Cause::of);
         let now = self.clock.elapsed();
@@ -334,48 +369,49 @@ impl PendingRecord {
                 AuditClass::Queued | AuditClass::BestEffort => Wait::Queued,
             };
             inner.end = shed.map_or(End::Completed(code, now), End::Shed);
+            if let count @ 1.. = followers.len() as u32 {
+                inner.calls += count;
+                self.meter.began(count);
+            }
             (inner.permit.take(), wait)
         };
-        let Some(permit) = permit else { return Ok(()) };
-        // Queued before the first await, so that the call does not carry its record along.
-        let queued = {
-            let mut copies =
-                self.record(failure::name(code), self.decision(error), output_bytes, now);
-            if error.is_some_and(|error| {
-                matches!(error, CallError::Unauthenticated(_)) || is_countable(error.reason())
-            }) {
-                let Some(uncounted) = self.uncounted(refusals, copies) else { return Ok(()) };
-                copies = uncounted;
-            }
-            append(permit, copies, now)
-        };
+        let Some(permit) = permit else { return Ok(None) };
+        let mut copies = self.record(failure::name(code), self.decision(error), output_bytes, now);
+        if error.is_some_and(|error| {
+            matches!(error, CallError::Unauthenticated(_)) || is_countable(error.reason())
+        }) {
+            let Some(uncounted) = self.uncounted(refusals, copies) else { return Ok(None) };
+            copies = uncounted;
+        }
         // A shed call returns no result, and neither does the opening of a stream. The stream's
         // calls have later records, so their waits cover the opening's record too.
         let has_no_result = shed.is_some() || (self.method.client_streaming && error.is_none());
-        let written = match queued {
-            Ok(ticket) if ticket.waits(wait) && !has_no_result => {
-                let Some(synced) = self.shedding.bound(ticket.wait(wait)).await else {
-                    // The record stays queued: the log shows an operation whose result never left.
-                    self.inner.lock().end = End::Shed(Cause::AuditLog);
-                    return Err(CallError::AuditLogSlow);
-                };
-                self.inner.lock().end = End::Completed(code, self.clock.elapsed());
-                synced.map_err(AppendError::from)
-            }
-            queued => queued.map(drop),
-        };
-        match written {
-            Ok(()) => Ok(()),
-            Err(error) if self.class == AuditClass::BestEffort => {
-                self.lost(&error);
-                Ok(())
-            }
-            Err(error) => {
-                let error = CallError::from(error);
-                self.inner.lock().end = End::Completed(error.code(), self.clock.elapsed());
-                Err(error)
-            }
+        match append(permit, copies, followers, now) {
+            Ok(ticket) if ticket.waits(wait) && !has_no_result => Ok(Some(Unsynced(ticket, code))),
+            Ok(_) => Ok(None),
+            Err(error) => self.not_written(error).map(|()| None),
         }
+    }
+
+    /// The part of [`Self::complete`] that waits.
+    pub(super) async fn synced(&self, Unsynced(ticket, code): Unsynced) -> Result<(), CallError> {
+        let Some(synced) = self.shedding.bound(ticket.wait(Wait::Durable)).await else {
+            // The record stays queued: the log shows an operation whose result never left.
+            self.inner.lock().end = End::Shed(Cause::AuditLog);
+            return Err(CallError::AuditLogSlow);
+        };
+        self.inner.lock().end = End::Completed(code, self.clock.elapsed());
+        synced.or_else(|outage| self.not_written(outage.into()))
+    }
+
+    fn not_written(&self, error: AppendError) -> Result<(), CallError> {
+        if self.class == AuditClass::BestEffort {
+            self.lost(&error);
+            return Ok(());
+        }
+        let error = CallError::from(error);
+        self.inner.lock().end = End::Completed(error.code(), self.clock.elapsed());
+        Err(error)
     }
 
     pub(super) fn decision(&self, error: Option<&CallError>) -> Decision {
@@ -463,15 +499,28 @@ impl PendingRecord {
     }
 }
 
-/// Queues a call's record, and a copy under each other instance that it reached: each instance's
-/// trail must show the call.
-fn append(permit: Permit, (call, reached): Copies, now: Duration) -> Result<Ticket, AppendError> {
-    for (instance, resources) in
-        reached.into_iter().filter(|(instance, _)| *instance != call.instance)
-    {
-        permit.append_also(&Call { instance, resources, ..call.clone() })?;
+/// Queues the records of a call and its followers, and copies under each other instance that they
+/// reached: each instance's trail must show them.
+fn append(
+    mut permit: Permit,
+    (mut call, reached): Copies,
+    mut followers: impl Iterator<Item = FollowerRecord>,
+    now: Duration,
+) -> Result<Ticket, AppendError> {
+    loop {
+        for (instance, resources) in reached.iter().filter(|(id, _)| *id != call.instance).cloned()
+        {
+            permit.stage(&Call { instance, resources, ..call.clone() });
+        }
+        let Some(follower) = followers.next() else { return permit.append_at(&call, now) };
+        permit.stage(&call);
+        if let Some(own) = follower.own_request {
+            (call.request, call.client_trace) = own;
+        }
+        call.context = follower.context;
+        call.input_bytes = follower.input_bytes as u64;
+        call.output_bytes = follower.output_bytes as u64;
     }
-    permit.append_at(&call, now)
 }
 
 fn millis(time: Duration) -> u64 {
@@ -486,22 +535,19 @@ impl PendingRecord {
 
     /// Counts how the call ended. Called once, when it has.
     fn count(&mut self) {
-        let (end, instance_type) = {
-            let inner = self.inner.get_mut();
-            (inner.end, inner.instance_type)
-        };
+        let Inner { end, instance_type, calls, .. } = *self.inner.get_mut();
         let (code, at) = match end {
             End::Open => (Code::Cancelled, self.clock.elapsed()),
             End::Completed(code, at) => (code, at),
             End::Batched => return self.meter.forgotten(),
-            End::Shed(cause) => return self.meter.shed(cause),
+            End::Shed(cause) => return self.meter.shed(cause, calls),
         };
         let elapsed = at.saturating_sub(self.began);
-        self.meter.ended(self.method, code, instance_type, elapsed);
-        self.meter.add_traffic(self.method, code, at, elapsed);
+        self.meter.ended(self.method, code, instance_type, elapsed, calls);
+        self.meter.add_traffic(self.method, code, at, elapsed, calls);
         tracing::debug!(
             request = %self.request, operation = self.method.name, outcome = failure::name(code),
-            latency_us = elapsed.as_micros(), "a call has ended"
+            latency_us = elapsed.as_micros(), calls, "a call has ended"
         );
     }
 }
@@ -517,7 +563,7 @@ impl Drop for PendingRecord {
         let decision = if self.is_authorized() { Decision::Allow } else { Decision::Deny };
         let now = self.clock.elapsed();
         let record = self.record(UNANSWERED, decision, 0, now);
-        if let Err(error) = append(permit, record, now) {
+        if let Err(error) = append(permit, record, std::iter::empty(), now) {
             self.lost(&error);
         }
     }

@@ -73,50 +73,82 @@ impl Authenticated {
         cluster: ClusterId,
         now_ms: UnixMs,
     ) -> Result<Self, CallError> {
+        match Self::without_waiting(peer, caches, cluster, now_ms) {
+            Ok(result) => result,
+            Err(bearer) => {
+                let result = Box::pin(verify_jwt(bearer, caches)).await;
+                Self::of_bearer(bearer, result, caches, now_ms)
+            }
+        }
+    }
+
+    /// As [`Self::of`], but returns a JWT that this node has not verified yet, because its issuer's
+    /// keys may have to be fetched.
+    pub(super) fn without_waiting<'a>(
+        peer: &'a Peer,
+        caches: &Caches,
+        cluster: ClusterId,
+        now_ms: UnixMs,
+    ) -> Result<Result<Self, CallError>, &'a Presented> {
         let Principal::Bearer(bearer) = &peer.principal else {
-            let name = peer.caller(cluster, now_ms / 1000)?;
-            if let Some(id) = peer.access_key() {
-                return Ok(Self { name, expires_ms: None, proof: Proof::AccessKey(id.clone()) });
-            }
-            if let Principal::ClientKey(signed) = &peer.principal {
-                let expires_ms = Some(signed.0.record.not_after_ms);
-                return Ok(Self { name, expires_ms, proof: Proof::ClientKey(signed.0.clone()) });
-            }
-            let facts = peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
-            let id = CredentialId::Certificate(facts.serial);
-            let is_revoked = caches.records.is_revoked(id)?;
-            if *is_revoked {
-                return Err(Unauthenticated::Revoked(id).into());
-            }
-            // TLS checked the CA only when the connection was opened.
-            let (generation, trusted) = (facts.generation, caches.records.caller_cas()?);
-            if !trusted.trusts(generation) {
-                return Err(Unauthenticated::RetiredCa.into());
-            }
-            if trusted.other == Some(generation) {
-                caches.old_callers.note(generation, facts.serial, &name, now_ms);
-            }
-            return Ok(Self {
-                name,
-                expires_ms: Some(facts.not_after_unix.saturating_mul(1000)),
-                proof: Proof::Certificate(
-                    facts.serial,
-                    is_revoked,
-                    IssuedBy { generation, trusted },
-                ),
-            });
+            return Ok(Self::of_key_holder(peer, caches, cluster, now_ms));
         };
         let bearer = &*bearer.0;
         if let Some(refusal) = bearer.refusal.get() {
-            return Err(refusal.clone().into());
+            return Ok(Err(refusal.clone().into()));
         }
         let result = match bearer.id {
             Some(id) => token(bearer, CredentialId::Token(id), &caches.records, now_ms),
             None if bearer.is_short_lived() => {
                 super::login::short_lived(bearer, peer, caches, now_ms)
             }
-            None => jwt(bearer, caches, now_ms).await,
+            None => known_jwt(bearer, caches, now_ms).transpose().ok_or(bearer)?,
         };
+        Ok(Self::of_bearer(bearer, result, caches, now_ms))
+    }
+
+    /// Authenticates a peer whose certificate or signature the front end has verified.
+    fn of_key_holder(
+        peer: &Peer,
+        caches: &Caches,
+        cluster: ClusterId,
+        now_ms: UnixMs,
+    ) -> Result<Self, CallError> {
+        let name = peer.caller(cluster, now_ms / 1000)?;
+        if let Some(id) = peer.access_key() {
+            return Ok(Self { name, expires_ms: None, proof: Proof::AccessKey(id.clone()) });
+        }
+        if let Principal::ClientKey(signed) = &peer.principal {
+            let expires_ms = Some(signed.0.record.not_after_ms);
+            return Ok(Self { name, expires_ms, proof: Proof::ClientKey(signed.0.clone()) });
+        }
+        let facts = peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
+        let id = CredentialId::Certificate(facts.serial);
+        let is_revoked = caches.records.is_revoked(id)?;
+        if *is_revoked {
+            return Err(Unauthenticated::Revoked(id).into());
+        }
+        // TLS checked the CA only when the connection was opened.
+        let (generation, trusted) = (facts.generation, caches.records.caller_cas()?);
+        if !trusted.trusts(generation) {
+            return Err(Unauthenticated::RetiredCa.into());
+        }
+        if trusted.other == Some(generation) {
+            caches.old_callers.note(generation, facts.serial, &name, now_ms);
+        }
+        Ok(Self {
+            name,
+            expires_ms: Some(facts.not_after_unix.saturating_mul(1000)),
+            proof: Proof::Certificate(facts.serial, is_revoked, IssuedBy { generation, trusted }),
+        })
+    }
+
+    fn of_bearer(
+        bearer: &Presented,
+        result: Result<Self, CallError>,
+        caches: &Caches,
+        now_ms: UnixMs,
+    ) -> Result<Self, CallError> {
         match result {
             Ok(known) => {
                 let left = Duration::from_millis(known.expires_ms.unwrap_or(0).saturating_sub(now_ms));
@@ -244,30 +276,28 @@ fn token(
     })
 }
 
-async fn jwt(
+fn known_jwt(
     bearer: &Presented,
     caches: &Caches,
     now_ms: UnixMs,
-) -> Result<Authenticated, CallError> {
+) -> Result<Option<Authenticated>, CallError> {
+    let Some(all) = caches.records.jwt_issuers()? else { return Ok(None) };
+    let known = caches.jwts.known(&bearer.sha256, &all, now_ms);
+    Ok(known.map(|verified| jwt(bearer, verified, all)))
+}
+
+async fn verify_jwt(bearer: &Presented, caches: &Caches) -> Result<Authenticated, CallError> {
     let all = caches.records.jwt_issuers()?;
-    let known = all.as_ref().and_then(|all| caches.jwts.known(&bearer.sha256, all, now_ms));
-    let (verified, all) = match (known, all) {
-        (Some(known), Some(all)) => (known, all),
-        (_, all) => {
-            let check = async {
-                let (token, all) = (Unverified::parse(&bearer.text)?, all.ok_or(UNTRUSTED)?);
-                Ok::<_, Unauthenticated>((
-                    caches.jwts.verify(&token, bearer.sha256, &all, &caches.records).await?,
-                    all,
-                ))
-            };
-            Box::pin(check).await?
-        }
-    };
+    let (token, all) = (Unverified::parse(&bearer.text)?, all.ok_or(UNTRUSTED)?);
+    let verified = caches.jwts.verify(&token, bearer.sha256, &all, &caches.records).await?;
+    Ok(jwt(bearer, verified, all))
+}
+
+fn jwt(bearer: &Presented, verified: Arc<Verified>, all: Cached<JwtIssuers>) -> Authenticated {
     *bearer.default_instance.lock() = verified.claims.default_instance;
-    Ok(Authenticated {
+    Authenticated {
         name: verified.claims.caller.clone(),
         expires_ms: Some(verified.claims.expires_ms),
         proof: Proof::Jwt(verified, all),
-    })
+    }
 }

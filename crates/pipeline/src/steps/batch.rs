@@ -62,20 +62,11 @@ where
     C: Future<Output = T> + Send + 'a,
     T: Send + 'a,
 {
-    let mut responses = Vec::with_capacity(calls.size_hint().0);
+    let mut responses = Vec::new();
     let mut waiting = FuturesUnordered::new();
     let mut spare: Option<ReusableBoxFuture<'a, T>> = None;
     let mut slice_start = Instant::now();
     for call in calls {
-        if slice_start.elapsed() >= STREAM_TIME_SLICE {
-            yield_now().await;
-            slice_start = Instant::now();
-        }
-        if waiting.len() == BATCH_PARALLEL
-            && let Some((index, response)) = waiting.next().await
-        {
-            responses[index] = Some(response);
-        }
         let mut calling = match spare.take() {
             Some(mut spare) => {
                 spare.set(call);
@@ -93,6 +84,16 @@ where
                 responses.push(None);
                 waiting.push(async move { (index, calling.await) });
             }
+        }
+        // Before the next call is taken, because the iterator starts it.
+        if slice_start.elapsed() >= STREAM_TIME_SLICE {
+            yield_now().await;
+            slice_start = Instant::now();
+        }
+        if waiting.len() == BATCH_PARALLEL
+            && let Some((index, response)) = waiting.next().await
+        {
+            responses[index] = Some(response);
         }
     }
     while let Some((index, response)) = waiting.next().await {

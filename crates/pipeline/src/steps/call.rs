@@ -170,15 +170,21 @@ impl AdmittedCall {
         decrypts: bool,
     ) -> Result<Authorized<'_, Cached<KeyRecord>>, CallError> {
         let key = self.find_key(key.into())?;
-        self.reach(
-            key.instance,
-            &Request { context: context.pairs(), decrypts, ..self.request(Subject::Key(&key)) },
-        )?;
+        self.reach(key.instance, &self.key_request(&key, context, decrypts))?;
         if self.operation.permission.class() == Class::Key && !self.operation.permission.uses_key()
         {
             self.managed_keys.lock().push(key.id);
         }
         Ok(Authorized { call: self, resource: key })
+    }
+
+    fn key_request<'a>(
+        &'a self,
+        key: &'a KeyRecord,
+        context: &'a Context<'a>,
+        decrypts: bool,
+    ) -> Request<'a> {
+        Request { context: context.pairs(), decrypts, ..self.request(Subject::Key(key)) }
     }
 
     /// Finds a key without authorizing it.
@@ -488,6 +494,14 @@ impl<'a, R> Authorized<'a, R> {
     /// Returns the call.
     pub fn call(&self) -> &'a AdmittedCall {
         self.call
+    }
+}
+
+impl Authorized<'_, Cached<KeyRecord>> {
+    /// Tells whether the caller may also use the key with another encryption context.
+    pub fn allows_context(&self, context: &Context<'_>, decrypts: bool) -> bool {
+        let request = self.call.key_request(&self.resource, context, decrypts);
+        self.call.caller.decide(&request).is_allowed()
     }
 }
 

@@ -15,13 +15,14 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::name::CallerName;
 use twinkeep_proto::v1::method::{ApprovalMode, Method};
-use twinkeep_proto::v1::{ErrorReason, ItemError, LoginRequest};
+use twinkeep_proto::v1::{ErrorReason, LoginRequest};
 
-use super::audit::PendingRecord;
+use super::audit::{FollowerRecord, PendingRecord, Unsynced};
 use super::authenticate::Authenticated;
 use super::batch::{self, BatchState};
 use super::call::AdmittedCall;
 use super::context::RequestContext;
+use super::group::{Follower, Followers};
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
@@ -30,12 +31,12 @@ use super::principal::{Peer, Principal};
 use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
 use super::session::Session;
+use super::short_path::NextStep;
 use super::trace;
 use crate::error::failure::{self, Failure};
 use crate::error::{CallError, Invalid, Unauthenticated};
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX, QUEUE_TIME_MAX,
-    RECHECK_ATTEMPTS_MAX, check,
+    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX, QUEUE_TIME_MAX, check,
 };
 use crate::ports::{ControlPlane, Ports};
 use crate::state::Caches;
@@ -45,6 +46,21 @@ use crate::state::records::Cached;
 /// Runs one operation. The gate may call it again with the same request if state that it depends on
 /// changed meanwhile ([`CallError::ConcurrentChange`]).
 pub trait Handle<O: Operation>: Send + Sync {
+    /// Whether [`Self::handle_now`] is implemented. Logins and calls that may need an approval cannot
+    /// have a short path.
+    const HAS_SHORT_PATH: bool = false;
+
+    /// As [`Self::handle`], without waiting, and also for the followers that can share the work.
+    /// Returns `None` if the call has to wait.
+    fn handle_now(
+        &self,
+        _call: &AdmittedCall,
+        _request: &O::Request,
+        _followers: &mut Followers<'_, O>,
+    ) -> Result<Option<O::Response>, CallError> {
+        Ok(None)
+    }
+
     /// Handles an admitted call.
     fn handle(
         &self,
@@ -74,11 +90,11 @@ pub type Responses<T> = BoxStream<'static, Result<T, Failure>>;
 /// The single entry point of all calls. Shared by all services of a node.
 pub struct Gate {
     pub(super) cluster: ClusterId,
-    control: Arc<dyn ControlPlane>,
+    pub(super) control: Arc<dyn ControlPlane>,
     pub(super) caches: Arc<Caches>,
     audit: Arc<Log>,
     pub(super) clock: Arc<dyn Clock>,
-    call_permits: CallerPermits,
+    pub(super) call_permits: CallerPermits,
     /// Of streams of calls.
     stream_permits: CallerPermits,
     pub(super) requests: RequestIds,
@@ -122,27 +138,47 @@ impl Gate {
             context.peer =
                 Arc::new(Peer { principal: Principal::Anonymous, ..Peer::clone(&context.peer) });
         }
-        let audit_record = self.new_audit_record(operation.method, operation.audit, context);
-        audit_record.annotate(|fields| message.annotate(fields));
-        let id = audit_record.request;
-        let result = match self
-            .admit(operation, audit_record, message.min_state_index(), message.login())
-            .await
-        {
-            Ok(call) => {
-                let result = self.run_handler::<O, H>(handler, &call, &message).await;
-                self.finish(&call, result).await
-            }
-            Err((audit_record, error)) => {
-                Err(self.audit_refusal(&audit_record, error).await.at_admission())
-            }
+        let (id, started) = {
+            let record = self.new_audit_record(operation.method, operation.audit, context);
+            let alone = &mut Followers::new(self, &|_| None);
+            (record.request, self.start::<O, H>(operation, handler, record, &message, alone))
         };
+        let result = self.complete::<O, H>(handler, &message, started).await;
         trace::end(result.as_ref().err());
         (id, result)
     }
 
+    /// The general path: runs the remaining steps of a call, each of which may wait.
+    pub(super) async fn resume<O: Operation, H: Handle<O>>(
+        &self,
+        handler: &H,
+        message: &O::Request,
+        mut next: Box<NextStep>,
+    ) -> Result<O::Response, CallError> {
+        loop {
+            *next = match *next {
+                NextStep::Admit(operation, record) => {
+                    match self
+                        .admit(operation, record, message.min_state_index(), message.login())
+                        .await
+                    {
+                        Ok(call) => NextStep::Handle(call, 1),
+                        Err((record, error)) => NextStep::Refuse(record, error),
+                    }
+                }
+                NextStep::Refuse(ref record, error) => {
+                    return Err(self.audit_refusal(record, error).await.at_admission());
+                }
+                NextStep::Handle(ref call, attempt) => {
+                    let result = self.run_handler::<O, H>(handler, call, message, attempt).await;
+                    return self.finish(call, result).await;
+                }
+            };
+        }
+    }
+
     /// Opens a stream of calls. The opening has its own audit record, and each call on the stream
-    /// goes through [`Self::call`].
+    /// passes the gate again.
     pub async fn open(
         self: &Arc<Self>,
         operation: &'static OperationSpec,
@@ -177,7 +213,7 @@ impl Gate {
         }
     }
 
-    /// Runs a batch. Each item is authorized, rechecked and audited separately.
+    /// Runs a batch. Each item has its own result and audit record.
     pub async fn batch<O, H>(
         &self,
         handler: &H,
@@ -204,15 +240,31 @@ impl Gate {
         let shared = Arc::new(BatchState::new(items.len()));
         // Each item leaves a record of its own; the batch as a whole leaves none beside them.
         call.audit_record.hand_over_to_items(items.len());
-        let calls = items.iter().enumerate().map(|(at, item)| {
+        let mut at = 0_usize;
+        let groups = std::iter::from_fn(|| {
+            let (item, later) = items[at..].split_first()?;
+            let candidate =
+                |at: usize| later.get(at).map(|request| Follower { request, trace: "" });
+            let mut followers = Followers::<O>::new(self, &candidate);
             let call = call.item(Arc::clone(&shared), at);
-            // Once is enough, because the items share their request id.
-            if at == 0 {
-                call.audit_record.annotate(|fields| call.authenticated.annotate(fields));
-            }
-            self.item::<O, H>(handler, call, item)
+            let started = self.start_item(handler, call, item, &mut followers);
+            let others = followers.responses;
+            at += 1 + others.len();
+            Some(async move { (self.complete::<O, H>(handler, item, started).await, others) })
         });
-        let mut results = batch::run_all(calls).await;
+        let mut results = Vec::with_capacity(items.len());
+        for (first, others) in batch::run_all(groups).await {
+            match first {
+                Ok(response) => {
+                    results.push(Ok(response));
+                    results.extend(others.into_iter().map(|(_, response)| Ok(response)));
+                }
+                Err(error) => {
+                    let error = failure::item_error(&error, id, O::BATCH);
+                    results.extend(std::iter::repeat_n(error, 1 + others.len()).map(Err));
+                }
+            }
+        }
         // A batch is shed as a whole, so that clients never have to merge results.
         let mut errors = results.iter().filter_map(|result| result.as_ref().err());
         if let Some(shed) = errors.find(|error| error.reason() == ErrorReason::NodeSlow) {
@@ -226,27 +278,6 @@ impl Gate {
         let results = O::results(results, observed_index.unwrap_or(call.state_index));
         trace::end(None);
         Ok((id, results))
-    }
-
-    async fn item<O, H>(
-        &self,
-        handler: &H,
-        call: AdmittedCall,
-        item: &O::Request,
-    ) -> Result<O::Response, ItemError>
-    where
-        O: Operation,
-        H: Handle<O>,
-    {
-        call.audit_record.annotate(|fields| item.annotate(fields));
-        let permitted = call.audit_record.take_permit(&self.audit);
-        let result = match permitted.and_then(|()| call.audit_record.shed_if_disk_is_slow()) {
-            Ok(()) => self.run_handler::<O, H>(handler, &call, item).await,
-            Err(error) => Err(error),
-        };
-        self.finish(&call, result).await.map_err(|error| {
-            failure::item_error(&error, call.audit_record.request, call.audit_record.method)
-        })
     }
 
     /// Runs a server-streaming call. Its audit record is written before the first message.
@@ -312,7 +343,7 @@ impl Gate {
         if call.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
     }
 
-    fn new_audit_record(
+    pub(super) fn new_audit_record(
         &self,
         method: Method,
         audit: AuditClass,
@@ -332,17 +363,24 @@ impl Gate {
         min_state_index: u64,
         login: Option<&LoginRequest>,
     ) -> Result<AdmittedCall, (PendingRecord, CallError)> {
-        let deadline = audit_record.deadline;
-        let admitted =
-            self.check_caller(operation, &audit_record, deadline, min_state_index, login).await;
-        let CheckedCaller { authenticated, caller, permit, state_index } = match admitted {
-            Ok(admitted) => admitted,
+        let checked = self.check_caller(operation, &audit_record, min_state_index, login).await;
+        match checked {
+            Ok(checked) => Ok(self.admitted(operation, audit_record, checked)),
             Err(error) => {
                 self.attribute_failure(&audit_record, &error, true);
-                return Err((audit_record, error));
+                Err((audit_record, error))
             }
-        };
-        Ok(AdmittedCall {
+        }
+    }
+
+    pub(super) fn admitted(
+        &self,
+        operation: &'static OperationSpec,
+        audit_record: PendingRecord,
+        CheckedCaller { authenticated, caller, permit, state_index }: CheckedCaller,
+    ) -> AdmittedCall {
+        let deadline = audit_record.deadline;
+        AdmittedCall {
             operation,
             audit_record,
             authenticated,
@@ -361,14 +399,13 @@ impl Gate {
             state_index,
             observed: AtomicU64::new(0),
             batch: None,
-        })
+        }
     }
 
     async fn check_caller(
         &self,
         operation: &OperationSpec,
         audit_record: &PendingRecord,
-        deadline: Instant,
         min_state_index: u64,
         login: Option<&LoginRequest>,
     ) -> Result<CheckedCaller, CallError> {
@@ -385,6 +422,22 @@ impl Gate {
                 .await
             }
         };
+        let (authenticated, permit) = self.check_sender(operation, audit_record, authenticated)?;
+        if min_state_index > self.control.applied_index() {
+            self.place_waiting(audit_record, &authenticated);
+            let applied = self.control.wait_applied(min_state_index, audit_record.deadline);
+            audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
+        }
+        self.check_permission(operation, audit_record, authenticated, permit)
+    }
+
+    /// The checks that precede the wait for `min_state_index`.
+    pub(super) fn check_sender(
+        &self,
+        operation: &OperationSpec,
+        audit_record: &PendingRecord,
+        authenticated: Result<Authenticated, CallError>,
+    ) -> Result<(Authenticated, Option<Permit>), CallError> {
         let authenticated = authenticated.inspect_err(|error| {
             if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
                 audit_record.annotate(|fields| fields.detail("revoked-credential", id));
@@ -403,16 +456,23 @@ impl Gate {
         if !self.control.is_disk_confirmed() && !operation.method.allows_unconfirmed_disk {
             return Err(CallError::DiskUnconfirmed);
         }
-        // Before the wait below, which any authenticated caller can reach.
+        // Before the wait, which any authenticated caller can reach.
         let is_counted =
             !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
         let permit =
             is_counted.then(|| self.call_permits.take(authenticated.account())).transpose()?;
-        if min_state_index > self.control.applied_index() {
-            self.place_waiting(audit_record, &authenticated);
-            let applied = self.control.wait_applied(min_state_index, deadline);
-            audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
-        }
+        Ok((authenticated, permit))
+    }
+
+    /// The checks that follow the wait for `min_state_index`.
+    pub(super) fn check_permission(
+        &self,
+        operation: &OperationSpec,
+        audit_record: &PendingRecord,
+        authenticated: Authenticated,
+        permit: Option<Permit>,
+    ) -> Result<CheckedCaller, CallError> {
+        let name = &authenticated.name;
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();
         let caller = self.caches.records.caller_in(name, authenticated.instance())?;
@@ -433,7 +493,7 @@ impl Gate {
             audit_record.annotate(|fields| fields.denied_by(statement));
             return Err(CallError::DeniedByPolicy(operation.permission));
         }
-        // The wait above may have applied its revocation.
+        // The wait may have applied its revocation.
         if !authenticated.holds(&self.caches.records)? {
             return Err(CallError::ConcurrentChange);
         }
@@ -462,27 +522,21 @@ impl Gate {
         handler: &H,
         call: &AdmittedCall,
         message: &O::Request,
+        mut attempt: usize,
     ) -> Result<O::Response, CallError>
     where
         O: Operation,
         H: Handle<O>,
     {
-        let mut attempt = 1;
         loop {
             if call.operation.method.approval != ApprovalMode::Exempt {
                 Box::pin(call.read_approval_rules(message)).await?;
             }
             let result = handler.handle(call, message).await;
-            match call.recheck(result) {
-                Err(CallError::ConcurrentChange) if attempt < RECHECK_ATTEMPTS_MAX => {
-                    attempt += 1;
-                    call.audit_record.retried();
-                    if !call.roles_unchanged()? {
-                        return Err(CallError::ConcurrentChange);
-                    }
-                }
-                result => return result,
+            if let Some(result) = call.conclude(attempt, result) {
+                return result;
             }
+            attempt += 1;
         }
     }
 
@@ -490,24 +544,31 @@ impl Gate {
     async fn finish<T: ResponseMessage>(
         &self,
         call: &AdmittedCall,
-        result: Result<T, CallError>,
+        mut result: Result<T, CallError>,
     ) -> Result<T, CallError> {
+        let queued = self.queue_record(call, &result, &mut std::iter::empty())?;
+        if let Some(unsynced) = queued {
+            call.audit_record.synced(unsynced).await?;
+        }
+        stamp(call, result.iter_mut());
+        result
+    }
+
+    pub(super) fn queue_record<T: ResponseMessage>(
+        &self,
+        call: &AdmittedCall,
+        result: &Result<T, CallError>,
+        followers: &mut dyn ExactSizeIterator<Item = FollowerRecord>,
+    ) -> Result<Option<Unsynced>, CallError> {
         let output_bytes = result.as_ref().map_or(0, |response| response.output_bytes());
-        match &result {
+        match result {
             Ok(response) => call.audit_record.annotate(|fields| {
                 response.annotate(fields);
                 self.place_allowed(&call.audit_record, &call.caller, fields);
             }),
             Err(error) => self.attribute(call, Some(error)),
         }
-        call.audit_record.complete(&self.refusals, result.as_ref().err(), output_bytes).await?;
-        let mut response = result?;
-        let state_index = response.state_index();
-        *state_index = call.observed_index().max(*state_index);
-        if let Some(state_age_ms) = response.state_age_ms() {
-            *state_age_ms = call.audit_record.state_age_ms();
-        }
-        Ok(response)
+        call.audit_record.queue(&self.refusals, result.as_ref().err(), output_bytes, followers)
     }
 
     async fn refuse(&self, audit_record: &PendingRecord, error: CallError) -> Failure {
@@ -574,8 +635,23 @@ impl Gate {
     }
 }
 
+/// Sets the index and age of the state that a call's responses reflect.
+pub(super) fn stamp<'a, T: ResponseMessage>(
+    call: &AdmittedCall,
+    responses: impl Iterator<Item = &'a mut T>,
+) {
+    let (index, age_ms) = (call.observed_index(), call.audit_record.state_age_ms());
+    for response in responses {
+        let state_index = response.state_index();
+        *state_index = index.max(*state_index);
+        if let Some(state_age_ms) = response.state_age_ms() {
+            *state_age_ms = age_ms;
+        }
+    }
+}
+
 /// A caller that has passed the gate's checks.
-struct CheckedCaller {
+pub(super) struct CheckedCaller {
     authenticated: Authenticated,
     caller: Cached<Caller>,
     permit: Option<Permit>,

@@ -118,10 +118,10 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Counts a call, or an item of a batch, as in flight. [`Meter::ended`], [`Meter::shed`] or
+    /// Counts calls, or items of a batch, as in flight. [`Meter::ended`], [`Meter::shed`] or
     /// [`Meter::forgotten`] follows.
-    pub(crate) fn began(&self) {
-        self.0.in_flight.increment(1.0);
+    pub(crate) fn began(&self, calls: u32) {
+        self.0.in_flight.increment(calls);
     }
 
     /// Stops counting a batch as in flight; its items are counted instead.
@@ -129,35 +129,46 @@ impl Meter {
         self.0.in_flight.decrement(1.0);
     }
 
-    /// Counts a shed call. It does not count as a failure, because its client repeats it.
-    pub(super) fn shed(&self, cause: Cause) {
-        self.0.in_flight.decrement(1.0);
+    /// Counts shed calls. They do not count as failures, because their client repeats them.
+    pub(super) fn shed(&self, cause: Cause, calls: u32) {
+        self.0.in_flight.decrement(calls);
         match cause {
-            Cause::AuditLog => self.0.shed_for_audit_log.increment(1),
-            Cause::State => self.0.shed_for_state.increment(1),
+            Cause::AuditLog => self.0.shed_for_audit_log.increment(calls.into()),
+            Cause::State => self.0.shed_for_state.increment(calls.into()),
         }
     }
 
-    /// Counts the end of a call, or of an item of a batch.
+    /// Counts the end of calls, or of items of a batch.
     pub(crate) fn ended(
         &self,
         method: Method,
         code: Code,
         instance_type: InstanceType,
         elapsed: Duration,
+        calls: u32,
     ) {
-        self.0.in_flight.decrement(1.0);
+        self.0.in_flight.decrement(calls);
         let of_type = &self.0.operations[method.index].types[instance_type as usize];
         of_type.ended[code as usize]
             .get_or_init(|| counter(method, code, instance_type))
-            .increment(1);
-        of_type.seconds.get_or_init(|| seconds(method, instance_type)).record(elapsed);
+            .increment(calls.into());
+        of_type
+            .seconds
+            .get_or_init(|| seconds(method, instance_type))
+            .record_many(elapsed, calls as usize);
     }
 
-    /// Adds a call that ended at `now` to the recent traffic, if it is a use of keys.
-    pub(crate) fn add_traffic(&self, method: Method, code: Code, now: Duration, elapsed: Duration) {
+    /// Adds calls that ended at `now` to the recent traffic, if they use keys.
+    pub(crate) fn add_traffic(
+        &self,
+        method: Method,
+        code: Code,
+        now: Duration,
+        elapsed: Duration,
+        calls: u32,
+    ) {
         if self.0.operations[method.index].is_traffic {
-            self.0.traffic.record(now, elapsed, !matches!(code, Code::Ok | Code::Cancelled));
+            self.0.traffic.record(now, elapsed, !matches!(code, Code::Ok | Code::Cancelled), calls);
         }
     }
 
@@ -204,8 +215,8 @@ mod tests {
                 for instance_type in
                     [InstanceType::None, InstanceType::Software, InstanceType::Hardware]
                 {
-                    meter.began();
-                    meter.ended(*method, code, instance_type, Duration::from_micros(5));
+                    meter.began(1);
+                    meter.ended(*method, code, instance_type, Duration::from_micros(5), 1);
                 }
             }
         }

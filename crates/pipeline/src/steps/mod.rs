@@ -5,6 +5,8 @@
 //! handler, the freshness recheck, the audit record. A handler gets an [`AdmittedCall`] and must
 //! authorize each resource that it touches. A caller without the permission learns nothing about
 //! its request.
+//!
+//! `short_path` runs the same steps without waiting, once for a group of calls with the same key.
 
 mod admission;
 mod approval;
@@ -19,6 +21,7 @@ pub mod change;
 mod context;
 mod deadline;
 mod gate;
+mod group;
 mod holder;
 mod key_names;
 mod login;
@@ -39,6 +42,7 @@ mod request_audit;
 mod secrets;
 mod session;
 mod shed;
+mod short_path;
 pub(crate) mod trace;
 mod traffic;
 mod trails;
@@ -52,10 +56,11 @@ pub use authenticate::Proof;
 pub use aws_session::SessionCheck;
 pub use call::{AdmittedCall, Authorized};
 pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
+pub use group::{Follower, Followers};
 pub use login::INVALID_SECRET_ID;
 pub use names::{has_access_to, home_instance, namespace_candidates};
 pub use permits::CallerPermits;
 pub use plan::Plan;
 pub use refusals::WINDOW as REFUSAL_WINDOW;
 pub use request_audit::{Credentials, RequestAudit, RequestNotes, UNKNOWN_OPERATION};
-pub use session::{CallOptions, Session};
+pub use session::{CallOptions, Session, StreamCall};

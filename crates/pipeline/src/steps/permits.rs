@@ -22,8 +22,11 @@ pub struct CallerPermits {
     callers: RwLock<HashMap<CallerName, Arc<AtomicU32>>>,
 }
 
-/// A permit for one open call or stream, released on drop.
-pub struct Permit(Arc<AtomicU32>);
+/// A permit for open calls or a stream, released on drop.
+pub struct Permit {
+    open: Arc<AtomicU32>,
+    count: u32,
+}
 
 impl CallerPermits {
     /// Allows each caller `max` permits, and fails further requests with `refusal`.
@@ -36,9 +39,13 @@ impl CallerPermits {
     /// # Errors
     /// The refusal, if the caller is at its limit.
     pub fn take(&self, caller: &CallerName) -> Result<Permit, CallError> {
-        let permit = Permit(self.of(caller));
+        self.take_many(caller, 1)
+    }
+
+    pub(super) fn take_many(&self, caller: &CallerName, count: u32) -> Result<Permit, CallError> {
+        let permit = Permit { open: self.of(caller), count };
         // Increments before comparing, so that two calls cannot both take the last permit.
-        if permit.0.fetch_add(1, Ordering::Relaxed) < self.max {
+        if permit.open.fetch_add(count, Ordering::Relaxed) + count <= self.max {
             Ok(permit)
         } else {
             Err((self.refusal)())
@@ -60,7 +67,7 @@ impl CallerPermits {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.open.fetch_sub(self.count, Ordering::Relaxed);
     }
 }
 

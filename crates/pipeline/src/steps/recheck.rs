@@ -17,6 +17,7 @@ use twinkeep_crypto::{Call, KeyHandle};
 
 use super::{AdmittedCall, Authorized};
 use crate::error::CallError;
+use crate::limits::RECHECK_ATTEMPTS_MAX;
 use crate::ports::{Backend, Backends, Freshness};
 use crate::state::open_keys::{OpenKeys, Opened};
 use crate::state::records::Cached;
@@ -44,15 +45,26 @@ impl Authorized<'_, Cached<KeyRecord>> {
         limit: Call,
         version: &Cached<KeyVersionRecord>,
     ) -> Result<(Backend<'b>, KeyHandle), CallError> {
-        let mut dependency = self.dependency(version)?;
+        let dependency = self.dependency(version)?;
         let (call, backend) =
             (self.call(), backends.of(&dependency.instance, || self.call().attribution())?);
         let opened =
             call.caches.open_keys.open(limit, &**backend, self.resource(), version).await?;
-        let handle = opened.handle.clone();
-        dependency.opened = Some(opened);
-        call.dependencies.lock().push(dependency);
-        Ok((backend, handle))
+        Ok((backend, dependency.register(call, opened)))
+    }
+
+    /// As [`Self::open`], for a version that is open already. `before_use` runs only if it is.
+    pub fn find_open(
+        &self,
+        version: &Cached<KeyVersionRecord>,
+        before_use: impl FnOnce() -> Result<(), CallError>,
+    ) -> Result<Option<KeyHandle>, CallError> {
+        let (call, key) = (self.call(), self.resource());
+        let Some(opened) = call.caches.open_keys.find(key, (key.id, version.number))? else {
+            return Ok(None);
+        };
+        before_use()?;
+        Ok(Some(self.dependency(version)?.register(call, opened)))
     }
 
     /// Declares that the response contains the public key of a version.
@@ -105,9 +117,36 @@ impl AdmittedCall {
         }
         Ok(response)
     }
+
+    /// Rechecks the result of an attempt, counted from 1. Returns `None` if the handler must run
+    /// again.
+    pub(super) fn conclude<T>(
+        &self,
+        attempt: usize,
+        result: Result<T, CallError>,
+    ) -> Option<Result<T, CallError>> {
+        match self.recheck(result) {
+            Err(CallError::ConcurrentChange) if attempt < RECHECK_ATTEMPTS_MAX => {
+                self.audit_record.retried();
+                match self.roles_unchanged() {
+                    Ok(true) => None,
+                    Ok(false) => Some(Err(CallError::ConcurrentChange)),
+                    Err(error) => Some(Err(error)),
+                }
+            }
+            result => Some(result),
+        }
+    }
 }
 
 impl KeyDependency {
+    /// Registers an open key for the recheck, and returns its handle.
+    fn register(self, call: &AdmittedCall, opened: Opened) -> KeyHandle {
+        let handle = opened.handle.clone();
+        call.dependencies.lock().push(Self { opened: Some(opened), ..self });
+        handle
+    }
+
     /// Checks that nothing has changed, and notes the index that shows it. Costs a few memory loads
     /// unless a row's stamp has moved. The row is then read again, since rows share stamps.
     ///

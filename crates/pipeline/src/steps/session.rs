@@ -3,20 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use tracing::Instrument as _;
 use twinkeep_core::id::RequestId;
-use twinkeep_proto::v1;
+use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 
 use super::authenticate::Authenticated;
 use super::context::{FrontEnd, RequestContext};
 use super::gate::{Gate, Handle};
+use super::group::{Follower, Followers};
+use super::message::Wiped;
 use super::operation::{Declared, Operation};
 use super::permits::Permit;
 use super::principal::Peer;
 use super::request_audit::RequestAudit;
+use super::short_path::Started;
 use super::trace;
-use crate::error::{Unauthenticated, failure};
+use crate::error::{CallError, Unauthenticated, failure};
 
 /// The caller of a stream, and the gate that each call on it must pass.
 pub struct Session {
@@ -37,19 +41,77 @@ pub struct CallOptions {
     pub may_shed: bool,
 }
 
+/// A call on a stream that has started.
+pub enum StreamCall {
+    /// It has its result, and its audit record is written.
+    Done(CallResult),
+    /// It has to wait.
+    Waiting(BoxFuture<'static, CallResult>),
+}
+
 impl Session {
-    /// Runs one call. Its audit record is written when this returns.
-    pub fn call<'a, O, H>(
-        &'a self,
-        handler: &'a H,
-        options: CallOptions,
-        message: O::Request,
-    ) -> impl Future<Output = (RequestId, Result<O::Response, v1::CallError>)> + Send + 'a
-    where
+    /// Starts a call, together with the following messages that can share its work, and adds them to
+    /// `calls` in that order. `following` returns the message at a position behind this one, if it
+    /// has arrived and has the same operation and `may_shed`.
+    pub fn start<'a, O, H>(
+        &self,
+        handler: &Arc<H>,
+        (options, message): (CallOptions, O::Request),
+        following: impl Fn(usize) -> Option<Follower<'a, O::Request>>,
+        wrap: fn(O::Response) -> CallResult,
+        calls: &mut Vec<(RequestId, StreamCall)>,
+    ) where
         O: Operation + Declared,
-        H: Handle<O>,
+        H: Handle<O> + 'static,
     {
+        let (gate, message) = (&self.gate, Wiped(message));
         let span = trace::on_stream(&options.trace, O::SPEC.method.name);
+        let _entered = span.enter();
+        // A follower would have no span of its own.
+        let candidate = |at: usize| if trace::traces_streams() { None } else { following(at) };
+        let mut followers = Followers::<O>::new(gate, &candidate);
+        let record = gate.new_audit_record(O::SPEC.method, O::SPEC.audit, self.context(options));
+        let id = record.request;
+        let started = gate.start::<O, H>(O::SPEC, handler, record, &message, &mut followers);
+        let others = followers.responses.into_iter();
+        let failed = |id: RequestId, error: &CallError| {
+            CallResult::Error(failure::call_error(error, id, O::SPEC.method))
+        };
+        match started {
+            Started::Done(Ok(response)) => {
+                trace::end(None);
+                calls.push((id, StreamCall::Done(wrap(response))));
+                calls.extend(others.map(|(id, response)| (id, StreamCall::Done(wrap(response)))));
+            }
+            Started::Done(Err(error)) => {
+                trace::end(Some(&error));
+                let ids = std::iter::once(id).chain(others.map(|(id, _)| id));
+                calls.extend(ids.map(|id| (id, StreamCall::Done(failed(id, &error)))));
+            }
+            // Each call has its own future, so that it can be cancelled alone.
+            Started::Recorded(Ok(response), wait) if others.len() > 0 => {
+                let synced = wait.synced().map_err(Arc::new).shared();
+                for (id, response) in std::iter::once((id, response)).chain(others) {
+                    let waiting = synced.clone().map(move |synced| match synced {
+                        Ok(()) => wrap(response),
+                        Err(error) => failed(id, &error),
+                    });
+                    calls.push((id, StreamCall::Waiting(waiting.boxed())));
+                }
+            }
+            alone => {
+                let (gate, handler) = (Arc::clone(gate), Arc::clone(handler));
+                let waiting = async move {
+                    let result = gate.complete::<O, H>(&handler, &message, alone).await;
+                    trace::end(result.as_ref().err());
+                    result.map_or_else(|error| failed(id, &error), wrap)
+                };
+                calls.push((id, StreamCall::Waiting(waiting.instrument(span.clone()).boxed())));
+            }
+        }
+    }
+
+    fn context(&self, options: CallOptions) -> RequestContext {
         let timeout =
             (options.timeout_ms != 0).then(|| Duration::from_millis(options.timeout_ms.into()));
         let context = RequestContext::new(
@@ -59,11 +121,7 @@ impl Session {
             Duration::ZERO,
         );
         let context = context.with_may_shed(options.may_shed);
-        let context = context.with_trace(Some(options.trace).filter(|trace| !trace.is_empty()));
-        // Not awaited here: the message would be copied once more.
-        let calling = self.gate.call::<O, H>(O::SPEC, handler, context, message).instrument(span);
-        let failed = |id, error| failure::call_error(&error, id, O::SPEC.method);
-        calling.map(move |(id, result)| (id, result.map_err(|error| failed(id, error))))
+        context.with_trace(Some(options.trace).filter(|trace| !trace.is_empty()))
     }
 
     /// Records a message that does not become a call.

@@ -25,6 +25,11 @@ pub fn trace_streams(spans: StreamSpans) {
     STREAM_SPANS.set(spans).ok();
 }
 
+/// Tells whether calls on streams may have spans.
+pub(crate) fn traces_streams() -> bool {
+    STREAM_SPANS.get().is_some()
+}
+
 /// Returns the span of a call on a stream.
 pub(crate) fn on_stream(traceparent: &str, operation: &'static str) -> Span {
     STREAM_SPANS.get().map_or_else(Span::none, |spans| spans(traceparent, operation))

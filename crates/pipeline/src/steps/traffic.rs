@@ -33,7 +33,7 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    pub(super) fn record(&self, now: Duration, latency: Duration, has_failed: bool) {
+    pub(super) fn record(&self, now: Duration, latency: Duration, has_failed: bool, calls: u32) {
         let interval = now.as_secs() / INTERVAL_S;
         let slot = &self.slots[(interval % SLOTS) as usize];
         if slot.interval.load(Acquire) < interval {
@@ -44,9 +44,9 @@ impl Traffic {
             }
         }
         let bits = (u128::BITS - latency.as_micros().leading_zeros()) as usize;
-        slot.latency[bits.min(BUCKETS - 1)].fetch_add(1, Relaxed);
+        slot.latency[bits.min(BUCKETS - 1)].fetch_add(calls, Relaxed);
         if has_failed {
-            slot.failed.fetch_add(1, Relaxed);
+            slot.failed.fetch_add(calls, Relaxed);
         }
     }
 
@@ -70,13 +70,13 @@ mod tests {
     #[test]
     fn calls_are_counted_in_their_interval_and_forgotten_after_ten_minutes() {
         let (traffic, at) = (Traffic::default(), Duration::from_secs);
-        traffic.record(at(15), Duration::from_micros(100), false);
-        traffic.record(at(19), Duration::MAX, true);
+        traffic.record(at(15), Duration::from_micros(100), false, 1);
+        traffic.record(at(19), Duration::MAX, true, 1);
         let seen = &traffic.recent(at(30))[1];
         assert_eq!((seen.latency_counts[7], seen.latency_counts[24], seen.failed), (1, 1, 1));
         assert_eq!(&traffic.recent(at(619))[59], seen);
         assert!(traffic.recent(at(630)).iter().all(|one| one.latency_counts.is_empty()));
-        traffic.record(at(625), Duration::ZERO, false);
+        traffic.record(at(625), Duration::ZERO, false, 1);
         let reused = &traffic.recent(at(630))[0];
         assert_eq!((reused.latency_counts.iter().sum::<u32>(), reused.failed), (1, 0));
     }

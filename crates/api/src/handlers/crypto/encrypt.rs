@@ -13,14 +13,14 @@ use twinkeep_pipeline::parse::field::ContextFields;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::parse::{checksum, field};
-use twinkeep_pipeline::state::records::Cached;
-use twinkeep_pipeline::{AdmittedCall, Authorized, EncryptMode, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, EncryptMode, Handle, operation as op};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{Crypto, KeyRequest, PreparedKey, Target, Version, sizes};
+use super::single_key::{KeyName, Operands, SingleKey};
+use super::{AuthorizedKey, Crypto, KeyRequest, PreparedKey, Target, Version, sizes};
 
-/// A ciphertext and the other inputs of a decryption.
+/// A ciphertext, and the fields that select its key.
 pub(super) struct Sealed<'a> {
     /// The field that names the key, for errors.
     pub(super) field: &'static str,
@@ -32,11 +32,27 @@ pub(super) struct Sealed<'a> {
     pub(super) version: u32,
     pub(super) derivation_context: &'a [u8],
     pub(super) ciphertext: &'a [u8],
-    pub(super) context: Context<'a>,
     pub(super) algorithm: i32,
 }
 
 impl<'a> Sealed<'a> {
+    fn of(request: &'a v1::DecryptRequest) -> Self {
+        Self {
+            field: "key_id",
+            key_id: &request.key_id,
+            version_id: &request.key_version_id,
+            version: request.key_version,
+            derivation_context: &request.derivation_context,
+            ciphertext: &request.ciphertext,
+            algorithm: request.algorithm,
+        }
+    }
+
+    fn key_request(&self, key: &KeyRecord) -> Result<KeyRequest<'a>, CallError> {
+        let (usage, (version, _)) = (KeyUsage::EncryptDecrypt, self.version_of(key)?);
+        Ok(KeyRequest { usage, version, algorithm: self.algorithm, work: Work::Private })
+    }
+
     fn key(&self) -> Result<KeyRef, CallError> {
         Ok(match self.key_id {
             "" => match header(self.ciphertext) {
@@ -72,32 +88,45 @@ impl<'a> Sealed<'a> {
     }
 }
 
-impl Handle<op::Encrypt> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::EncryptRequest,
-    ) -> Result<v1::EncryptResponse, CallError> {
+impl SingleKey for op::Encrypt {
+    const HAS_FIXED_PLAINTEXT: bool = true;
+
+    fn validate(request: &v1::EncryptRequest) -> Result<Context<'_>, CallError> {
         let context =
             field::long_context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
-        let verified = checksum::verify("plaintext", &request.plaintext, request.plaintext_crc32c)?;
-        let verified_aad = checksum::verify("aad", &request.aad, request.aad_crc32c)?;
-        let is_text = call.encrypt_mode() == EncryptMode::Text;
-        let target = Target::new(&request.key_id, request.key_version, &request.derivation_context);
-        let key = call.on_key_with(field::key("key_id", target.key_id)?, &context, false)?;
+        checksum::verify("plaintext", &request.plaintext, request.plaintext_crc32c)?;
+        checksum::verify("aad", &request.aad, request.aad_crc32c)?;
+        Ok(context)
+    }
+
+    fn key_name(request: &v1::EncryptRequest) -> KeyName<'_> {
+        KeyName::new(&request.key_id, &request.derivation_context)
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::EncryptRequest,
+        key: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
         sizes::check_encryption(
-            &key,
+            key,
             ContextFields::PLAIN,
             &request.plaintext,
             &request.aad,
-            target.derivation_context,
+            &request.derivation_context,
         )?;
-        let (ciphertext, ready) = self
-            .seal_with(&key, target, request.algorithm, &request.plaintext, &context, is_text)
-            .await?;
+        Ok(KeyRequest::for_encryption(request.key_version, request.algorithm))
+    }
+
+    async fn compute(
+        request: &v1::EncryptRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::EncryptResponse, CallError> {
+        let Operands { key, ready, context, .. } = operands;
+        let mode = key.call().encrypt_mode();
+        let ciphertext = encrypt(operands, &request.plaintext, mode == EncryptMode::Text).await?;
         let ciphertext_crc32c = checksum::of(&ciphertext);
-        if call.encrypt_mode() == EncryptMode::TrialDecryption {
-            check_decrypts(&ready, &ciphertext, &context, &request.plaintext).await?;
+        if mode == EncryptMode::TrialDecryption {
+            check_decrypts(ready, &ciphertext, context, &request.plaintext).await?;
         }
         Ok(v1::EncryptResponse {
             ciphertext_crc32c,
@@ -106,44 +135,54 @@ impl Handle<op::Encrypt> for Crypto {
             key_version_id: ready.version_id(),
             key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
-            verified_plaintext_crc32c: verified,
-            verified_aad_crc32c: verified_aad,
+            verified_plaintext_crc32c: request.plaintext_crc32c.is_some(),
+            verified_aad_crc32c: request.aad_crc32c.is_some(),
             state_age_ms: 0,
             state_index: 0,
         })
     }
 }
 
-impl Handle<op::Decrypt> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::DecryptRequest,
-    ) -> Result<v1::DecryptResponse, CallError> {
+impl SingleKey for op::Decrypt {
+    const DECRYPTS: bool = true;
+
+    fn validate(request: &v1::DecryptRequest) -> Result<Context<'_>, CallError> {
         require_ciphertext(&request.ciphertext)?;
         let context =
             field::long_context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
-        let verified =
-            checksum::verify("ciphertext", &request.ciphertext, request.ciphertext_crc32c)?;
-        let verified_aad = checksum::verify("aad", &request.aad, request.aad_crc32c)?;
-        let sealed = Sealed {
-            field: "key_id",
-            key_id: &request.key_id,
-            version_id: &request.key_version_id,
-            version: request.key_version,
-            derivation_context: &request.derivation_context,
-            ciphertext: &request.ciphertext,
-            context,
-            algorithm: request.algorithm,
-        };
-        let key = call.on_key_with(sealed.key()?, &sealed.context, true)?;
+        checksum::verify("ciphertext", &request.ciphertext, request.ciphertext_crc32c)?;
+        checksum::verify("aad", &request.aad, request.aad_crc32c)?;
+        Ok(context)
+    }
+
+    fn key_name(request: &v1::DecryptRequest) -> KeyName<'_> {
+        let in_header = Header::parse(&request.ciphertext).ok().map(|header| header.key());
+        KeyName { in_header, ..KeyName::new(&request.key_id, &request.derivation_context) }
+    }
+
+    fn key(request: &v1::DecryptRequest) -> Result<KeyRef, CallError> {
+        Sealed::of(request).key()
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::DecryptRequest,
+        key: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
         sizes::check_decryption(
             key.resource(),
             ContextFields::PLAIN,
-            sealed.ciphertext,
+            &request.ciphertext,
             &request.aad,
         )?;
-        let (plaintext, ready) = self.open_with(&key, sealed).await?;
+        Sealed::of(request).key_request(key.resource())
+    }
+
+    async fn compute(
+        request: &v1::DecryptRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::DecryptResponse, CallError> {
+        let Operands { key, ready, context, .. } = operands;
+        let plaintext = open_sealed(key.resource(), ready, &Sealed::of(request), context).await?;
         Ok(v1::DecryptResponse {
             plaintext_crc32c: checksum::of(&plaintext),
             // Wiped when the last handle to these bytes is dropped.
@@ -151,8 +190,8 @@ impl Handle<op::Decrypt> for Crypto {
             key_id: ready.key_id(),
             key_version_id: ready.version_id(),
             algorithm: ready.algorithm.to_wire(),
-            verified_ciphertext_crc32c: verified,
-            verified_aad_crc32c: verified_aad,
+            verified_ciphertext_crc32c: request.ciphertext_crc32c.is_some(),
+            verified_aad_crc32c: request.aad_crc32c.is_some(),
             state_age_ms: 0,
             state_index: 0,
         })
@@ -186,7 +225,6 @@ impl Handle<op::ReEncrypt> for Crypto {
             version: request.source_key_version,
             derivation_context: &request.source_derivation_context,
             ciphertext: &request.ciphertext,
-            context,
             algorithm: request.source_algorithm,
         };
         // An older version may have been replaced because its material is known.
@@ -196,7 +234,7 @@ impl Handle<op::ReEncrypt> for Crypto {
             && request.source_algorithm == request.destination_algorithm
             && request.source_derivation_context == request.destination_derivation_context;
         let [from, to] = call.on_re_encryption(
-            (sealed.key(), &sealed.context),
+            (sealed.key(), &context),
             (destination, &new_context),
             keeps_parameters,
         )?;
@@ -206,7 +244,7 @@ impl Handle<op::ReEncrypt> for Crypto {
             sealed.ciphertext,
             &request.source_aad,
         )?;
-        let (plaintext, source) = self.open_with(&from, sealed).await?;
+        let (plaintext, source) = self.open_with(&from, sealed, &context).await?;
         let target = Target::new(
             &request.destination_key_id,
             request.destination_key_version,
@@ -257,7 +295,7 @@ impl Crypto {
 
     async fn seal_with(
         &self,
-        key: &Authorized<'_, Cached<KeyRecord>>,
+        key: &AuthorizedKey<'_>,
         target: Target<'_>,
         algorithm: i32,
         plaintext: &[u8],
@@ -265,33 +303,10 @@ impl Crypto {
         is_text: bool,
     ) -> Result<(Vec<u8>, PreparedKey<'_>), CallError> {
         let usage = KeyUsage::EncryptDecrypt;
-        let key_request = KeyRequest {
-            usage,
-            version: Version::for_output(target.version),
-            algorithm,
-            work: Work::Light,
-        };
+        let key_request = KeyRequest::for_encryption(target.version, algorithm);
         let ready = self.ready(key, key_request).await?.select(usage, target.derivation_context)?;
-        let text_context =
-            (is_text && ready.algorithm == Algorithm::SymmetricDefault).then(|| context.for_text());
-        let context = text_context.as_ref().unwrap_or(context);
-        let (backend, handle, algorithm) = (&ready.backend, ready.handle(), ready.algorithm);
-        let sealing = match key.call().take_randomness() {
-            _ if plaintext.len() > PLAINTEXT_BYTES_MAX
-                && sizes::takes_long_inputs(key.resource()) =>
-            {
-                Reply::ready(transit::encrypt_long(handle, algorithm, plaintext, context))
-            }
-            Some(randomness) => {
-                backend.encrypt_with(ready.call, handle, algorithm, plaintext, context, randomness)
-            }
-            None => backend.encrypt(ready.call, handle, algorithm, plaintext, context),
-        };
-        let mut ciphertext = sealing.await?;
-        if text_context.is_some() {
-            text::set_flag(&mut ciphertext);
-        }
-        self.count(&ready)?;
+        let operands = Operands { crypto: self, key, ready: &ready, context, randomness: None };
+        let ciphertext = encrypt(operands, plaintext, is_text).await?;
         Ok((ciphertext, ready))
     }
 
@@ -299,50 +314,83 @@ impl Crypto {
         &self,
         call: &AdmittedCall,
         sealed: Sealed<'_>,
+        context: &Context<'_>,
     ) -> Result<(Zeroizing<Vec<u8>>, PreparedKey<'_>), CallError> {
-        let key = call.on_key_with(sealed.key()?, &sealed.context, true)?;
-        self.open_with(&key, sealed).await
+        let key = call.on_key_with(sealed.key()?, context, true)?;
+        self.open_with(&key, sealed, context).await
     }
 
     async fn open_with(
         &self,
-        key: &Authorized<'_, Cached<KeyRecord>>,
+        key: &AuthorizedKey<'_>,
         sealed: Sealed<'_>,
+        context: &Context<'_>,
     ) -> Result<(Zeroizing<Vec<u8>>, PreparedKey<'_>), CallError> {
-        let (version, is_vaults) = sealed.version_of(key.resource())?;
-        let usage = KeyUsage::EncryptDecrypt;
-        let key_request =
-            KeyRequest { usage, version, algorithm: sealed.algorithm, work: Work::Private };
-        let ready = self.ready(key, key_request).await?.select(usage, sealed.derivation_context)?;
-        if !sealed.version_id.is_empty() && sealed.version_id != ready.version_id() {
-            return Err(CallError::InvalidCiphertext);
-        }
-        let (handle, algorithm) = (ready.handle(), ready.algorithm);
-        if is_vaults {
-            handle.template().check(algorithm)?;
-            let is_imported = ready.version.origin == Some(Origin::External);
-            let transit = ready
-                .transit
-                .as_ref()
-                .filter(|_| is_imported)
-                .ok_or(CallError::InvalidCiphertext)?;
-            let Sealed { ciphertext, context, derivation_context, .. } = sealed;
-            return Ok((
-                transit.decrypt_imported(ciphertext, &context, derivation_context)?,
-                ready,
-            ));
-        }
-        let unflagged = match algorithm {
-            Algorithm::SymmetricDefault => text::without_flag(sealed.ciphertext),
-            _ => None,
-        };
-        let (ciphertext, context) = match &unflagged {
-            Some(unflagged) => (unflagged.as_slice(), sealed.context.for_text()),
-            None => (sealed.ciphertext, sealed.context),
-        };
-        let plaintext = decrypt(&ready, ciphertext, &context).await?;
+        let key_request = sealed.key_request(key.resource())?;
+        let ready = self.ready(key, key_request).await?;
+        let ready = ready.select(key_request.usage, sealed.derivation_context)?;
+        let plaintext = open_sealed(key.resource(), &ready, &sealed, context).await?;
         Ok((plaintext, ready))
     }
+}
+
+async fn encrypt(
+    operands: Operands<'_>,
+    plaintext: &[u8],
+    is_text: bool,
+) -> Result<Vec<u8>, CallError> {
+    let Operands { crypto, key, ready, context, randomness } = operands;
+    let text_context =
+        (is_text && ready.algorithm == Algorithm::SymmetricDefault).then(|| context.for_text());
+    let context = text_context.as_ref().unwrap_or(context);
+    let (backend, handle, algorithm) = (&ready.backend, ready.handle(), ready.algorithm);
+    let sealing = match randomness.or_else(|| key.call().take_randomness()) {
+        _ if plaintext.len() > PLAINTEXT_BYTES_MAX && sizes::takes_long_inputs(key.resource()) => {
+            Reply::ready(transit::encrypt_long(handle, algorithm, plaintext, context))
+        }
+        Some(randomness) => {
+            backend.encrypt_with(ready.call, handle, algorithm, plaintext, context, randomness)
+        }
+        None => backend.encrypt(ready.call, handle, algorithm, plaintext, context),
+    };
+    let mut ciphertext = sealing.await?;
+    if text_context.is_some() {
+        text::set_flag(&mut ciphertext);
+    }
+    crypto.count(ready)?;
+    Ok(ciphertext)
+}
+
+async fn open_sealed(
+    key: &KeyRecord,
+    ready: &PreparedKey<'_>,
+    sealed: &Sealed<'_>,
+    context: &Context<'_>,
+) -> Result<Zeroizing<Vec<u8>>, CallError> {
+    let (_, is_vaults) = sealed.version_of(key)?;
+    if !sealed.version_id.is_empty() && sealed.version_id != ready.version_id() {
+        return Err(CallError::InvalidCiphertext);
+    }
+    let (handle, algorithm) = (ready.handle(), ready.algorithm);
+    if is_vaults {
+        handle.template().check(algorithm)?;
+        let is_imported = ready.version.origin == Some(Origin::External);
+        let transit =
+            ready.transit.as_ref().filter(|_| is_imported).ok_or(CallError::InvalidCiphertext)?;
+        return Ok(transit.decrypt_imported(
+            sealed.ciphertext,
+            context,
+            sealed.derivation_context,
+        )?);
+    }
+    let unflagged = match algorithm {
+        Algorithm::SymmetricDefault => text::without_flag(sealed.ciphertext),
+        _ => None,
+    };
+    let text_context = unflagged.is_some().then(|| context.for_text());
+    let ciphertext = unflagged.as_deref().unwrap_or(sealed.ciphertext);
+    let plaintext = decrypt(ready, ciphertext, text_context.as_ref().unwrap_or(context)).await?;
+    Ok(plaintext)
 }
 
 fn decrypt<'a>(

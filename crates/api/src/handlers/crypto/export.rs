@@ -54,10 +54,9 @@ impl Handle<op::ExportDataKey> for Crypto {
             version: 0,
             derivation_context: &[],
             ciphertext: &request.ciphertext,
-            context,
             algorithm: Algorithm::SymmetricDefault.to_wire(),
         };
-        let (plaintext, ready) = self.open(call, sealed).await?;
+        let (plaintext, ready) = self.open(call, sealed, &context).await?;
         Ok(v1::ExportDataKeyResponse {
             exported_data_key: recipient.encrypt(&plaintext)?.into(),
             key_id: ready.key_id(),

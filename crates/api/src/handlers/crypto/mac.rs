@@ -3,32 +3,45 @@
 use twinkeep_core::key::KeyUsage;
 use twinkeep_core::record::KeyRecord;
 use twinkeep_crypto::transit::INPUT_BYTES_MAX;
+use twinkeep_envelope::Context;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{MAC_BYTES_MAX, MESSAGE_BYTES_MAX, Work, check};
+use twinkeep_pipeline::operation as op;
+use twinkeep_pipeline::parse::checksum;
 use twinkeep_pipeline::parse::wire::Wire as _;
-use twinkeep_pipeline::parse::{checksum, field};
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::version::Candidates;
-use super::{Crypto, KeyRequest, Version};
+use super::single_key::{KeyName, Operands, SingleKey};
+use super::{AuthorizedKey, KeyRequest, Version};
 
-impl Handle<op::GenerateMac> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::GenerateMacRequest,
-    ) -> Result<v1::GenerateMacResponse, CallError> {
-        let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
-        let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+impl SingleKey for op::GenerateMac {
+    fn validate(request: &v1::GenerateMacRequest) -> Result<Context<'_>, CallError> {
+        checksum::verify("message", &request.message, request.message_crc32c)?;
+        Ok(Context::NONE)
+    }
+
+    fn key_name(request: &v1::GenerateMacRequest) -> KeyName<'_> {
+        KeyName::new(&request.key_id, &[])
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::GenerateMacRequest,
+        key: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
         check_message(key.resource(), &request.message)?;
-        let key_request = KeyRequest {
+        Ok(KeyRequest {
             usage: KeyUsage::GenerateVerifyMac,
             version: Version::for_output(request.key_version),
             algorithm: request.algorithm,
             work: Work::Private,
-        };
-        let ready = self.ready(&key, key_request).await?;
+        })
+    }
+
+    async fn compute(
+        request: &v1::GenerateMacRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::GenerateMacResponse, CallError> {
+        let ready = operands.ready;
         let (handle, algorithm) = (ready.handle(), ready.algorithm);
         let mac = match &ready.transit {
             Some(transit) => transit.mac(algorithm, &request.message)?,
@@ -41,56 +54,64 @@ impl Handle<op::GenerateMac> for Crypto {
             key_version_id: ready.version_id(),
             key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
-            verified_message_crc32c: verified,
+            verified_message_crc32c: request.message_crc32c.is_some(),
             state_age_ms: 0,
             state_index: 0,
         })
     }
 }
 
-impl Handle<op::VerifyMac> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::VerifyMacRequest,
-    ) -> Result<v1::VerifyMacResponse, CallError> {
+impl SingleKey for op::VerifyMac {
+    fn validate(request: &v1::VerifyMacRequest) -> Result<Context<'_>, CallError> {
         check("mac", request.mac.len(), MAC_BYTES_MAX, "send the MAC unmodified")?;
-        let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
-        let verified_mac = checksum::verify("mac", &request.mac, request.mac_crc32c)?;
-        let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+        checksum::verify("message", &request.message, request.message_crc32c)?;
+        checksum::verify("mac", &request.mac, request.mac_crc32c)?;
+        Ok(Context::NONE)
+    }
+
+    fn key_name(request: &v1::VerifyMacRequest) -> KeyName<'_> {
+        KeyName::new(&request.key_id, &[])
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::VerifyMacRequest,
+        key: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
         check_message(key.resource(), &request.message)?;
-        let version = Version::named(&request.key_version_id, request.key_version)?;
-        let mut candidates = Candidates::new(call, version);
-        loop {
-            let key_request = KeyRequest {
-                usage: KeyUsage::GenerateVerifyMac,
-                version: candidates.version,
-                algorithm: request.algorithm,
-                work: Work::Private,
-            };
-            let ready = self.ready(&key, key_request).await?;
-            let (handle, algorithm) = (ready.handle(), ready.algorithm);
-            let (message, mac) = (&request.message, &request.mac);
-            let verdict = match &ready.transit {
-                Some(transit) => transit.verify_mac(algorithm, message, mac)?,
-                None => {
-                    ready.backend.verify_mac(ready.call, handle, algorithm, message, mac).await?
-                }
-            };
-            let valid = verdict.is_valid();
-            let concluded = candidates.conclude(call, key.resource(), &ready.version, valid)?;
-            let Some(version_id) = concluded else { continue };
-            return Ok(v1::VerifyMacResponse {
-                valid,
-                key_id: ready.key_id(),
-                key_version_id: version_id.to_string(),
-                algorithm: ready.algorithm.to_wire(),
-                verified_message_crc32c: verified,
-                verified_mac_crc32c: verified_mac,
-                state_age_ms: 0,
-                state_index: 0,
-            });
-        }
+        Ok(KeyRequest {
+            usage: KeyUsage::GenerateVerifyMac,
+            version: Version::named(&request.key_version_id, request.key_version)?,
+            algorithm: request.algorithm,
+            work: Work::Private,
+        })
+    }
+
+    async fn compute(
+        request: &v1::VerifyMacRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::VerifyMacResponse, CallError> {
+        let ready = operands.ready;
+        let (handle, algorithm) = (ready.handle(), ready.algorithm);
+        let (message, mac) = (&request.message, &request.mac);
+        let verdict = match &ready.transit {
+            Some(transit) => transit.verify_mac(algorithm, message, mac)?,
+            None => ready.backend.verify_mac(ready.call, handle, algorithm, message, mac).await?,
+        };
+        let valid = verdict.is_valid();
+        Ok(v1::VerifyMacResponse {
+            valid,
+            key_id: ready.key_id(),
+            key_version_id: ready.version_id(),
+            algorithm: ready.algorithm.to_wire(),
+            verified_message_crc32c: request.message_crc32c.is_some(),
+            verified_mac_crc32c: request.mac_crc32c.is_some(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+
+    fn verdict(response: &mut v1::VerifyMacResponse) -> Option<(bool, &mut String)> {
+        Some((response.valid, &mut response.key_version_id))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Use of keys: `twinkeep.v1.CryptoService`.
 //!
 //! Every handler checks sizes and checksums, authorizes the key, opens it with [`Crypto::ready`],
-//! and calls the backend. The pipeline then rechecks the key.
+//! and calls the backend. The pipeline then rechecks the key. The frequent operations declare
+//! these steps through `single_key`, which also runs them on the short path.
 
 mod data_key;
 mod encrypt;
@@ -13,15 +14,17 @@ mod random;
 mod secret;
 mod shared_secret;
 mod sign;
+mod single_key;
 mod sizes;
 mod version;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord};
-use twinkeep_crypto::{Call, KeyHandle, transit};
+use twinkeep_crypto::{Call, KeyHandle, SoftwareBackend, transit};
 use twinkeep_pipeline::Authorized;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{CATCH_UPS_MAX, DURABLE_WAITS_MAX, Work, cost};
@@ -43,13 +46,103 @@ pub struct Crypto {
     catch_ups: Arc<Semaphore>,
 }
 
+/// A key that the call is authorized for.
+type AuthorizedKey<'a> = Authorized<'a, Cached<KeyRecord>>;
+
 /// The usage, version and algorithm that a call needs from a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct KeyRequest<'a> {
     usage: KeyUsage,
     version: Version<'a>,
     /// On the wire; 0 takes the key's default.
     algorithm: i32,
     work: Work,
+}
+
+impl<'a> KeyRequest<'a> {
+    fn for_encryption(version: u32, algorithm: i32) -> Self {
+        let version = Version::for_output(version);
+        Self { usage: KeyUsage::EncryptDecrypt, version, algorithm, work: Work::Light }
+    }
+
+    /// Checks the key's state and usage, and applies its defaults.
+    fn resolve(
+        self,
+        authorized: &AuthorizedKey<'_>,
+    ) -> Result<(Algorithm, Version<'a>), CallError> {
+        authorized.check_enabled()?;
+        let (key, wanted) = (authorized.resource(), self.usage);
+        let default = match key.lifecycle.transit {
+            Some(_) => transit::default_algorithm(key.spec, wanted),
+            None => (key.usage == wanted).then(|| key.spec.algorithms(wanted)[0]),
+        };
+        let Some(default) = default else {
+            return Err(CallError::WrongUsage { key: key.id, usage: key.usage, wanted });
+        };
+        let algorithm = Algorithm::optional("algorithm", self.algorithm)?.unwrap_or(default);
+        let is_envelope = default == Algorithm::SymmetricDefault;
+        let version = match self.version {
+            Version::Primary if is_envelope => Version::NewestUsable,
+            version => version,
+        };
+        Ok((algorithm, version))
+    }
+
+    /// Returns the spec of the material that is used. The MACs of a transit key do not use its key
+    /// pair.
+    fn spec(self, key: &KeyRecord) -> KeySpec {
+        if self.usage == KeyUsage::GenerateVerifyMac { KeySpec::Hmac256 } else { key.spec }
+    }
+
+    fn cost(self, key: &KeyRecord) -> u32 {
+        cost(self.spec(key), self.work)
+    }
+
+    /// Charges the use of a version to the call's batch, and notes it in the audit record.
+    fn account(
+        self,
+        authorized: &AuthorizedKey<'_>,
+        algorithm: Algorithm,
+        version: &KeyVersionRecord,
+    ) -> Result<(), CallError> {
+        let (call, key) = (authorized.call(), authorized.resource());
+        call.charge(self.cost(key))?;
+        call.audit_record().annotate(|fields| {
+            fields.algorithm = Some(algorithm);
+            fields.backend = Some(version.backend.as_str());
+            fields.version(key.id, version.number);
+        });
+        call.audit_record().works_on(version.backend);
+        if self.spec(key).is_asymmetric() && self.work == Work::Private {
+            call.audit_record().uses_private_key();
+        }
+        Ok(())
+    }
+
+    fn prepared<'b>(
+        self,
+        authorized: &AuthorizedKey<'_>,
+        algorithm: Algorithm,
+        version: Cached<KeyVersionRecord>,
+        (backend, handle): (Backend<'b>, KeyHandle),
+    ) -> PreparedKey<'b> {
+        let spec = authorized.resource().spec;
+        let generates_ivs = spec == KeySpec::Aes256Gcm
+            || (version.backend == BackendKind::Pkcs11 && spec.makes_envelopes());
+        PreparedKey {
+            counts_encryptions: generates_ivs && self.work == Work::Light,
+            backend,
+            version,
+            algorithm,
+            call: backend_call(authorized),
+            transit: transit::Version::of(&handle).cloned(),
+            handle,
+        }
+    }
+}
+
+fn backend_call(key: &AuthorizedKey<'_>) -> Call {
+    Call::until(key.call().deadline()).of(key.call().share())
 }
 
 /// The key under which a call encrypts, as on the wire.
@@ -86,7 +179,9 @@ struct PreparedKey<'a> {
 impl PreparedKey<'_> {
     /// Selects the part of a transit key that encrypts or signs. Its handle is unusable until then.
     fn select(mut self, usage: KeyUsage, derivation_context: &[u8]) -> Result<Self, CallError> {
-        if let Some(transit) = &self.transit {
+        if let Some(transit) = &self.transit
+            && usage != KeyUsage::GenerateVerifyMac
+        {
             self.handle = transit.key(usage, derivation_context)?;
         }
         Ok(self)
@@ -116,52 +211,36 @@ impl Crypto {
     /// Checks that a key may be used, and opens it.
     async fn ready(
         &self,
-        authorized: &Authorized<'_, Cached<KeyRecord>>,
+        authorized: &AuthorizedKey<'_>,
         key_request: KeyRequest<'_>,
     ) -> Result<PreparedKey<'_>, CallError> {
         let (call, key) = (authorized.call(), authorized.resource());
-        authorized.check_enabled()?;
-        let wanted = key_request.usage;
-        let default = match key.lifecycle.transit {
-            Some(_) => transit::default_algorithm(key.spec, wanted),
-            None => (key.usage == wanted).then(|| key.spec.algorithms(wanted)[0]),
-        };
-        let Some(default) = default else {
-            return Err(CallError::WrongUsage { key: key.id, usage: key.usage, wanted });
-        };
-        let algorithm = Algorithm::optional("algorithm", key_request.algorithm)?.unwrap_or(default);
-        let is_envelope = default == Algorithm::SymmetricDefault;
-        let version = match key_request.version {
-            Version::Primary if is_envelope => Version::NewestUsable,
-            version => version,
-        };
+        let (algorithm, version) = key_request.resolve(authorized)?;
         let version = self.usable_version(call, key, version).await?;
-        // The MACs of a transit key do not use its key pair.
-        let spec = if wanted == KeyUsage::GenerateVerifyMac { KeySpec::Hmac256 } else { key.spec };
-        call.charge(cost(spec, key_request.work))?;
-        call.audit_record().annotate(|fields| {
-            fields.algorithm = Some(algorithm);
-            fields.backend = Some(version.backend.as_str());
-            fields.version(key.id, version.number);
-        });
-        call.audit_record().works_on(version.backend);
-        if spec.is_asymmetric() && key_request.work == Work::Private {
-            call.audit_record().uses_private_key();
+        key_request.account(authorized, algorithm, &version)?;
+        let opened = authorized.open(&self.backends, backend_call(authorized), &version).await?;
+        Ok(key_request.prepared(authorized, algorithm, version, opened))
+    }
+
+    /// As [`Self::ready`], or `None` if opening or using the key may wait.
+    fn ready_now(
+        &self,
+        authorized: &AuthorizedKey<'_>,
+        key_request: KeyRequest<'_>,
+    ) -> Result<Option<PreparedKey<'_>>, CallError> {
+        let (call, key) = (authorized.call(), authorized.resource());
+        if !SoftwareBackend::never_waits(key_request.spec(key)) {
+            return Ok(None);
         }
-        let backend_call = Call::until(call.deadline()).of(call.share());
-        let (backend, handle) = authorized.open(&self.backends, backend_call, &version).await?;
-        let generates_ivs = key.spec == KeySpec::Aes256Gcm
-            || (version.backend == BackendKind::Pkcs11 && key.spec.makes_envelopes());
-        let counts_encryptions = generates_ivs && key_request.work == Work::Light;
-        Ok(PreparedKey {
-            counts_encryptions,
-            backend,
-            version,
-            algorithm,
-            call: backend_call,
-            transit: transit::Version::of(&handle).cloned(),
-            handle,
-        })
+        let (algorithm, version) = key_request.resolve(authorized)?;
+        let version = match version::usable_now(call, key, version)? {
+            Some(version) if version.backend == BackendKind::Software => version,
+            _ => return Ok(None),
+        };
+        let account = || key_request.account(authorized, algorithm, &version);
+        let Some(handle) = authorized.find_open(&version, account)? else { return Ok(None) };
+        let opened = (Cow::Borrowed(&self.backends.software), handle);
+        Ok(Some(key_request.prepared(authorized, algorithm, version, opened)))
     }
 
     /// Counts an encryption against its key version's limit, if that has one.

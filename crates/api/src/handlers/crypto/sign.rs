@@ -3,40 +3,53 @@
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_crypto::transit::{self, Salt};
 use twinkeep_crypto::{Message, low_s};
+use twinkeep_envelope::Context;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{MESSAGE_BYTES_MAX, SIGNATURE_BYTES_MAX, Work, check};
+use twinkeep_pipeline::operation as op;
+use twinkeep_pipeline::parse::checksum;
 use twinkeep_pipeline::parse::wire::Wire as _;
-use twinkeep_pipeline::parse::{checksum, field};
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::version::Candidates;
-use super::{Crypto, KeyRequest, PreparedKey, Version};
+use super::single_key::{KeyName, Operands, SingleKey};
+use super::{AuthorizedKey, KeyRequest, PreparedKey, Version};
 
-impl Handle<op::Sign> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::SignRequest,
-    ) -> Result<v1::SignResponse, CallError> {
-        let message = message(&request.message, request.message_type)?;
-        let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
-        let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+impl SingleKey for op::Sign {
+    fn validate(request: &v1::SignRequest) -> Result<Context<'_>, CallError> {
+        message(&request.message, request.message_type)?;
+        checksum::verify("message", &request.message, request.message_crc32c)?;
+        Ok(Context::NONE)
+    }
+
+    fn key_name(request: &v1::SignRequest) -> KeyName<'_> {
+        KeyName::new(&request.key_id, &request.derivation_context)
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::SignRequest,
+        key: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
         if request.low_s && key.resource().spec != KeySpec::EcP256k1 {
             let problem =
                 format!("applies to EC_P256K1 keys only, and this key is {}", key.resource().spec);
             return Err(Invalid::Text { field: "low_s", problem }.into());
         }
-        let key_request = KeyRequest {
+        Ok(KeyRequest {
             usage: KeyUsage::SignVerify,
             version: Version::for_output(request.key_version),
             algorithm: request.algorithm,
             work: Work::Private,
-        };
-        let ready = self.ready(&key, key_request).await?;
-        let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
+        })
+    }
+
+    async fn compute(
+        request: &v1::SignRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::SignResponse, CallError> {
+        let ready = operands.ready;
+        let message = message(&request.message, request.message_type)?;
         let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
-        let salt = salt(&ready, request.pss_salt_length)?;
+        let salt = salt(ready, request.pss_salt_length)?;
         let signature = match ready.transit {
             Some(_) => transit::sign(backend, ready.call, handle, algorithm, message, salt).await?,
             None => backend.sign(ready.call, handle, algorithm, message).await?,
@@ -49,7 +62,7 @@ impl Handle<op::Sign> for Crypto {
             key_version_id: ready.version_id(),
             key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
-            verified_message_crc32c: verified,
+            verified_message_crc32c: request.message_crc32c.is_some(),
             low_s: request.low_s,
             state_age_ms: 0,
             state_index: 0,
@@ -57,56 +70,63 @@ impl Handle<op::Sign> for Crypto {
     }
 }
 
-impl Handle<op::Verify> for Crypto {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::VerifyRequest,
-    ) -> Result<v1::VerifyResponse, CallError> {
-        let message = message(&request.message, request.message_type)?;
+impl SingleKey for op::Verify {
+    fn validate(request: &v1::VerifyRequest) -> Result<Context<'_>, CallError> {
+        message(&request.message, request.message_type)?;
         let hint = "no supported key produces a longer signature";
         check("signature", request.signature.len(), SIGNATURE_BYTES_MAX, hint)?;
-        let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
-        let verified_signature =
-            checksum::verify("signature", &request.signature, request.signature_crc32c)?;
-        let key = call.on_key(field::key("key_id", &request.key_id)?)?;
-        let version = Version::named(&request.key_version_id, request.key_version)?;
-        let mut candidates = Candidates::new(call, version);
-        loop {
-            let key_request = KeyRequest {
-                usage: KeyUsage::SignVerify,
-                version: candidates.version,
-                algorithm: request.algorithm,
-                work: Work::Light,
-            };
-            let ready = self.ready(&key, key_request).await?;
-            let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
-            let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
-            let salt = salt(&ready, request.pss_salt_length)?;
-            let signature = &request.signature;
-            let verdict = match ready.transit {
-                Some(_) => {
-                    transit::verify(
-                        backend, ready.call, handle, algorithm, message, salt, signature,
-                    )
+        checksum::verify("message", &request.message, request.message_crc32c)?;
+        checksum::verify("signature", &request.signature, request.signature_crc32c)?;
+        Ok(Context::NONE)
+    }
+
+    fn key_name(request: &v1::VerifyRequest) -> KeyName<'_> {
+        KeyName::new(&request.key_id, &request.derivation_context)
+    }
+
+    fn key_request<'a>(
+        request: &'a v1::VerifyRequest,
+        _: &AuthorizedKey<'_>,
+    ) -> Result<KeyRequest<'a>, CallError> {
+        Ok(KeyRequest {
+            usage: KeyUsage::SignVerify,
+            version: Version::named(&request.key_version_id, request.key_version)?,
+            algorithm: request.algorithm,
+            work: Work::Light,
+        })
+    }
+
+    async fn compute(
+        request: &v1::VerifyRequest,
+        operands: Operands<'_>,
+    ) -> Result<v1::VerifyResponse, CallError> {
+        let ready = operands.ready;
+        let message = message(&request.message, request.message_type)?;
+        let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
+        let salt = salt(ready, request.pss_salt_length)?;
+        let signature = &request.signature;
+        let verdict = match ready.transit {
+            Some(_) => {
+                transit::verify(backend, ready.call, handle, algorithm, message, salt, signature)
                     .await?
-                }
-                None => backend.verify(ready.call, handle, algorithm, message, signature).await?,
-            };
-            let valid = verdict.is_valid();
-            let concluded = candidates.conclude(call, key.resource(), &ready.version, valid)?;
-            let Some(version_id) = concluded else { continue };
-            return Ok(v1::VerifyResponse {
-                valid,
-                key_id: ready.key_id(),
-                key_version_id: version_id.to_string(),
-                algorithm: ready.algorithm.to_wire(),
-                verified_message_crc32c: verified,
-                verified_signature_crc32c: verified_signature,
-                state_age_ms: 0,
-                state_index: 0,
-            });
-        }
+            }
+            None => backend.verify(ready.call, handle, algorithm, message, signature).await?,
+        };
+        let valid = verdict.is_valid();
+        Ok(v1::VerifyResponse {
+            valid,
+            key_id: ready.key_id(),
+            key_version_id: ready.version_id(),
+            algorithm: ready.algorithm.to_wire(),
+            verified_message_crc32c: request.message_crc32c.is_some(),
+            verified_signature_crc32c: request.signature_crc32c.is_some(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+
+    fn verdict(response: &mut v1::VerifyResponse) -> Option<(bool, &mut String)> {
+        Some((response.valid, &mut response.key_version_id))
     }
 }
 

@@ -18,7 +18,7 @@ use super::Crypto;
 use crate::handlers::objects::may_exist_elsewhere;
 
 /// Which version of a key a call wants.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version<'a> {
     Primary,
     /// For a new envelope. Unlike a MAC, it names its version, so the choice may vary between nodes.
@@ -65,6 +65,10 @@ impl<'a> Candidates<'a> {
         let is_open =
             call.audit_record().tries_earlier_versions && matches!(version, Version::Id(""));
         Self { version, left: is_open.then_some(VERIFY_VERSIONS_MAX - 1), first: None }
+    }
+
+    pub(super) const fn may_try_others(&self) -> bool {
+        self.left.is_some()
     }
 
     /// Takes the result for a version. Returns the version for the response, or `None` if there is
@@ -124,8 +128,7 @@ impl Crypto {
         if let Some(number) = unseen(call, key, wanted) {
             call.wait_for_state(Box::pin(self.catch_up(call, key, number))).await??;
         }
-        let version = version(call, key, wanted)?;
-        check_minimum(key, version.number, matches!(wanted, Version::ForOutput(_)))?;
+        let version = permitted_version(call, key, wanted)?;
         self.durable(call, &version).await?;
         Ok(version)
     }
@@ -139,7 +142,7 @@ impl Crypto {
         version: &KeyVersionRecord,
     ) -> Result<(), CallError> {
         let (control, index) = (call.records().control(), version.created_index);
-        if index <= control.usable_up_to() {
+        if is_durable(call, version) {
             return Ok(());
         }
         let deadline = call.wait_deadline(DURABLE_WAIT_MAX);
@@ -176,6 +179,32 @@ impl Crypto {
         }
         Err(CallError::VersionNotSeen { key: key.id, version })
     }
+}
+
+/// As [`Crypto::usable_version`], or `None` where that would wait.
+pub(super) fn usable_now(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    wanted: Version<'_>,
+) -> Result<Option<Cached<KeyVersionRecord>>, CallError> {
+    if unseen(call, key, wanted).is_some() {
+        return Ok(None);
+    }
+    Ok(Some(permitted_version(call, key, wanted)?).filter(|version| is_durable(call, version)))
+}
+
+fn permitted_version(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    wanted: Version<'_>,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    let version = version(call, key, wanted)?;
+    check_minimum(key, version.number, matches!(wanted, Version::ForOutput(_)))?;
+    Ok(version)
+}
+
+fn is_durable(call: &AdmittedCall, version: &KeyVersionRecord) -> bool {
+    version.created_index <= call.records().control().usable_up_to()
 }
 
 /// Returns a version that the call may mean, and that only other nodes may know so far.
