@@ -1,12 +1,15 @@
 //! Batches: each item is authorised, done, recorded and answered on its own.
 
+use std::time::Duration;
+
+use serde_json::json;
 use tonic::Code;
 use twinkeep_core::access::Role;
 use twinkeep_proto::v1;
 use v1::KeySpec;
 use v1::encrypt_result::Result as Outcome;
 
-use crate::node::{MAIN, OTHER, TestNode, on_instance};
+use crate::node::{Json, MAIN, OTHER, TestNode, on_instance};
 
 fn item(key_id: &str, plaintext: &'static [u8]) -> v1::EncryptRequest {
     v1::EncryptRequest {
@@ -133,6 +136,31 @@ async fn items_beyond_the_cost_of_a_batch_fail_alone() {
     assert_eq!(failed.len(), 1, "20 x 1024 units of 20,000");
     assert_eq!(failed[0].code, Code::ResourceExhausted as i32);
     assert!(failed[0].message.starts_with("cost of the batch"), "{}", failed[0].message);
+}
+
+#[tokio::test]
+async fn each_item_counts_once_against_the_quota_and_names_its_token_once() {
+    let node = Json::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    node.ok(
+        "admin",
+        "UpgradeInstance",
+        json!({"instanceId": "main", "specification": {"qps": 1000}}),
+    )
+    .await;
+    let token =
+        node.ok("admin", "CreateToken", json!({"caller": "key-user", "lifetimeS": 60})).await;
+    let mut crypto = node.crypto(&format!("Bearer {}", token["token"].as_str().unwrap()));
+    let before = node.recorded().len();
+    let batch =
+        v1::EncryptBatchRequest { items: vec![item(&key_id, b"x"); 100], min_state_index: 0 };
+    crypto.encrypt_batch(batch).await.unwrap();
+    // The demand is the mean of this rate and the previous one.
+    let demand = node.operations.caches().quotas.tick(Duration::from_millis(500));
+    assert_eq!(demand, [(MAIN, 100)]);
+    let records = node.recorded().split_off(before);
+    let resources: Vec<_> = records.iter().map(|call| call.resources.listed().len()).collect();
+    assert_eq!(resources, [2; 100], "the token and the key");
 }
 
 #[tokio::test]

@@ -73,6 +73,7 @@ mod secret_versions;
 mod secrets;
 mod shared_secrets;
 mod shedding;
+mod short_path;
 mod signing_keys;
 mod sorted_lists;
 mod stale;

@@ -1,5 +1,6 @@
 //! A node sheds the cryptographic calls that allow it, instead of making them wait for its disk.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
@@ -78,6 +79,35 @@ async fn batch_is_shed_as_a_whole_when_its_items_find_the_disk_blocked() {
     let (node, sign) = blocked_node().await;
     let batch = v1::SignBatchRequest { items: vec![sign; 40], min_state_index: 0 };
     assert_eq!(reason_of(&node.crypto("key-user").sign_batch(may_shed(batch)).await), "NODE_SLOW");
+}
+
+#[tokio::test]
+async fn every_call_of_a_group_waits_for_the_disk_and_is_shed_or_cancelled_by_its_own_choice() {
+    let (node, sign) = blocked_node().await;
+    node.clock.stop();
+    let mut crypto = node.crypto("key-user");
+    // Opens the key. With the clock stopped, this commit also counts as fast.
+    unblocked(&node, crypto.sign(sign.clone())).await.unwrap();
+    let message = |call_id, body| v1::CryptoStreamRequest {
+        call_id,
+        body: Some(body),
+        may_shed: call_id > 3,
+        ..Default::default()
+    };
+    let mut messages: Vec<_> = (1..=6).map(|id| message(id, Body::Sign(sign.clone()))).collect();
+    messages.push(message(1, Body::Cancel(Default::default())));
+    let responses = crypto.crypto_stream(stream::iter(messages)).await.unwrap().into_inner();
+    let mut reasons = responses.map(|response| match response.unwrap() {
+        v1::CryptoStreamResponse { call_id, result: Some(CallResult::Error(error)), .. } => {
+            (call_id, Some(error.reason()))
+        }
+        response => (response.call_id, None),
+    });
+    let (cancelled, shed) = (Some(ErrorReason::Cancelled), Some(ErrorReason::NodeSlow));
+    let early: BTreeMap<_, _> = reasons.by_ref().take(4).collect().await;
+    assert_eq!(early, BTreeMap::from([(1, cancelled), (4, shed), (5, shed), (6, shed)]));
+    let late: BTreeMap<_, _> = unblocked(&node, reasons.collect()).await;
+    assert_eq!(late, BTreeMap::from([(2, None), (3, None)]));
 }
 
 #[tokio::test]

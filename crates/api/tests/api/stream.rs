@@ -1,5 +1,7 @@
 //! The crypto stream: many calls over one, each let in, audited and answered on its own.
 
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -136,6 +138,35 @@ async fn every_crypto_call_works_on_the_stream() {
         panic!()
     };
     assert_eq!(drawn.data.len(), 16);
+}
+
+#[tokio::test]
+async fn calls_that_arrive_together_share_a_recheck_and_keep_their_own_ids_and_salts() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut calls = Calls::open(&node, "key-user").await.unwrap();
+    node.control.lease_reads.store(0, Ordering::Relaxed);
+    for len in 1..=100 {
+        let plaintext = vec![7; len as usize].into();
+        let request =
+            v1::EncryptRequest { key_id: key_id.clone(), plaintext, ..Default::default() };
+        calls.send(len, 0, Body::Encrypt(request)).await;
+    }
+    let mut responses = Vec::new();
+    for _ in 0..100 {
+        responses.push(calls.next().await.unwrap().unwrap());
+    }
+    assert!(node.control.lease_reads.load(Ordering::Relaxed) < 50);
+
+    let (records, mut salts) = (node.recorded(), HashSet::new());
+    for v1::CryptoStreamResponse { call_id, request_id, result } in responses {
+        let Some(CallResult::Encrypt(response)) = result else { panic!("{call_id}") };
+        assert_eq!(response.ciphertext.len(), call_id as usize + twinkeep_envelope::OVERHEAD_BYTES);
+        assert!(salts.insert(response.ciphertext[24..40].to_vec()));
+        let record = records.iter().find(|call| request_id == call.request.as_bytes()[..]).unwrap();
+        assert_eq!(record.input_bytes, call_id);
+        assert_eq!(record.client_trace.as_ref().unwrap().as_str(), format!("trace-{call_id}"));
+    }
 }
 
 #[tokio::test]

@@ -71,6 +71,7 @@ pub(crate) struct MemoryControl {
     before_next: Mutex<Option<Hook>>,
     /// Runs once, before the lease is read the next time.
     before_lease: Mutex<Option<Hook>>,
+    pub(crate) lease_reads: AtomicU64,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
     /// How many revocation barriers were run.
@@ -97,6 +98,7 @@ impl MemoryControl {
             laggards: Mutex::default(),
             before_next: Mutex::default(),
             before_lease: Mutex::default(),
+            lease_reads: AtomicU64::new(0),
             proposals: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
@@ -351,6 +353,7 @@ impl ControlPlane for MemoryControl {
     }
 
     fn freshness(&self) -> Freshness {
+        self.lease_reads.fetch_add(1, Ordering::Relaxed);
         self.run_once(&self.before_lease);
         *self.freshness.lock()
     }
