@@ -2151,12 +2151,13 @@ fn logins_keep_their_encoding() {
         LoginChange::RevokeSecret(secret.key.clone(), expected),
         LoginChange::UseSecret(secret.key.clone(), id, 16),
         LoginChange::Extend(login(Via::Secret(accessor, id)), 17),
-        LoginChange::Revoke(login(Via::Jwt(18))),
+        LoginChange::Revoke(login(Via::Jwt(18, None))),
         LoginChange::Revoke(claims(Source::Token { id, tenant: instance })),
         LoginChange::Revoke(claims(Source::Jwt {
             issuer: (name("k8s"), 1, twinkeep_core::record::Digest([4; 32])),
             tenant: instance,
             default_instance: Some(instance),
+            stored_key: None,
         })),
     ];
     let token = TokenState { id, owner: (instance, caller()), expires_ms: 19, is_revoked: true };

@@ -417,3 +417,30 @@ async fn stale_node_does_not_call_a_token_expired_that_may_have_been_renewed() {
         assert_eq!(state(&node, &token).await, expected);
     }
 }
+
+#[tokio::test]
+async fn new_key_file_ends_only_the_tokens_of_removed_keys() {
+    let (node, old, new) = (Json::start().await, Signer::new("old"), Signer::new("new"));
+    let trust = |keys| node.ok("admin", "PutJwtIssuer", with_keys(keys));
+    let sign_in = async |signer: &Signer| {
+        let bearer = signer.bearer(json!({}));
+        let proof = json!({"mount": "approle", "role": "web", "jwt": bearer["Bearer ".len()..]});
+        [token(&node, "", "Login", proof).await, child(&node, &bearer).await]
+    };
+    trust(json!([old.jwk()])).await;
+    let jwt = json!({"issuer": "corp", "claims": [{"name": "sub", "patterns": ["ann"]}]});
+    node.ok("admin", "PutLoginRole", role(json!({"appRole": null, "jwt": jwt}))).await;
+    let first = sign_in(&old).await;
+    trust(json!([new.jwk(), old.jwk()])).await;
+    let second = sign_in(&new).await;
+    for (keys, expected) in [
+        (json!([old.jwk(), new.jwk()]), ["OK", "OK"]),
+        (json!([new.jwk()]), [REVOKED, "OK"]),
+        (json!([Signer::new("new").jwk()]), [REVOKED, REVOKED]),
+    ] {
+        trust(keys).await;
+        for (first, second) in first.iter().zip(&second) {
+            assert_eq!([state(&node, first).await, state(&node, second).await], expected);
+        }
+    }
+}

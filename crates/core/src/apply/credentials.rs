@@ -205,6 +205,8 @@ impl Apply<'_> {
         let mut issuers = before.map(|all| all.issuers).unwrap_or_default();
         let signer = issuers.get(&name).map(|(old, _)| old.signer());
         let has_other_signer = signer != issuer.as_ref().map(JwtIssuer::signer);
+        let has_other_trust =
+            issuers.get(&name).map(|(old, _)| old.trust()) != issuer.as_ref().map(JwtIssuer::trust);
         match issuer {
             Some(issuer) => drop(issuers.insert(name.clone(), (issuer, revision))),
             None => drop(
@@ -217,6 +219,9 @@ impl Apply<'_> {
             return Err(Refusal::limit("JWT issuers in a cluster", JwtIssuers::MAX as u64).into());
         }
         JwtIssuers { issuers, revision }.store(self.state);
+        if has_other_trust {
+            Stamp::JwtTrust.set(self.state, &name, self.signed_ms)?;
+        }
         if has_other_signer {
             Stamp::JwtIssuer.set(self.state, &name, self.signed_ms)?;
         }

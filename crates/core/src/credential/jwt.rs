@@ -25,13 +25,13 @@ impl JwtIssuers {
     /// Most issuers of a cluster.
     pub const MAX: usize = 32;
 
-    /// Returns when an issuer was last added, deleted or given other keys; 0 if that was before
-    /// cluster version 23.
+    /// Returns when an issuer was last added, deleted or given another [`JwtIssuer::trust`]; 0 if
+    /// that was before cluster version 23.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.
-    pub fn keys_changed_ms(state: &dyn Read, name: &IssuerName) -> Result<UnixMs, Fault> {
-        Ok(Stamp::JwtIssuer.get(state, name)?.unwrap_or(0))
+    pub fn trust_changed_ms(state: &dyn Read, name: &IssuerName) -> Result<UnixMs, Fault> {
+        Ok(Stamp::JwtTrust.get(state, name)?.unwrap_or(0))
     }
 
     /// Returns the default instances that the rules give to callers.
@@ -79,6 +79,12 @@ impl JwtIssuer {
     /// Returns whose signatures it accepts.
     pub(crate) fn signer(&self) -> (String, KeySource) {
         (self.issuer.clone(), self.keys.clone())
+    }
+
+    /// Returns what stays the same when it rotates its keys: `iss`, and where they are fetched.
+    #[must_use]
+    pub fn trust(&self) -> (&str, Option<&KeySource>) {
+        (&self.issuer, Some(&self.keys).filter(|keys| !matches!(keys, KeySource::Static(_))))
     }
 }
 

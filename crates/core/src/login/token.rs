@@ -83,6 +83,9 @@ pub enum Source {
         /// The rule's default instance.
         #[n(2)]
         default_instance: Option<InstanceId>,
+        /// The digest of the key that signed it, if the issuer's keys are stored.
+        #[n(3)]
+        stored_key: Option<Digest>,
     },
 }
 
@@ -92,9 +95,10 @@ pub enum Via {
     /// A secret id's accessor and id.
     #[n(1)]
     Secret(#[n(0)] Accessor, #[n(1)] TokenId),
-    /// A JWT, whose issuer last got other keys at this time.
+    /// A JWT: when the trust in its issuer last changed, and the digest of the key that signed it, if
+    /// the issuer's keys are stored.
     #[n(2)]
-    Jwt(#[n(0)] UnixMs),
+    Jwt(#[n(0)] UnixMs, #[n(1)] Option<Digest>),
     /// The AccessKey of a source caller.
     #[n(3)]
     AccessKey(#[n(0)] AccessKeyId),

@@ -22,6 +22,8 @@ pub(crate) enum Stamp {
     Revoked = 4,
     /// A transit key's minimum encryption version changed.
     MinEncryption = 5,
+    /// As [`Self::JwtIssuer`], except when one stored key set replaced another.
+    JwtTrust = 6,
 }
 
 impl Stamp {

@@ -12,10 +12,11 @@ use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, Rule};
+use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, KeySource, Rule};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::JwtRole;
 use twinkeep_core::name::CallerName;
+use twinkeep_core::record::Digest;
 
 use crate::error::Unauthenticated;
 
@@ -97,6 +98,8 @@ struct Key {
     /// The only algorithm that it may be used with.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
+    /// Of the public key alone, because a set can reuse an id.
+    digest: Digest,
 }
 
 impl KeySet {
@@ -122,7 +125,14 @@ impl KeySet {
                 .filter(|_| key.get("use").is_none_or(|usage| usage == "sig"))?;
             let algorithm =
                 key.get("alg").map(|name| serde_json::from_value(name.clone())).transpose().ok()?;
-            Some(Key { key: DecodingKey::from_jwk(&jwk).ok()?, id: jwk.common.key_id, algorithm })
+            let public = ["n", "e", "crv", "x", "y"].map(|name| key[name].to_string()).concat();
+            let digest = Digest(digest(&SHA256, public.as_bytes()).as_ref().try_into().ok()?);
+            Some(Key {
+                key: DecodingKey::from_jwk(&jwk).ok()?,
+                id: jwk.common.key_id,
+                algorithm,
+                digest,
+            })
         };
         let keys: Vec<_> = all.iter().filter_map(read).collect();
         if (1..=KEYS_MAX).contains(&keys.len()) {
@@ -138,14 +148,21 @@ impl KeySet {
         self.candidates(token).next().is_some()
     }
 
-    fn candidates(&self, token: &Unverified<'_>) -> impl Iterator<Item = &DecodingKey> {
+    fn candidates(&self, token: &Unverified<'_>) -> impl Iterator<Item = &Key> {
         let fits = |key: &&Key| {
             (token.key_id.is_none() || key.id.is_none() || key.id == token.key_id)
                 && key.algorithm.is_none_or(|only| only == token.algorithm)
                 && key.key.family() == token.algorithm.family()
         };
-        self.0.iter().filter(fits).map(|key| &key.key)
+        self.0.iter().filter(fits)
     }
+}
+
+/// Tells whether an issuer still has the stored key that signed a token. Fetched keys are not tracked.
+pub(crate) fn keeps_key(issuer: &JwtIssuer, stored_key: Option<Digest>) -> bool {
+    let KeySource::Static(json) = &issuer.keys else { return stored_key.is_none() };
+    KeySet::parse(json.as_bytes())
+        .is_ok_and(|set| set.0.iter().any(|key| Some(key.digest) == stored_key))
 }
 
 /// A token whose signature has not been checked.
@@ -169,6 +186,8 @@ pub struct Claims {
     pub subject: String,
     /// When it expires.
     pub expires_ms: UnixMs,
+    /// The digest of the key that signed it, if the issuer's keys are stored.
+    pub stored_key: Option<Digest>,
 }
 
 impl<'a> Unverified<'a> {
@@ -213,12 +232,13 @@ impl<'a> Unverified<'a> {
         issuer: &'i JwtIssuer,
         keys: &KeySet,
     ) -> Result<Signed<'i>, Unauthenticated> {
-        let claims = keys
+        let (claims, key) = keys
             .candidates(self)
-            .find_map(|key| self.algorithm.signed_claims(self.text, key))
-            .filter(|claims| claims["iss"] == *issuer.issuer)
+            .find_map(|key| Some((self.algorithm.signed_claims(self.text, &key.key)?, key)))
+            .filter(|(claims, _)| claims["iss"] == *issuer.issuer)
             .ok_or(UNTRUSTED)?;
-        Ok(Signed { issuer, claims })
+        let stored_key = matches!(issuer.keys, KeySource::Static(_)).then_some(key.digest);
+        Ok(Signed { issuer, claims, stored_key })
     }
 
     /// Checks the signature, then the claims.
@@ -252,6 +272,7 @@ impl<'a> Unverified<'a> {
             rule: position,
             default_instance: rule.default_instance,
             subject: signed.subject(),
+            stored_key: signed.stored_key,
             expires_ms,
         })
     }
@@ -261,6 +282,7 @@ impl<'a> Unverified<'a> {
 pub(crate) struct Signed<'a> {
     issuer: &'a JwtIssuer,
     claims: Value,
+    pub(crate) stored_key: Option<Digest>,
 }
 
 impl Signed<'_> {

@@ -15,11 +15,12 @@ use twinkeep_core::record::{Digest, Record, RestoreRecord};
 use twinkeep_core::state::{Fault, Read, RowMark};
 
 use crate::error::CallError;
+use crate::parse::jwt::keeps_key;
 use crate::parse::login_token::MacKey;
 use crate::ports::{ControlPlane, KeyCustody};
 use crate::state::cache::Bounded;
 use crate::state::caller::account;
-use crate::state::records::{Records, Stamped};
+use crate::state::records::{Cached, Records, Stamped};
 use crate::state::tenant::Tenant;
 
 /// Room for about 20,000 tokens.
@@ -47,7 +48,7 @@ pub struct ShortLived {
 impl ShortLived {
     /// Looks up the state of authentic claims.
     pub fn of(claims: Claims, records: &Records) -> Result<Self, Fault> {
-        let mut reader = Reader { control: &**records.control(), rows: Vec::new() };
+        let mut reader = Reader { control: &**records.control(), records, rows: Vec::new() };
         let (is_valid, role) = reader.source(&claims.source)?;
         let (mut is_revoked, mut limit_ms) = (!is_valid, 0);
         let mut expires_ms = claims.max_ms.unwrap_or(UnixMs::MAX);
@@ -87,6 +88,7 @@ impl ShortLived {
 /// Reads records, and notes their rows.
 struct Reader<'a> {
     control: &'a dyn ControlPlane,
+    records: &'a Records,
     rows: Vec<Stamped>,
 }
 
@@ -94,6 +96,21 @@ impl Reader<'_> {
     fn load<R: Record>(&mut self, id: &R::Id) -> Result<Option<R>, Fault> {
         self.rows.push(Stamped::now(self.control, RowMark::of(R::TABLE, &R::row(id))));
         R::load(&*self.control.view(), id)
+    }
+
+    /// Returns all issuers, unless this one is deleted or has lost the key.
+    fn issuers_with(
+        &mut self,
+        name: &IssuerName,
+        stored_key: Option<Digest>,
+    ) -> Result<Option<Cached<JwtIssuers>>, Fault> {
+        self.rows.push(Stamped::now(
+            self.control,
+            RowMark::of(JwtIssuers::TABLE, &JwtIssuers::row(&())),
+        ));
+        let all = self.records.jwt_issuers()?;
+        Ok(all
+            .filter(|all| all.issuers.get(name).is_some_and(|(one, _)| keeps_key(one, stored_key))))
     }
 
     /// Returns whether the credential behind a token is valid, and its role.
@@ -104,8 +121,10 @@ impl Reader<'_> {
                 let token = self.load::<Credential>(&CredentialId::Token(*id))?;
                 return Ok((token.is_some_and(|token| token.revoked_ms.is_none()), None));
             }
-            Source::Jwt { issuer: (name, rule, digest), .. } => {
-                let Some(all) = self.load::<JwtIssuers>(&())? else { return Ok((false, None)) };
+            Source::Jwt { issuer: (name, rule, digest), stored_key, .. } => {
+                let Some(all) = self.issuers_with(name, *stored_key)? else {
+                    return Ok((false, None));
+                };
                 return Ok((
                     rule_digest(&*self.control.view(), &all, name, *rule)? == *digest,
                     None,
@@ -118,13 +137,11 @@ impl Reader<'_> {
             (Via::Secret(accessor, id), Some(Method::AppRole(_))) => self
                 .load::<SecretId>(&(key.clone(), *accessor))?
                 .is_some_and(|secret| secret.id == *id),
-            (Via::Jwt(keys_ms), Some(Method::Jwt(jwt))) => {
-                // That time changes only together with this row, also when the issuer is deleted.
-                self.rows.push(Stamped::now(
-                    self.control,
-                    RowMark::of(JwtIssuers::TABLE, &JwtIssuers::row(&())),
-                ));
-                JwtIssuers::keys_changed_ms(&*self.control.view(), &jwt.issuer)? == *keys_ms
+            (Via::Jwt(trust_ms, stored_key), Some(Method::Jwt(jwt))) => {
+                // That time changes only together with the issuers' row.
+                self.issuers_with(&jwt.issuer, *stored_key)?.is_some()
+                    && JwtIssuers::trust_changed_ms(&*self.control.view(), &jwt.issuer)?
+                        == *trust_ms
             }
             (Via::AccessKey(id), Some(Method::Callers(_))) => {
                 self.load::<AccessKey>(id)?.is_some_and(|key| key.revoked_ms.is_none())
@@ -142,11 +159,9 @@ pub fn rule_digest(
     name: &IssuerName,
     rule: usize,
 ) -> Result<Digest, Fault> {
-    let decisive = all
-        .issuers
-        .get(name)
-        .map(|(one, _)| (&one.issuer, &one.keys, &one.audiences, one.rules.get(..=rule)));
-    let bytes = minicbor::to_vec((decisive, JwtIssuers::keys_changed_ms(state, name)?))
+    let decisive =
+        all.issuers.get(name).map(|(one, _)| (one.trust(), &one.audiences, one.rules.get(..=rule)));
+    let bytes = minicbor::to_vec((decisive, JwtIssuers::trust_changed_ms(state, name)?))
         .expect("writing to memory cannot fail");
     Ok(Digest(digest(&SHA256, &bytes).as_ref().try_into().expect("SHA-256 gives 32 bytes")))
 }

@@ -233,8 +233,8 @@ impl Gate {
         record: &PendingRecord,
     ) -> Result<Option<Via>, CallError> {
         let records = &self.caches.records;
-        // First, so that keys that are replaced meanwhile give a token that is already revoked.
-        let keys_ms = JwtIssuers::keys_changed_ms(&*records.control().view(), &role.issuer)?;
+        // First, so that an issuer that is replaced meanwhile gives a token that is already revoked.
+        let trust_ms = JwtIssuers::trust_changed_ms(&*records.control().view(), &role.issuer)?;
         let Some(all) = records.jwt_issuers()? else { return Ok(None) };
         let signed = match self.caches.jwts.verify_for(jwt, &role.issuer, &all).await {
             Err(refusal) if refusal == UNTRUSTED => return Ok(None),
@@ -245,7 +245,7 @@ impl Gate {
             fields.detail("jwt-subject", signed.subject());
         });
         signed.check_role(role, self.clock.unix_ms())?;
-        Ok(Some(Via::Jwt(keys_ms)))
+        Ok(Some(Via::Jwt(trust_ms, signed.stored_key)))
     }
 }
 

@@ -139,6 +139,7 @@ fn ancestry(call: &AdmittedCall) -> Result<(Source, Vec<Link>, Option<UnixMs>), 
             ),
             tenant,
             default_instance: jwt.claims.default_instance,
+            stored_key: jwt.claims.stored_key,
         }),
         Proof::Certificate(..) | Proof::AccessKey(_) | Proof::ClientKey(_) => None,
     };
