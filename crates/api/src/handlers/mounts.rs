@@ -150,7 +150,11 @@ impl Directory<'_> {
         let named = Some(request.instance_id.as_str()).filter(|name| !name.is_empty());
         match self.namespace(peer, named).await {
             _ if request.role.is_empty() => true,
-            Ok(own) => is_empty(LoginRole::page(&*view(), own.id(), Some(&mount), None, 1)),
+            // Any tenant can give the rules' caller access, which must not divert a role's logins.
+            Ok(own) => {
+                let has_none = is_empty(LoginRole::page(&*view(), own.id(), Some(&mount), None, 1));
+                has_none && !self.gate.role_accepts_jwt(request, peer).await
+            }
             // The rules' token would be useless, so a mistyped role must fail.
             Err(NamespaceError::Denied) => false,
             Err(_) => self.gate.login_role(request, peer).is_none(),

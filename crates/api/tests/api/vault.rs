@@ -403,3 +403,20 @@ async fn the_api_mounts_and_dotted_aliases_need_cluster_version_20() {
     });
     assert_eq!(needed, [ClusterVersion::LIFECYCLE, ClusterVersion::VAULT_API]);
 }
+
+#[tokio::test]
+async fn grant_by_another_tenant_does_not_divert_a_roles_login() {
+    let (node, signer) = (Json::start().await, Signer::new("one"));
+    node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
+    let name = json!({"instanceId": "main", "mount": "jwt", "name": "web"});
+    let jwt = json!({"issuer": "corp", "claims": [{"name": "sub", "patterns": ["ann"]}]});
+    node.ok("admin", "PutLoginRole", json!({"role": {"name": name, "caller": "web", "jwt": jwt}}))
+        .await;
+    for (subject, caller) in [("ann", "web"), ("bob", "oidc.pay.bob")] {
+        node.bind(&format!("oidc.pay.{subject}"), &[on_instance(Role::KeyUser, OTHER)]);
+        let jwt = signer.bearer(json!({"sub": subject})).replace("Bearer ", "");
+        let login = json!({"role": "web", "jwt": jwt});
+        let (_, response) = Vault::new(&node, "").send("PUT", "auth/jwt/login", login).await;
+        assert_eq!(response["auth"]["metadata"]["caller"], caller, "{response}");
+    }
+}

@@ -127,6 +127,18 @@ impl Gate {
         role_of(request, peer, &self.caches.records).ok()?
     }
 
+    /// Tells whether a login selects a role that accepts its JWT.
+    pub async fn role_accepts_jwt(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {
+        let method = self.login_role(request, peer).map(|role| role.settings.method);
+        let (Some(Method::Jwt(role)), Ok(jwt), Ok(Some(all))) =
+            (method, Unverified::parse(&request.jwt), self.caches.records.jwt_issuers())
+        else {
+            return false;
+        };
+        let signed = self.caches.jwts.verify_for(&jwt, &role.issuer, &all).await;
+        signed.is_ok_and(|signed| signed.check_role(&role, self.clock.unix_ms()).is_ok())
+    }
+
     /// Tells whether a login would write, because its secret id has a use count.
     pub fn is_counted_login(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {
         let records = &self.caches.records;
