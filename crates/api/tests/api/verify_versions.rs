@@ -77,3 +77,29 @@ async fn nothing_is_called_invalid_while_versions_are_left_untried() {
     app.https("POST", "transit/keys/k/config", r#"{"min_decryption_version": 2}"#).await;
     assert_eq!(app.aws("Verify", sign).await["__type"], "KMSInvalidSignatureException");
 }
+
+#[tokio::test]
+async fn node_that_missed_a_rotation_calls_nothing_invalid() {
+    for (create, verify, field, parameter, algorithm) in [
+        ("Sign", "Verify", "Signature", "SigningAlgorithm", "ECDSA_SHA_256"),
+        ("GenerateMac", "VerifyMac", "Mac", "MacAlgorithm", "HMAC_SHA_256"),
+    ] {
+        let app = Tenant::start().await;
+        app.https("POST", "transit/keys/k", r#"{"type": "ecdsa-p256"}"#).await;
+        let mut request = json!({"KeyId": "alias/k", "Message": "eA==", parameter: algorithm});
+        let elsewhere = async {
+            app.node.ok("app", "RotateKey", json!({"keyId": "alias/k"})).await;
+            app.aws(create, request.clone()).await[field].take()
+        };
+        let result = app.node.control.lag_behind(elsewhere).await;
+        request[field] = result;
+        let verdict = app.aws(verify, request.clone()).await;
+        assert_eq!(verdict[format!("{field}Valid")], true, "{verdict}");
+
+        request["Message"] = "eQ==".into();
+        let invalid = format!("KMSInvalid{field}Exception");
+        assert_eq!(app.aws(verify, request.clone()).await["__type"], invalid);
+        app.node.control.lose_leader();
+        assert_eq!(app.aws(verify, request).await["__type"], "KMSInternalException");
+    }
+}

@@ -99,7 +99,10 @@ async fn run<O: SingleKey>(
             Operands { crypto, key: &key, ready: &ready, context: &context, randomness: None };
         let mut response = O::compute(request, operands).await?;
         if let Some((is_valid, version_id)) = O::verdict(&mut response) {
-            match candidates.conclude(call, key.resource(), &ready.version, is_valid)? {
+            match candidates
+                .conclude(crypto, call, key.resource(), &ready.version, is_valid)
+                .await?
+            {
                 Some(id) => *version_id = id.to_string(),
                 None => continue,
             }

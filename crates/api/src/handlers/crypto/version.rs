@@ -58,13 +58,19 @@ pub(super) struct Candidates<'a> {
     /// How many earlier versions may still be tried; `None` if only the requested one counts.
     left: Option<usize>,
     first: Option<KeyVersionId>,
+    has_caught_up: bool,
 }
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(call: &AdmittedCall, version: Version<'a>) -> Self {
         let is_open =
             call.audit_record().tries_earlier_versions && matches!(version, Version::Id(""));
-        Self { version, left: is_open.then_some(VERIFY_VERSIONS_MAX - 1), first: None }
+        Self {
+            version,
+            left: is_open.then_some(VERIFY_VERSIONS_MAX - 1),
+            first: None,
+            has_caught_up: false,
+        }
     }
 
     pub(super) const fn may_try_others(&self) -> bool {
@@ -73,8 +79,9 @@ impl<'a> Candidates<'a> {
 
     /// Takes the result for a version. Returns the version for the response, or `None` if there is
     /// another to try. Fails at the limit, because an untried version may match.
-    pub(super) fn conclude(
+    pub(super) async fn conclude(
         &mut self,
+        crypto: &Crypto,
         call: &AdmittedCall,
         key: &KeyRecord,
         tried: &KeyVersionRecord,
@@ -89,7 +96,20 @@ impl<'a> Candidates<'a> {
         if earlier.is_some() || first != tried.id {
             call.audit_record().annotate(AuditFields::forget_versions);
         }
-        let Some(earlier) = earlier else { return Ok(Some(first)) };
+        let Some(earlier) = earlier else {
+            // Another node may have signed with a version that this node has not seen yet.
+            let may_lag = key.lifecycle.transit.is_some() && !self.has_caught_up;
+            let Some(next) = key.primary.next().filter(|_| may_lag) else { return Ok(Some(first)) };
+            call.wait_for_state(Box::pin(crypto.catch_up(call, key, next))).await??;
+            let newest = call.records().key(key.id)?.map_or(key.primary, |now| now.primary);
+            if newest == key.primary {
+                return Ok(Some(first));
+            }
+            call.audit_record().annotate(AuditFields::forget_versions);
+            self.has_caught_up = true;
+            (self.version, self.left) = (Version::Number(newest), Some(VERIFY_VERSIONS_MAX - 1));
+            return Ok(None);
+        };
         if left == 0 {
             return Err(CallError::VersionsUntried { key: key.id, oldest_tried: tried.number });
         }

@@ -72,6 +72,8 @@ pub(crate) struct MemoryControl {
     /// Runs once, before the lease is read the next time.
     before_lease: Mutex<Option<Hook>>,
     pub(crate) lease_reads: AtomicU64,
+    /// The state that the next catch-up brings.
+    ahead: Mutex<Option<Memory>>,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
     /// How many revocation barriers were run.
@@ -99,6 +101,7 @@ impl MemoryControl {
             before_next: Mutex::default(),
             before_lease: Mutex::default(),
             lease_reads: AtomicU64::new(0),
+            ahead: Mutex::default(),
             proposals: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
@@ -184,6 +187,15 @@ impl MemoryControl {
         if version() != before {
             self.applied.fetch_add(1, Ordering::AcqRel);
         }
+    }
+
+    /// Runs `changes`, and hides their effects until the node catches up.
+    pub(crate) async fn lag_behind<T>(&self, changes: impl Future<Output = T>) -> T {
+        let before = Memory::clone(&self.state.lock());
+        let output = changes.await;
+        self.write(|state| *self.ahead.lock() = Some(std::mem::replace(state, before)));
+        self.applied.fetch_add(1, Ordering::AcqRel);
+        output
     }
 
     /// Starts the next incarnation with its range of log indexes. This node stays a member.
@@ -390,6 +402,11 @@ impl ControlPlane for MemoryControl {
     }
 
     async fn catch_up(&self, _: Instant) -> Result<(), ControlError> {
+        let ahead = self.ahead.lock().take();
+        if let Some(ahead) = ahead {
+            self.write(|state| *state = ahead);
+            self.applied.fetch_add(1, Ordering::AcqRel);
+        }
         if self.no_leader.load(Ordering::Relaxed) { Err(ControlError::NoLeader) } else { Ok(()) }
     }
 
