@@ -125,6 +125,20 @@ fn pattern_is_not_denied_in_part() {
 }
 
 #[test]
+fn deny_with_a_pattern_does_not_silently_miss_a_path() {
+    let deny = policy_with(&deny_if(json!({"ArnLike": {"aws:PrincipalArn": iam("role/app*")}})));
+    assert!(parse(&deny).unwrap().1[0].contains("no path"));
+    for (role, is_refused) in
+        [("role/apps/Bob", true), ("role/apps/app1", false), ("role/ops/Bob", false)]
+    {
+        let mut document: Value = serde_json::from_str(&deny).unwrap();
+        document["Statement"][0]["Principal"]["AWS"] = json!([iam("root"), iam(role)]);
+        let error = parse(&document.to_string()).err();
+        assert_eq!(error.map(|text| text.contains(role)), is_refused.then_some(true), "{role}");
+    }
+}
+
+#[test]
 fn two_principals_cannot_become_one_caller() {
     for other in ["role/bob", "user/ops/bob", "user/Bob"] {
         let both = [iam("user/bob"), iam(other)];

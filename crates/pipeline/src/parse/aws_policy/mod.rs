@@ -58,11 +58,17 @@ fn translate(
     arn: &str,
 ) -> Result<(Policy, Vec<String>), String> {
     let (mut statements, mut warnings, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let mut defers_to_roles = false;
+    let (mut defers_to_roles, mut restrictions) = (false, Vec::new());
     for (index, written) in document::statements(text, json)?.iter().enumerate() {
         let placed = |problem: String| format!("Statement[{index}].{problem}");
         let effect = written.effect().map_err(placed)?;
-        let mut translator = Translator { account, effect, seen: &mut seen, warnings: Vec::new() };
+        let mut translator = Translator {
+            account,
+            effect,
+            seen: &mut seen,
+            restrictions: &mut restrictions,
+            warnings: Vec::new(),
+        };
         statements.push(translator.statement(written, arn).map_err(placed)?);
         warnings.extend(translator.warnings.into_iter().map(placed).map(printable));
         defers_to_roles |= effect == Effect::Allow
@@ -71,6 +77,7 @@ fn translate(
             && written.is_on(arn)
             && written.condition.0.is_empty();
     }
+    principals::check_paths(&seen, &restrictions)?;
     // Without it, AWS ignores IAM policies. Roles cannot be turned off for a key.
     if !defers_to_roles {
         return Err(format!(
@@ -91,6 +98,8 @@ struct Translator<'a> {
     effect: Effect,
     /// The user or role that each favored caller stands for, in all statements so far.
     seen: &'a mut BTreeMap<String, String>,
+    /// The patterns that take access away so far, each as one of ARNs and as one of callers.
+    restrictions: &'a mut Vec<(Glob, Glob)>,
     warnings: Vec<String>,
 }
 

@@ -1,5 +1,7 @@
 //! Maps IAM users and roles to callers, as STS does (ADR 100).
 
+use std::collections::BTreeMap;
+
 use twinkeep_core::arn::{Account, role_name};
 use twinkeep_core::policy::{Condition, Effect, Glob, Test};
 
@@ -123,9 +125,32 @@ impl Translator<'_> {
                 )),
                 _ => {}
             }
+        } else if caller.contains('*') {
+            self.warnings.push(format!(
+                "{element}: {resource} matches callers' names, and unlike at AWS no path; name each role or user under a matching path"
+            ));
+            self.restrictions.push((Glob::new(resource), Glob::new(caller.as_str())));
         }
         Ok(Glob::new(caller))
     }
+}
+
+/// Fails if a pattern restricts an allowed role or user at AWS, and misses its caller here.
+pub(super) fn check_paths(
+    seen: &BTreeMap<String, String>,
+    restrictions: &[(Glob, Glob)],
+) -> Result<(), String> {
+    for (caller, resource) in seen {
+        let misses =
+            |(at_aws, here): &&(Glob, Glob)| at_aws.matches(resource) && !here.matches(caller);
+        if let Some((pattern, _)) = restrictions.iter().find(misses) {
+            return Err(format!(
+                "Statement: cannot enforce aws:PrincipalArn {} for {resource}, because callers have no path; replace the pattern with full ARNs",
+                pattern.as_str()
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the callers that a condition limits a statement to, if it names each in full.
