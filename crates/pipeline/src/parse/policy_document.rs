@@ -210,7 +210,7 @@ pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
     let read = || {
         if text.len() > BYTES_MAX {
             return Err(format!(
-                "it has {} bytes, and the limit is {BYTES_MAX}; split the policy",
+                "it has {} bytes, and the limit is {BYTES_MAX}; shorten it, or move statements to a caller's policy with another name",
                 text.len()
             ));
         }
@@ -316,7 +316,7 @@ pub(super) fn within_limits(statements: Vec<Statement>) -> Result<Policy, String
     // A policy that is read back must be accepted when it is sent again.
     if render(&policy).len() > BYTES_MAX {
         return Err(format!(
-            "its canonical form is over the limit of {BYTES_MAX} bytes; split the policy"
+            "its canonical form is over the limit of {BYTES_MAX} bytes; shorten it, or move statements to a caller's policy with another name"
         ));
     }
     Ok(policy)
