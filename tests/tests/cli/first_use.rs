@@ -65,7 +65,7 @@ async fn every_name_of_a_key_selects_that_key() -> anyhow::Result<()> {
         anyhow::Ok(serde_json::from_str::<Value>(&printed)?["key"].take())
     };
     let in_main = key("create --alias orders")?;
-    cluster.succeeds("twinkeep --as admin instance create shop")?;
+    cluster.succeeds("twinkeep --as admin instance create shop | grep us-east-1")?;
     cluster.fails("twinkeep key list", 2, "`twinkeep context set dev --instance INSTANCE`")?;
     cluster.succeeds("twinkeep context set dev --instance shop")?;
     let in_shop = key("create --alias orders")?;

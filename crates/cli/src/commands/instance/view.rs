@@ -107,7 +107,7 @@ impl View {
         }
     }
 
-    fn row(&self) -> [String; 7] {
+    fn row(&self) -> [String; 8] {
         [
             &*self.instance_id,
             &self.name,
@@ -116,6 +116,7 @@ impl View {
             self.state,
             &self.created,
             &self.when_stale,
+            &self.aws_region,
         ]
         .map(str::to_owned)
     }
@@ -135,7 +136,7 @@ impl Show for Instances {
         let rows: Vec<_> = self.instances.iter().map(View::row).collect();
         columns(
             out,
-            ["INSTANCE", "NAME", "TYPE", "STATUS", "STATE", "CREATED", "WHEN STALE"],
+            ["INSTANCE", "NAME", "TYPE", "STATUS", "STATE", "CREATED", "WHEN STALE", "AWS REGION"],
             &rows,
         )?;
         durable(out, self.durability)
