@@ -134,6 +134,13 @@ impl Directory<'_> {
         Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source, request })
     }
 
+    /// Tells whether a namespace is Vault's name for none, and no instance has that name.
+    #[must_use]
+    pub fn is_root_namespace(&self, named: &str) -> bool {
+        let is_free = |name| matches!(self.caches.records.instance_named(&name), Ok(None));
+        named == "root" && named.parse().is_ok_and(is_free)
+    }
+
     /// Tells whether the issuer's rules decide a JWT login, rather than a login role. `peer` has
     /// the JWT as its token.
     pub async fn is_login_by_rules(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {

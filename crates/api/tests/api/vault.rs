@@ -420,3 +420,13 @@ async fn grant_by_another_tenant_does_not_divert_a_roles_login() {
         assert_eq!(response["auth"]["metadata"]["caller"], caller, "{response}");
     }
 }
+
+#[tokio::test]
+async fn namespace_root_means_none_unless_an_instance_has_that_name() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    assert_eq!(ann.mounts_of("root/").await, 200);
+    node.ok("admin", "CreateInstance", json!({"name": "root", "type": "INSTANCE_TYPE_SOFTWARE"}))
+        .await;
+    assert_eq!(ann.mounts_of("root/").await, 403);
+}

@@ -129,7 +129,7 @@ impl VaultApi {
     }
 
     async fn respond(&self, request: Request, is_ready: bool) -> Result<Response, Error> {
-        let (operations, (head, body)) = (&self.operations, request.into_parts());
+        let (operations, (mut head, body)) = (&self.operations, request.into_parts());
         self.check_version()?;
         let target = Target::parse(&head.method, &head.uri)?;
         if let Some(response) = status::respond(operations, &target, is_ready) {
@@ -145,6 +145,10 @@ impl VaultApi {
             return Err(Error::invalid(
                 "response wrapping is not supported; omit X-Vault-Wrap-TTL, and hand over a secret id with num_uses=1 and a short ttl",
             ));
+        }
+        if named_instance(&head).is_some_and(|name| operations.directory().is_root_namespace(name))
+        {
+            head.headers.remove(NAMESPACE);
         }
         let mut request = Incoming::new(head, target);
         let is_on_role = |found: Located<'_>| found.route.path.starts_with(auth::ROLES);
