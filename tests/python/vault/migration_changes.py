@@ -102,7 +102,7 @@ def observe(client):
 
 
 def run_and_compare(vault, client, flags):
-    line = command(client, f"--output json --no-rotate {flags}")
+    line = command(client, f"--output json --no-rotate --copy-missing {flags}")
     ran = subprocess.run(shlex.split(line), env=env_of(vault), capture_output=True, text=True, check=False)
     assert ran.stdout, ran.stderr
     items = json.loads(ran.stdout)["items"]

@@ -122,3 +122,24 @@ def check_kv_1_is_copied_and_keeps_an_applications_write(_):
         write(client, "old/a", n="switched")
         expect(migrate(vault, client, code=1), "old/a", "FAILED", "written in Twinkeep")
         has(client.read("old/a")["data"], n="switched")
+
+
+def check_deletions_in_twinkeep_are_not_undone(_):
+    client = tenant()
+    with real_vault() as vault:
+        vault.sys.enable_secrets_engine("kv", path="old")
+        write(vault, "old/leaked", n=1)
+        write(vault, "transit/keys/leaked", exportable=True)
+        migrate(vault, client)
+        write(client, "transit/keys/leaked/config", deletion_allowed=True)
+        deleted = ["old/leaked", "transit/keys/leaked"]
+        for path in deleted:
+            client.delete(path)
+        write(vault, "transit/keys/new", exportable=True)
+        report = migrate(vault, client, code=1)
+        expect(report, "transit/new", "COPIED")
+        for path in deleted:
+            expect(report, path.replace("keys/", ""), "FAILED", "--copy-missing")
+            assert client.read(path) is None
+        migrate(vault, client, "--copy-missing")
+        assert all(client.read(path) for path in deleted)

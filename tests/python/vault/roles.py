@@ -162,6 +162,14 @@ def check_jwt_roles_accept_the_same_claims(client):
             pod = {"sub": name, "kubernetes.io": {"namespace": namespace, "serviceaccount": {"name": name}}}
             assert accepts(client, "kubernetes", "web", pod) == expected, account
 
+        vault.sys.create_or_update_policy("reader", READER)
+        write(vault, "auth/ci/jobs/role/any", **common, token_policies="reader")
+        migrate(vault, client, "auth")
+        admin(f"access login-role delete ci/jobs/any --instance {client.name}")
+        assert "deleted in Twinkeep" in migrate(vault, client, "auth", code=1)["auth/ci/jobs/role/any"]
+        assert not accepts(client, "ci/jobs", "any", valid)
+        migrate(vault, client, "auth --copy-missing")
+
         write(vault, "auth/ci/jobs/role/star", **common, bound_subject="a*")
         write(vault, "auth/ci/jobs/config", **config | {"jwt_supported_algs": "RS256"})
         for _ in range(2):

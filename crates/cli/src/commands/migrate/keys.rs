@@ -20,6 +20,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 use super::Migration;
 use super::mounts::Mount;
 use super::report::{Findings, Outcome, Status};
+use super::target::COPIED;
 use super::vault::unix_ms;
 use crate::ui::names::Named as _;
 
@@ -106,7 +107,7 @@ pub(super) async fn copy(
     let request = v1::ImportKeyRequest {
         instance_id: migration.instance_id(),
         spec: spec.into(),
-        description: "Copied from Vault".to_owned(),
+        description: COPIED.to_owned(),
         setup: Some(v1::KeySetup {
             alias: mount.native_name(name)?,
             deletion_protection: !key.deletion_allowed,

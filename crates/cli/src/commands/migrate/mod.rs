@@ -4,6 +4,7 @@
 //! It resumes from what the instance already contains (ADR 0075).
 
 mod access;
+mod deleted;
 mod key_check;
 mod keys;
 mod mounts;
@@ -67,6 +68,9 @@ pub(crate) struct Options {
     /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of `max_versions`. They cannot be restored.
     #[arg(long)]
     destroy_removed_versions: bool,
+    /// Also copy what may have been deleted in Twinkeep since an earlier run: keys, JWT roles and KV version 1 secrets. Safe until applications have switched.
+    #[arg(long)]
+    copy_missing: bool,
     /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.
     #[arg(long)]
     no_rotate: bool,
@@ -134,6 +138,7 @@ impl Migration {
             report.add(mount.join(""), mount.prepare(self).await.or_else(failure)?);
             if !report.status(&mount.join("")).is_some_and(Status::is_problem) {
                 let existing = mount.list_native(self).await?;
+                let names = deleted::leave_out(self, mount, names, &existing, &mut report).await?;
                 self.pass(Pass::Copy, mount, &names, &existing, &mut report).await?;
                 prepared.push(mount);
             }

@@ -13,6 +13,7 @@ use super::policies::Policies;
 use super::role::Role;
 use super::{MARK, role_path};
 use crate::commands::migrate::Migration;
+use crate::commands::migrate::deleted::DELETED;
 use crate::commands::migrate::report::{Findings, Outcome, Report, Status};
 
 const POLICY_NAME: &str = "vault";
@@ -49,6 +50,10 @@ impl Copier<'_> {
             Err(change) => return Ok(Status::NeedsChange.because(change)),
         };
         self.complete(&mut role, method, name, &mut findings).await?;
+        // A deleted role leaves its caller's policy. An AppRole would return without secret ids.
+        if stored.is_none() && role.jwt.is_some() && !options.copy_missing {
+            ensure!(!self.is_new_policy(&role.caller, None).await?, DELETED);
+        }
         let role_id = role.app_role.as_ref().map(|login| login.role_id.as_str());
         let earlier_login = stored.and_then(|role| role.app_role.as_ref());
         ensure!(

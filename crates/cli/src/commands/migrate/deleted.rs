@@ -1,0 +1,76 @@
+//! Keeps a later run from undoing deletions in Twinkeep.
+
+use std::collections::BTreeSet;
+
+use twinkeep_client::v1;
+
+use super::Migration;
+use super::mounts::{Engine, Mount};
+use super::report::{Report, Status};
+use super::target::COPIED;
+
+pub(super) const DELETED: &str = "its earlier copy was deleted in Twinkeep; pass --exclude to keep it deleted, or --copy-missing";
+const NEW_OR_DELETED: &str = "it is not copied yet, or was deleted in Twinkeep; pass --copy-missing, or --exclude to keep it deleted";
+const MAY_RESTORE: &str =
+    "a secret that was erased in Twinkeep looks new, and is copied again unless you pass --exclude";
+
+/// Returns the names that may be copied, and reports the others.
+pub(super) async fn leave_out(
+    migration: &Migration,
+    mount: &Mount,
+    mut names: BTreeSet<String>,
+    existing: &BTreeSet<String>,
+    report: &mut Report,
+) -> anyhow::Result<BTreeSet<String>> {
+    let mut missing = &names - existing;
+    if missing.is_empty() || migration.options.copy_missing {
+        return Ok(names);
+    }
+    let is_earlier =
+        |one: &v1::Mount| one.path == mount.path.as_str() && one.engine() == v1::MountEngine::Kv1;
+    let reason = match mount.engine {
+        Engine::Transit => {
+            let deleted = aliases_of_deleted_copies(migration).await?;
+            missing
+                .retain(|name| mount.native_name(name).is_ok_and(|alias| deleted.contains(&alias)));
+            DELETED
+        }
+        // Every delete erases the secret, and leaves no trace.
+        Engine::Kv1 if migration.instance.mounts.iter().any(is_earlier) => NEW_OR_DELETED,
+        // The usual delete keeps the metadata, so the comparison finds it.
+        Engine::Kv if !existing.is_empty() => {
+            report.add(mount.join(""), Status::UpToDate.because(MAY_RESTORE));
+            return Ok(names);
+        }
+        Engine::Kv | Engine::Kv1 => return Ok(names),
+    };
+    for name in missing {
+        report.add(mount.join(&name), Status::Failed.because(reason));
+        names.remove(&name);
+    }
+    Ok(names)
+}
+
+async fn aliases_of_deleted_copies(migration: &Migration) -> anyhow::Result<BTreeSet<String>> {
+    let mut request = v1::ListKeysRequest {
+        instance_id: migration.instance_id(),
+        state: v1::KeyState::PendingDeletion.into(),
+        search: COPIED.to_owned(),
+        ..Default::default()
+    };
+    let mut aliases = BTreeSet::new();
+    loop {
+        let page = match migration.client.list_keys(request.clone()).await {
+            // A policy can allow the import without this list.
+            Err(error) if error.reason() == Some(v1::ErrorReason::PermissionDenied) => {
+                return Ok(aliases);
+            }
+            listed => listed?,
+        };
+        aliases.extend(page.keys.into_iter().flat_map(|key| key.former_aliases));
+        if page.next_page_token.is_empty() {
+            return Ok(aliases);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
