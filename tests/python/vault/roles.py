@@ -170,6 +170,12 @@ def check_jwt_roles_accept_the_same_claims(client):
         assert not accepts(client, "ci/jobs", "any", valid)
         migrate(vault, client, "auth --copy-missing")
 
+        assert "no audience" in report["auth/kubernetes/role/web"]
+        write(vault, "auth/ci/jobs/role/teams", **common, groups_claim="teams")
+        assert accepts(vault, "ci/jobs", "teams", valid | {"teams": []})
+        assert "empty list" in migrate(vault, client, "auth --dry-run", code=1)["auth/ci/jobs/role/teams"]
+        vault.delete("auth/ci/jobs/role/teams")
+
         write(vault, "auth/ci/jobs/role/star", **common, bound_subject="a*")
         write(vault, "auth/ci/jobs/config", **config | {"jwt_supported_algs": "RS256"})
         for _ in range(2):

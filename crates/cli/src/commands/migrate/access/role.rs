@@ -161,6 +161,10 @@ impl Role {
         if self.bound_claims.as_ref().is_some_and(|bound| !bound.is_empty()) {
             findings.notes.push(r#"unlike in Vault, bound_claims are compared as text: true also accepts "true", and "22" also accepts 22"#.to_owned());
         }
+        let groups = &self.groups_claim;
+        if !groups.is_empty() && claims.iter().all(|claim| claim.name != *groups) {
+            findings.losses.push(format!("a JWT whose claim {groups} is an empty list is refused; remove groups_claim to accept it"));
+        }
         // Vault refuses a JWT that lacks one of these.
         for name in [&self.user_claim, &self.groups_claim] {
             if !name.is_empty() && claims.iter().all(|claim| claim.name != *name) {
@@ -178,6 +182,9 @@ impl Role {
                 return Err(problem);
             }
             findings.losses.push(problem);
+        }
+        if self.audience.is_empty() {
+            findings.notes.push("it has no audience, so the issuer's audiences must include that of the pods' tokens".to_owned());
         }
         findings.notes.push("there is no TokenReview: a deleted pod's JWT works until it expires, and a JWT without an expiry is refused".to_owned());
         Ok(v1::JwtLogin {
