@@ -126,10 +126,14 @@ def tenant():
     return client
 
 
-def guide_example(language, page, folder="guides"):
-    """Returns the first code block in this language of a page."""
+def guide_examples(language, page, folder="guides"):
+    """Returns a page's code blocks in this language."""
     guide = (Path(__file__).resolve().parents[3] / f"docs/{folder}/{page}.md").read_text()
-    return re.search(f"```{language}\n(.*?)```", guide, re.S)[1]
+    return re.findall(f"```{language}\n(.*?)```", guide, re.S)
+
+
+def guide_example(language, page, folder="guides"):
+    return guide_examples(language, page, folder)[0]
 
 
 def free_address():

@@ -1,8 +1,22 @@
 """An application writes to a real Vault. The same code reads it all from Vault, then from Twinkeep."""
 
 import json
+import re
 
-from harness import b64, cli, env_of, eventually, fails, guide_example, has, real_vault, run, send
+from harness import (
+    b64,
+    cli,
+    env_of,
+    eventually,
+    fails,
+    guide_example,
+    guide_examples,
+    has,
+    real_vault,
+    run,
+    send,
+    tenant,
+)
 from hvac.exceptions import InvalidRequest
 
 TYPES = [
@@ -108,6 +122,27 @@ def read_all(client, samples):
             times = [version[field][:19] for field in ["created_time", "deletion_time"]]
             seen[mount, path, number] = (status, read["data"]["data"], version["destroyed"], times)
     return seen
+
+
+def check_commands_of_the_guide(_client):
+    client = tenant()
+    with real_vault() as vault:
+        write(vault, "transit/keys/orders", exportable=True)
+        ciphertext = write(vault, "transit/encrypt/orders", plaintext=MESSAGE)["ciphertext"]
+        write(vault, "secret/data/shop", data={"a": "b"})
+        vault.sys.create_or_update_policy("migrate", guide_example("hcl", "vault-migration"))
+        vault.token = vault.auth.token.create(policies=["migrate"])["auth"]["client_token"]
+        access, *steps = (
+            block.replace("--instance main", f"--instance {client.name}")
+            for block in guide_examples("sh", "vault-migration")
+        )
+        run("bash -e", stdin=access.replace("twinkeep access", "twinkeep --as admin access"))
+        eventually(lambda: cli("--token-file mover.token whoami"))
+        script, count = re.subn(r"VAULT_ADDR=\S+", f"VAULT_ADDR={vault.url}", "".join(steps))
+        assert count == 1
+        run("bash -e", env_of(vault), stdin=script)
+    eventually(lambda: has(write(client, "transit/decrypt/orders", ciphertext=ciphertext), plaintext=MESSAGE))
+    eventually(lambda: has(client.secrets.kv.v2.read_secret("shop")["data"], data={"a": "b"}))
 
 
 def check_everything_is_readable_without_vault_and_one_zone(client):
