@@ -1,4 +1,4 @@
-//! The configuration file. `docs/guides/agent.md` describes its keys.
+//! The configuration file. `docs/reference/agent.md` describes its keys.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -203,7 +203,7 @@ impl Activity {
     /// Formats the counters in the Prometheus text format, for the application's metrics endpoint.
     ///
     /// Per-node metrics have the labels `peer` (the node's address) and `zone` (empty if unknown).
-    /// `docs/guides/clients.md` lists the metrics.
+    /// `docs/reference/clients.md` lists the metrics.
     #[must_use]
     pub fn prometheus(&self) -> String {
         let mut out = String::new();
@@ -237,7 +237,7 @@ mod tests {
 
     use super::*;
 
-    const DOCS: &str = include_str!("../../../docs/guides/clients.md");
+    const DOCS: &str = include_str!("../../../docs/reference/clients.md");
 
     fn described() -> Vec<(&'static str, &'static str, &'static str)> {
         let client = CLIENT_METRICS.iter().map(|(name, kind, help, _)| (*name, *kind, *help));
@@ -266,7 +266,7 @@ mod tests {
             .collect();
         let documented: Vec<_> =
             DOCS.lines().filter(|line| line.starts_with("| `twinkeep_client_")).collect();
-        assert_eq!(documented, rows, "docs/guides/clients.md is to have:\n{}", rows.join("\n"));
+        assert_eq!(documented, rows, "docs/reference/clients.md is to have:\n{}", rows.join("\n"));
     }
 
     #[test]

@@ -56,7 +56,7 @@ def process(*command, **options):
 def agent(cluster, proxy):
     """Runs an agent with these two sections, and the guide's certificate."""
     if not Path("local.pem").exists():
-        guide = (REPOSITORY / "docs/guides/agent.md").read_text()
+        guide = (REPOSITORY / "docs/guides/clients.md").read_text()
         shell(re.search(r"```sh\n(openssl .*?)```", guide, re.S)[1])
     config = f'[cluster]\n{cluster}\n[proxy]\n{proxy}\n[monitoring]\nlisten = "{MONITORING}"\n'
     Path("agent.toml").write_text(config)

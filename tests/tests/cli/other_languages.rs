@@ -53,7 +53,7 @@ struct Summary {
     repeated_alike: bool,
 }
 
-/// docs/guides/clients.md describes how its service config handles the loss of nodes.
+/// docs/reference/grpc-libraries.md describes how its service config handles the loss of nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_silent_node()
 -> anyhow::Result<()> {
@@ -113,12 +113,12 @@ async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_s
 fn documentation_shows_the_channel_that_is_tested() -> anyhow::Result<()> {
     let root = workspace()?;
     let program = read_to_string(root.join("deploy/clients/resilient.py"))?;
-    let docs = read_to_string(root.join("docs/guides/clients.md"))?;
+    let docs = read_to_string(root.join("docs/reference/grpc-libraries.md"))?;
     let channel = program.split("# begin channel\n").nth(1).and_then(|s| s.split("# end").next());
     let channel = channel.context("resilient.py has no channel")?;
     ensure!(
         docs.contains(&format!("```python\n{channel}```")),
-        "docs/guides/clients.md must contain:\n{channel}"
+        "docs/reference/grpc-libraries.md must contain:\n{channel}"
     );
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::ui::output::{Format, said};
 /// Run beside an application: zone failover for HTTP clients, secret files, and Kubernetes KMS.
 ///
 /// The agent reads its cluster and credential from FILE, not from a context or the cluster flags.
-/// SIGHUP reloads its certificates. See docs/guides/agent.md.
+/// SIGHUP reloads its certificates. See docs/reference/agent.md.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Agent {
     /// The agent's configuration, in TOML.
