@@ -19,7 +19,11 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
@@ -43,6 +47,26 @@ impl Connection {
     #[must_use]
     pub fn new(server: Arc<Server>, peer: Peer, tls: Option<ConnectInfo>) -> Arc<Self> {
         Arc::new(Self { server, peer: Arc::new(peer), tls })
+    }
+
+    /// Serves requests until `stop` is cancelled, and then finishes those in progress.
+    pub async fn serve<S>(self: Arc<Self>, socket: S, stop: CancellationToken)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let server = Arc::clone(&self.server);
+        let service = service_fn(move |request| Arc::clone(&self).respond(request));
+        let mut serving = pin!(server.http2.serve_connection(TokioIo::new(socket), service));
+        let ended = match stop.run_until_cancelled(serving.as_mut()).await {
+            Some(ended) => ended,
+            None => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
+        };
+        if let Err(error) = ended {
+            tracing::debug!(error = &error as &dyn std::error::Error, "a gRPC connection failed");
+        }
     }
 
     /// Serves a request that has just arrived. Dropping the future cancels the call.

@@ -1,7 +1,6 @@
 //! The services and HTTP/2 settings of a port, and the loop that serves its connections.
 
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +10,7 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -25,7 +23,6 @@ use twinkeep_api::Operations;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
 use twinkeep_pipeline::Peer;
 use twinkeep_pki::Incoming;
-use twinkeep_pki::server::TlsConnection;
 
 use crate::connection::Connection;
 use crate::handler::{self, Route};
@@ -41,7 +38,7 @@ type NewSpan = Box<dyn Fn(&Parts) -> Span + Send + Sync>;
 
 /// The gRPC server of one port.
 pub struct Server {
-    http2: http2::Builder<TokioExecutor>,
+    pub(crate) http2: http2::Builder<TokioExecutor>,
     /// The public RPCs by path; `None` on the peer port.
     api: Option<(Arc<Operations>, HashMap<&'static str, Route>)>,
     /// The servers that tonic has generated.
@@ -116,8 +113,10 @@ impl Server {
         Box::pin(async move {
             let connections = TaskTracker::new();
             while let Some(Some(Ok(socket))) = stop.run_until_cancelled(incoming.next()).await {
+                let tls = socket.connect_info();
+                let connection = Connection::new(Arc::clone(&self), Peer::from(&tls), Some(tls));
                 // Polling a token locks it, so each connection has its own.
-                connections.spawn(Arc::clone(&self).serve_connection(socket, stop.child_token()));
+                connections.spawn(connection.serve(socket, stop.child_token()));
             }
             drop(incoming);
             if stop.is_cancelled() {
@@ -125,23 +124,6 @@ impl Server {
                 connections.wait().await;
             }
         })
-    }
-
-    async fn serve_connection(self: Arc<Self>, socket: TlsConnection, stop: CancellationToken) {
-        let tls = socket.connect_info();
-        let connection = Connection::new(Arc::clone(&self), Peer::from(&tls), Some(tls));
-        let service = service_fn(move |request| Arc::clone(&connection).respond(request));
-        let mut serving = pin!(self.http2.serve_connection(TokioIo::new(socket), service));
-        let ended = match stop.run_until_cancelled(serving.as_mut()).await {
-            Some(ended) => ended,
-            None => {
-                serving.as_mut().graceful_shutdown();
-                serving.await
-            }
-        };
-        if let Err(error) = ended {
-            tracing::debug!(error = &error as &dyn std::error::Error, "a gRPC connection failed");
-        }
     }
 
     /// Returns the API and its RPC for a path; `None` if the path belongs to a generated server.

@@ -7,16 +7,23 @@ use futures::{StreamExt as _, stream};
 use http::HeaderMap;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
+use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
+use twinkeep_grpc::{Connection, Server};
+use twinkeep_pipeline::Peer;
 use twinkeep_pipeline::limits::{QUEUE_TIME_MAX, REQUEST_BYTES_MAX};
 use twinkeep_proto::v1::method::{CRYPTO_STREAM, DESCRIBE_KEY, ENCRYPT, TAIL_AUDIT};
 use twinkeep_proto::{metadata, v1};
 
-use crate::node::{TestNode, serve_connection};
+use crate::node::{TestNode, principal};
 
 struct Response {
     headers: HeaderMap,
@@ -134,19 +141,67 @@ async fn wait_for_the_body_is_not_queue_time() {
     assert_eq!(send(&node, ENCRYPT.path, &[], body(late)).await.code, Code::Ok);
 }
 
+/// Returns the client's end of a connection, and the task that serves it.
+fn connect(node: &TestNode, stop: &CancellationToken) -> (DuplexStream, JoinHandle<()>) {
+    let (client, socket) = duplex(4096);
+    let server = Server::for_callers(node.operations.clone()).into();
+    let peer = Peer { principal: principal("key-user"), ..Peer::default() };
+    (client, tokio::spawn(Connection::new(server, peer, None).serve(socket, stop.clone())))
+}
+
+/// Unlike tonic's client, this one neither enforces timeouts nor reconnects.
+async fn plain_client(socket: DuplexStream) -> SendRequest<Body> {
+    let (client, connection) =
+        http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.unwrap();
+    tokio::spawn(connection);
+    client
+}
+
+fn encrypt_within(timeout: &str, body: Body) -> http::Request<Body> {
+    let request = http::Request::post(format!("http://node{}", ENCRYPT.path));
+    request.header("grpc-timeout", timeout).body(body).unwrap()
+}
+
 #[tokio::test]
 async fn server_ends_an_unfinished_request_at_its_deadline() {
     let node = TestNode::start().await;
-    // tonic's client would enforce the timeout itself.
-    let (client, server) = tokio::io::duplex(4096);
-    let grpc = twinkeep_grpc::Server::for_callers(node.operations.clone());
-    serve_connection(grpc.into(), server, None);
-    let client = TokioIo::new(client);
-    let connecting = hyper::client::conn::http2::handshake(TokioExecutor::new(), client);
-    let (mut sender, connection) = connecting.await.unwrap();
-    tokio::spawn(connection);
-    let request = http::Request::post(format!("http://node{}", ENCRYPT.path));
-    let request = request.header("grpc-timeout", "10m").body(body(stream::pending())).unwrap();
-    let response = sender.send_request(request).await.unwrap();
+    let mut client = plain_client(connect(&node, &node.stop).0).await;
+    let response =
+        client.send_request(encrypt_within("10m", body(stream::pending()))).await.unwrap();
     assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), Code::Cancelled);
+}
+
+#[tokio::test]
+async fn shutdown_refuses_new_calls_and_finishes_the_open_one() {
+    let (node, stop) = (TestNode::start().await, CancellationToken::new());
+    let (socket, serving) = connect(&node, &stop);
+    let mut client = plain_client(socket).await;
+    let (release, held) = oneshot::channel();
+    let held = body(stream::once(async { held.await.unwrap() }));
+    let open = client.send_request(encrypt_within("1M", held));
+    // Requests arrive in order, so the server then has the open call.
+    client.send_request(encrypt_within("1M", Body::empty())).await.unwrap();
+
+    stop.cancel();
+    while client.send_request(encrypt_within("1M", Body::empty())).await.is_ok() {}
+    assert!(!serving.is_finished());
+    release.send(encrypt_request(&node).await).unwrap();
+    let response = open.await.unwrap().into_body().collect().await.unwrap();
+    assert_eq!(response.trailers().unwrap()["grpc-status"], "0");
+    serving.await.unwrap();
+}
+
+#[tokio::test]
+async fn connection_announces_its_limits_on_calls_and_metadata() {
+    let node = TestNode::start().await;
+    let (mut socket, _) = connect(&node, &node.stop);
+    // A server starts with a SETTINGS frame (RFC 9113, 6.5).
+    let mut head = [0_u8; 9];
+    socket.read_exact(&mut head).await.unwrap();
+    let mut settings = Vec::new();
+    for _ in 0..head[2] / 6 {
+        settings.push((socket.read_u16().await.unwrap(), socket.read_u32().await.unwrap()));
+    }
+    assert!(settings.contains(&(3, 128)), "MAX_CONCURRENT_STREAMS: {settings:?}");
+    assert!(settings.contains(&(6, 32 << 10)), "MAX_HEADER_LIST_SIZE: {settings:?}");
 }

@@ -14,7 +14,6 @@ mod json;
 mod root;
 mod vault;
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -27,8 +26,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -290,9 +288,9 @@ async fn serve(operations: &Arc<Operations>) -> Channel {
     let address = listener.local_addr().unwrap();
     let server = Arc::new(Server::for_callers(Arc::clone(operations)).with_reflection());
     tokio::spawn(async move {
-        while let Ok((socket, remote)) = listener.accept().await {
+        while let Ok((socket, _)) = listener.accept().await {
             socket.set_nodelay(true).unwrap();
-            serve_connection(Arc::clone(&server), socket, Some(remote));
+            serve_connection(Arc::clone(&server), socket);
         }
     });
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
@@ -325,11 +323,8 @@ impl Interceptor for Header {
 }
 
 /// Serves each request as if the caller that it names had its own connection.
-pub(crate) fn serve_connection(
-    server: Arc<Server>,
-    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    remote: Option<SocketAddr>,
-) {
+fn serve_connection(server: Arc<Server>, socket: TcpStream) {
+    let remote = socket.peer_addr().ok();
     let service = service_fn(move |request: http::Request<Incoming>| {
         let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap());
         let waits = Duration::from_millis(header(WAITS).map_or(0, |ms| ms.parse().unwrap()));
