@@ -158,11 +158,12 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
     shell.succeeds(r#"sed -i '1a data-config.outbound.allow = ["127.0.0.1:9"]' prod.toml"#)?;
     shell.exits(BOOTSTRAP, 0, &["reloading [outbound]", "is ready"])?;
     shell.succeeds("sed /outbound.directories/d prod.toml >edited.toml")?;
-    shell.exits(
-        "twinkeep cluster bootstrap edited.toml --out prod --apply-changes",
-        1,
-        &["could no longer back up"],
-    )?;
+    let edited = "twinkeep cluster bootstrap edited.toml --out prod --apply-changes";
+    shell.exits(edited, 1, &["could no longer back up"])?;
+    shell.succeeds(&format!(
+        "{OPS} backup schedule disable; {ADMIN} audit enable --bucket file://$HOME/backups"
+    ))?;
+    shell.exits(edited, 1, &["could no longer deliver audit records"])?;
     shell.succeeds("sed -i /outbound.allow/d prod.toml")?;
     shell.exits(BOOTSTRAP, 7, &["take 127.0.0.1:9 off the allow-list of a1"])?;
     shell.exits(APPLY, 0, &["reloading [outbound]", "is ready"])?;
@@ -174,6 +175,27 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
     shell.exits(APPLY, 1, &["cannot change node.client-address"])?;
     ensure!(shell.succeeds("cat Ann*/a1/pid; umount -l backups")? == pid, "the node was restarted");
     Ok(())
+}
+
+#[test]
+fn slow_node_that_cannot_back_up_is_not_promoted() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let allow = |node: &str| {
+        format!(
+            r#"sed -i "s|^{node} = {{|& config.outbound.directories = ['$HOME/backups'],|" prod.toml"#
+        )
+    };
+    let hosts = one_node(&format!("mkdir backups; {}", allow("a1")))?;
+    let shell = &hosts.0;
+    shell.succeeds(&format!("{OPS} backup schedule set --bucket file://$HOME/backups"))?;
+    add(shell, &[("b1", "127.0.2.11"), ("w", "127.0.3.11")])?;
+    for _ in 0..2 {
+        shell.exits(BOOTSTRAP, 1, &["cannot back up to", "no node was promoted"])?;
+    }
+    shell.succeeds(&allow("b1"))?;
+    shell.exits(BOOTSTRAP, 0, &["promoting b1", "is ready"]).map(drop)
 }
 
 #[test]

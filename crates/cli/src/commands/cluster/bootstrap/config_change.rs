@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use toml::Value;
+use twinkeep_outbound::AllowList;
 
 use super::host::Host;
 use super::settings::{self, Settings};
@@ -75,6 +76,20 @@ impl ConfigChange {
             .flat_map(dropped)
             .map(str::to_owned)
             .collect()
+    }
+
+    /// Returns the allow-list before and after the change.
+    pub(super) fn allow_lists(&self) -> [AllowList; 2] {
+        [&self.old, &self.new].map(|settings| AllowList {
+            rules: list(settings, "outbound.allow")
+                .iter()
+                .filter_map(|rule| rule.parse().ok())
+                .collect(),
+            directories: list(settings, "outbound.directories")
+                .into_iter()
+                .map(Into::into)
+                .collect(),
+        })
     }
 
     /// Tells whether SIGHUP applies the change. systemd opens a new directory to the node only at a start.

@@ -5,6 +5,7 @@
 //! cluster enforces the same approvals.
 
 mod approvals;
+mod buckets;
 mod cluster_file;
 mod config_change;
 mod drop_in;
@@ -127,7 +128,7 @@ impl Bootstrap {
             setup::check_members(&nodes, &status.members)?;
         }
         let steps = membership::plan(&ops, &nodes, &status).await?;
-        reconfigure::check_backup(&nodes, &status)?;
+        Box::pin(buckets::check_allowed(&ops, &nodes, &status)).await?;
         Box::pin(reconfigure::reload(&ops, &mut nodes, self.apply_changes, wait)).await?;
         let mut changes = pending_changes(&nodes, &steps, &status.members);
         if self.apply_changes {
@@ -167,6 +168,9 @@ impl Bootstrap {
         }
         membership::name(&ops, &nodes).await?;
         update_contexts(&nodes, out, None)?;
+        if steps.contains(&Step::Promote) {
+            Box::pin(buckets::check_new_voters(&ops, &nodes)).await?;
+        }
         for step in steps {
             match removed_by(step, &status.members) {
                 None => membership::promote(&ops, &nodes, wait).await?,

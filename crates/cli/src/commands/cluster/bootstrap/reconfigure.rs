@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
-use twinkeep_delivery::BucketUrl;
 
 use super::config_change::ConfigChange;
 use super::host::{Host, retry};
@@ -23,26 +22,6 @@ pub(super) fn pending<'n, 'a>(
     nodes: &'n [Prepared<'a>],
 ) -> impl Iterator<Item = (&'n Prepared<'a>, &'n ConfigChange)> {
     nodes.iter().filter_map(|node| Some((node, node.change.as_ref()?)))
-}
-
-/// Refuses to take the directory of the scheduled backup off a data node's allow-list.
-pub(super) fn check_backup(
-    nodes: &[Prepared<'_>],
-    status: &v1::GetStatusResponse,
-) -> anyhow::Result<()> {
-    let bucket = status.snapshot_schedule.as_ref().map_or("", |schedule| schedule.bucket.as_str());
-    let Ok(BucketUrl::Directory(path)) = bucket.parse() else { return Ok(()) };
-    for (node, change) in pending(nodes).filter(|(node, _)| node.host.node.is_data()) {
-        let is_dropped = change.disallowed().iter().any(|entry| path.starts_with(entry));
-        let is_kept =
-            change.new_list("outbound.directories").iter().any(|entry| path.starts_with(entry));
-        ensure!(
-            is_kept || !is_dropped,
-            "outbound.directories: {} could no longer back up to {bucket}; keep the entry, or move the backup first",
-            node.host
-        );
-    }
-    Ok(())
 }
 
 /// Applies the changes that need no restart. Only with `may_disallow` does the allow-list lose entries.
@@ -195,7 +174,7 @@ async fn check_settled(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<(
     Ok(())
 }
 
-fn at(ops: &Client, host: Host<'_>) -> anyhow::Result<Client> {
+pub(super) fn at(ops: &Client, host: Host<'_>) -> anyhow::Result<Client> {
     let client = ops.at(&host.node.client_address());
     Ok(client.with_context(|| format!("{host} has no valid address"))?.any_state())
 }
