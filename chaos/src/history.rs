@@ -43,6 +43,7 @@ pub(crate) enum Event {
     Captured(Captured),
     Write(tenant::Write),
     Read(tenant::Read),
+    Token(tenant::Token),
     Members(tenant::Members),
     Trail(tenant::Trail),
     Started(Workload),
@@ -344,6 +345,7 @@ pub(crate) struct History {
     /// In order for each resource. Empty if the tenant workload did not run.
     pub(crate) writes: Vec<tenant::Write>,
     pub(crate) reads: Vec<tenant::Read>,
+    pub(crate) tokens: Vec<tenant::Token>,
     pub(crate) members: Vec<tenant::Members>,
     pub(crate) trail: Option<tenant::Trail>,
     pub(crate) started: Vec<Workload>,
@@ -384,6 +386,7 @@ impl History {
             Event::Captured(captured) => self.captured = Some(captured),
             Event::Write(write) => self.writes.push(write),
             Event::Read(read) => self.reads.push(read),
+            Event::Token(token) => self.tokens.push(token),
             Event::Members(members) => self.members.push(members),
             Event::Trail(trail) => self.trail = Some(trail),
             Event::Started(workload) => self.started.push(workload),

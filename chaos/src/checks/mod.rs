@@ -62,6 +62,7 @@ pub(crate) fn check_history(history: &History) -> Vec<Verdict> {
         tenant::lifecycle::deletion,
         tenant::lifecycle::secrets,
         tenant::lifecycle::instances,
+        tenant::tokens::check,
         tenant::audited::check,
         root::check,
         backup::check,

@@ -111,6 +111,12 @@ fn figures(history: &History, verdicts: &[Verdict]) -> Report {
         reads(|response| matches!(response, Response::Used { is_stale: true, .. })),
         "calls",
     );
+    let tokens = history.tokens.iter().flat_map(|token| &token.uses);
+    show(
+        "calls refused for their token",
+        tokens.filter(|call| call.response == Response::Refused).count() as u64,
+        "calls",
+    );
     let switches = history.root_rotations.iter().filter(|one| one.is_switched_during_faults);
     show("root key switches during faults", switches.count() as u64, "switches");
     if let Some(backup) = &history.backup {

@@ -81,11 +81,37 @@ pub(crate) enum Response {
         /// Whether the node reported that it relied on a grace period.
         is_stale: bool,
     },
-    /// Refused because a deletion or release is scheduled.
+    /// Refused because a deletion or release is scheduled, or because a token is not valid.
     Refused,
     /// A response that no fault excuses.
     Wrong(String),
     Failed(String),
+}
+
+/// Calls with one token, or a failed login. Later calls with the token have another record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Token {
+    /// Of its secret id.
+    pub(crate) created: Propagated,
+    pub(crate) revocation_sent: Option<Micros>,
+    /// `None` if the revocation was not acknowledged.
+    pub(crate) revoked: Option<Propagated>,
+    pub(crate) uses: Vec<TokenUse>,
+}
+
+/// When a change was acknowledged, and whether the response promised it for every node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Propagated {
+    pub(crate) at: Micros,
+    pub(crate) is_everywhere: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TokenUse {
+    pub(crate) node: Node,
+    pub(crate) sent: Micros,
+    pub(crate) returned: Micros,
+    pub(crate) response: Response,
 }
 
 /// The ids of the data nodes between two rounds. A node that loses its disk is replaced under a new id.
@@ -129,6 +155,15 @@ impl Resource {
     /// Tells whether it belongs to the instance whose audit records are delivered.
     pub(crate) fn is_audited(self) -> bool {
         self != Self::Instance
+    }
+}
+
+impl Token {
+    /// Tells whether a node accepted it, and refused it later.
+    pub(crate) fn worked_and_ended_at(&self, node: Node) -> bool {
+        let mut calls = self.uses.iter().filter(|call| call.node == node);
+        calls.any(|call| matches!(call.response, Response::Used { .. }))
+            && calls.any(|call| call.response == Response::Refused)
     }
 }
 

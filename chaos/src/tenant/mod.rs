@@ -1,4 +1,4 @@
-//! The tenant workload: key rotation, deletion, secrets, instance changes and audit delivery, in two instances of its own.
+//! The tenant workload: key rotation, deletion, secrets, logins, instance changes and audit delivery, in two instances of its own.
 //!
 //! Each [`Resource`] has one writer, which repeats a change with the same idempotency token until it is acknowledged. The sequence
 //! of its states is therefore known even when responses are lost. One reader for each data node describes and uses the resources.
@@ -6,6 +6,7 @@
 mod audit;
 mod database;
 pub(crate) mod events;
+mod logins;
 mod reader;
 mod setup;
 mod writer;
@@ -26,6 +27,7 @@ use twinkeep_client::{Client, v1};
 pub(crate) use self::audit::BUCKETS;
 pub(crate) use self::database::Database;
 use self::events::{Members, Resource, State};
+use self::logins::Logins;
 use crate::experiment::Experiment;
 use crate::history::{Event, Micros, Recorder};
 use crate::load::{pinned, with_all_nodes};
@@ -46,6 +48,7 @@ pub(crate) struct Tenant {
     pub(crate) client: Client,
     shared: Arc<Shared>,
     nodes: Vec<(Node, Client)>,
+    logins: Logins,
     runtime: Handle,
     tasks: JoinSet<()>,
 }
@@ -99,7 +102,11 @@ impl Tenant {
             tasks.spawn(reader::run(Arc::clone(&shared), random, client.clone(), node));
             nodes.push((node, client.with_deadline(HEALTHY_MAX)));
         }
-        let tenant = Self { client, shared, nodes, runtime: runtime.clone(), tasks };
+        let admin = builder().build()?;
+        admin.require_state_index(shared.created_index);
+        let logins = Logins { shared: Arc::clone(&shared), plan, admin, nodes: nodes.clone() };
+        tasks.spawn(logins.clone().run(StdRng::from_rng(&mut seeds)));
+        let tenant = Self { client, shared, nodes, logins, runtime: runtime.clone(), tasks };
         tenant.note_members()?;
         Ok(tenant)
     }
@@ -118,12 +125,13 @@ impl Tenant {
 
     /// Stops the workload. If the cluster is healthy, records the final state of each node and the audit trail.
     pub(crate) fn finish(self, is_healthy: bool) -> anyhow::Result<()> {
-        let Self { shared, nodes, runtime, tasks, .. } = self;
+        let Self { shared, nodes, logins, runtime, tasks, .. } = self;
         let wait = if is_healthy { HEALTHY_MAX } else { Duration::ZERO };
         shared.deadline.get_or_init(|| Instant::now() + wait);
         runtime.block_on(tasks.join_all());
         if is_healthy {
             runtime.block_on(reader::read_all(&shared, &nodes));
+            runtime.block_on(logins.finish());
             let trail = audit::collect(&runtime, &nodes, shared.history.now())?;
             shared.history.add(&Event::Trail(trail));
         }

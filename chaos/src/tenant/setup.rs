@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use twinkeep_client::{Client, v1};
 
 use super::events::{Ack, Change, Resource, Write};
+use super::logins::{ROLE, create_role};
 use super::{RELEASED, SECRET, Shared, TENANT, Target, audit, reader, secret_value};
 use crate::experiment::Experiment;
 use crate::history::{Event, Recorder};
@@ -26,6 +27,7 @@ pub(super) fn configure(experiment: &Experiment, runtime: &Handle) -> anyhow::Re
         ),
         format!(
             "twinkeep access put-policy --caller {TENANT} --instance {TENANT} --template secret-admin
+             twinkeep access grant {ROLE} --role KEY_USER --instance {TENANT}
              twinkeep instance audit enable {TENANT} --bucket file://{} --interval 5s",
             audit::bucket().display()
         ),
@@ -38,8 +40,9 @@ pub(super) fn configure(experiment: &Experiment, runtime: &Handle) -> anyhow::Re
     Ok(())
 }
 
-/// Creates the keys and the secret, and records the initial states. Each has version 1.
+/// Creates the login role, the keys and the secret, and records the initial states. Each has version 1.
 pub(super) async fn create(client: &Client, history: Arc<Recorder>) -> anyhow::Result<Shared> {
+    create_role(client).await?;
     let mut targets = Vec::new();
     for resource in Resource::ALL {
         let sent = history.now();

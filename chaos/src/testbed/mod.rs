@@ -95,6 +95,13 @@ pub(crate) fn caller(name: &str) -> Builder {
     caller_in(&path(CALLERS), name)
 }
 
+/// Returns a builder with a bearer token, without endpoints.
+pub(crate) fn bearer(token: &str) -> Builder {
+    twinkeep_client::Client::builder()
+        .root_file(path(CALLERS).join("endpoint-root.pem"))
+        .token(token)
+}
+
 /// The entry point of the clients' container: initializes the cluster, and keeps the container running for later
 /// commands.
 pub(crate) fn serve_clients(plan: Plan) -> anyhow::Result<()> {

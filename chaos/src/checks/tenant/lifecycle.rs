@@ -14,7 +14,7 @@ use crate::tenant::events::{Read, Resource, Response, State, Write};
 use crate::testbed::FRESHNESS_LEASE_MS;
 
 /// The freshness lease with a margin.
-const LEASE: Micros = FRESHNESS_LEASE_MS as Micros * 1000 + SECOND / 2;
+pub(super) const LEASE: Micros = FRESHNESS_LEASE_MS as Micros * 1000 + SECOND / 2;
 const UNIT: &str = "changes and reads";
 
 pub(in crate::checks) fn rotation(history: &History) -> Verdict {

@@ -4,3 +4,4 @@ pub(super) mod audited;
 pub(super) mod lifecycle;
 #[cfg(test)]
 pub(super) mod tests;
+pub(super) mod tokens;

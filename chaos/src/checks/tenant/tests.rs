@@ -4,7 +4,8 @@ use crate::checks::tests::broken_by;
 use crate::history::{History, Micros, SECOND};
 use crate::plan::Node;
 use crate::tenant::events::{
-    Ack, Change, Members, Read, Record, Resource, Response, State, Trail, Write,
+    Ack, Change, Members, Propagated, Read, Record, Resource, Response, State, Token, TokenUse,
+    Trail, Write,
 };
 
 const CHECKS: [(Resource, &str); 4] = [
@@ -50,6 +51,7 @@ pub(in crate::checks) fn valid() -> History {
         };
         history.reads.extend(Node::DATA.map(|node| Read { node, ..last.clone() }));
     }
+    history.tokens.push(token());
     history.members =
         [0, 25, 35, 50].map(|at| Members { at: at * SECOND, ids: vec![1, 2, 3, 4] }).into();
     history.trail = Some(Trail {
@@ -59,6 +61,30 @@ pub(in crate::checks) fn valid() -> History {
         findings: Vec::new(),
     });
     history
+}
+
+/// Its secret id is created at second 1, and its revocation is sent at 20 and acknowledged at 22.
+fn token() -> Token {
+    let everywhere = |at| Propagated { at: at * SECOND, is_everywhere: true };
+    let calls = [token_use(10, used(1, false)), token_use(30, Response::Refused)];
+    Token {
+        created: everywhere(1),
+        revocation_sent: Some(20 * SECOND),
+        revoked: Some(everywhere(22)),
+        uses: calls
+            .iter()
+            .flat_map(|call| Node::DATA.map(|node| TokenUse { node, ..call.clone() }))
+            .collect(),
+    }
+}
+
+fn token_use(at: u64, response: Response) -> TokenUse {
+    TokenUse { node: Node::B1, sent: at * SECOND + 1, returned: at * SECOND + 100, response }
+}
+
+fn with_token_use(token: &Token, at: u64, response: Response) -> Vec<&'static str> {
+    let token = Token { uses: vec![token_use(at, response)], ..token.clone() };
+    broken_by(|history| history.tokens.insert(0, token))
 }
 
 fn read(resource: Resource, at: u64, response: Response) -> Read {
@@ -247,4 +273,39 @@ fn bucket_finding_is_a_violation_unless_a_lost_disk_explains_it() {
     assert_eq!(found("Z_node-11_dst-1.jsonl.gz is in no manifest"), NONE);
     assert_eq!(found("Z_node-11_dst-1.jsonl.gz was changed"), ["audited"]);
     assert_eq!(found("no valid manifest was found"), ["audited"]);
+}
+
+#[test]
+fn token_must_work_until_its_revocation_is_sent() {
+    let mut token = token();
+    assert_eq!(with_token_use(&token, 1, Response::Refused), ["tokens"]);
+    assert_eq!(with_token_use(&token, 1, Response::Failed(String::new())), NONE);
+    assert_eq!(with_token_use(&token, 20, Response::Refused), NONE);
+    token.created.is_everywhere = false;
+    assert_eq!(with_token_use(&token, 1, Response::Refused), NONE);
+    assert_eq!(with_token_use(&token, 19, Response::Refused), ["tokens"]);
+}
+
+#[test]
+fn revoked_token_works_only_as_long_as_the_acknowledgement_allows() {
+    let mut token = token();
+    assert_eq!(with_token_use(&token, 21, used(1, false)), NONE);
+    assert_eq!(with_token_use(&token, 22, used(1, false)), ["tokens"]);
+    assert_eq!(with_token_use(&token, 22, used(1, true)), ["tokens"]);
+    token.revoked.as_mut().unwrap().is_everywhere = false;
+    assert_eq!(with_token_use(&token, 22, used(1, false)), NONE);
+    assert_eq!(with_token_use(&token, 40, used(1, true)), NONE);
+    assert_eq!(with_token_use(&token, 40, used(1, false)), ["tokens"]);
+    token.revoked = None;
+    assert_eq!(with_token_use(&token, 40, used(1, false)), NONE);
+    assert_eq!(with_token_use(&token, 40, Response::Refused), NONE);
+}
+
+#[test]
+fn every_node_must_accept_and_refuse_the_last_token() {
+    assert_eq!(broken_by(|history| history.tokens.clear()), ["tokens"]);
+    for call in 0..token().uses.len() {
+        let failed = Response::Failed(String::new());
+        assert_eq!(broken_by(|history| history.tokens[0].uses[call].response = failed), ["tokens"]);
+    }
 }
