@@ -90,6 +90,7 @@ impl Keys {
         let (command, pending) = match self.imported_rotation(call.records(), key)? {
             Some(command) => (command, None),
             None => {
+                self.require_approval_for_hsm(call, key).await?;
                 let actor = call.audit_record().actor();
                 prepare_rotation(&self.ports, call.records(), key, actor, call.deadline()).await?
             }
@@ -109,6 +110,23 @@ impl Keys {
             pending.keep();
         }
         Ok(done)
+    }
+
+    /// Keeps a rotation that is not approved from creating an object in the HSM.
+    async fn require_approval_for_hsm(
+        &self,
+        call: &AdmittedCall,
+        key: &KeyRecord,
+    ) -> Result<(), CallError> {
+        if call.records().instance_of(key)?.kind != InstanceKind::Hardware {
+            return Ok(());
+        }
+        check_rotatable(key, &*call.records().primary(key)?)?;
+        next_template(call.records(), key)?;
+        // The real command needs the object. This one binds the approval to the same revision.
+        let description = key.description.clone();
+        let planned = Command::DescribeKey { key: key.id, description, expected: key.revision };
+        self.changes.require_approval(call, Some(&planned)).await
     }
 
     /// For an imported software key, returns the command that makes its pending material primary.

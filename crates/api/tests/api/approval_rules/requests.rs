@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use twinkeep_core::approvals::{ApprovalChange, Approver, Rule};
 use twinkeep_core::key::KeyEvent;
+use twinkeep_core::record::{InstanceKind, InstanceRecord, Record as _};
 use twinkeep_core::state::Table;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
@@ -185,4 +186,19 @@ async fn requests_are_limited_and_listed_in_pages() {
     let second =
         node.ok("dee", "ListApprovals", json!({"pageToken": first["nextPageToken"]})).await;
     assert_eq!([first, second].map(|page| page["approvals"].as_array().unwrap().len()), [20, 12]);
+}
+
+#[tokio::test]
+async fn rotation_reaches_the_hsm_only_after_approval() {
+    let node = &start().await;
+    let body = json!({"keyId": node.key(KeySpec::Aes256).await.key_id});
+    node.control.write(|state| {
+        let main = InstanceRecord::load(&*state, &MAIN).unwrap().unwrap();
+        InstanceRecord { kind: InstanceKind::Hardware, ..main }.store(state);
+    });
+    enable(node, "main").await;
+    let id = gated(node, OWNER, "RotateKey", &body).await;
+    assert!(!node.hsms.was_asked());
+    approve(node, &id).await;
+    assert_eq!(node.reason(OWNER, "RotateKey", body).await, "HSM_REJECTED");
 }
