@@ -202,3 +202,18 @@ async fn rotation_reaches_the_hsm_only_after_approval() {
     approve(node, &id).await;
     assert_eq!(node.reason(OWNER, "RotateKey", body).await, "HSM_REJECTED");
 }
+
+#[tokio::test]
+async fn approvers_see_that_a_setting_is_turned_off() {
+    let node = &start().await;
+    let key = json!({"keyId": node.key(KeySpec::Aes256).await.key_id});
+    enable(node, "").await;
+    for (rpc, body, shown) in [
+        ("SetDeletionProtection", &key, "enabled=false"),
+        ("UpdateRotationPolicy", &key, "period_days=0"),
+        ("SetDefaultInstances", &json!({"caller": OWNER}), "instance_ids=(empty)"),
+    ] {
+        let fields = fields(node, &gated(node, OWNER, rpc, body).await).await;
+        assert_eq!(fields[1..], [shown], "{rpc}");
+    }
+}

@@ -12,6 +12,8 @@ use crate::steps::bearer::sha256;
 
 /// Longer byte strings are shown by their digest.
 const SHOWN_BYTES_MAX: usize = 64;
+/// Fields whose default value turns something off. Protobuf leaves that value out.
+const SWITCHES: [&str; 3] = ["enabled", "period_days", "instance_ids"];
 
 static POOL: OnceLock<DescriptorPool> = OnceLock::new();
 
@@ -41,8 +43,7 @@ pub(super) fn read(method: Method, request: Bytes) -> Option<(Fields, Zeroizing<
 fn add_message(fields: &mut Fields, prefix: &str, message: &mut DynamicMessage) {
     for field in message.descriptor().fields() {
         let path = format!("{prefix}{}", field.name());
-        // `enabled: false` is a change too, although protobuf leaves it out.
-        let is_switch = field.name() == "enabled" && !field.supports_presence();
+        let is_switch = SWITCHES.contains(&field.name()) && !field.supports_presence();
         if message.has_field(&field) || is_switch {
             add_value(fields, path, &field, message.get_field_mut(&field));
         }
@@ -60,6 +61,7 @@ fn add_value(fields: &mut Fields, path: String, field: &FieldDescriptor, value: 
     let text = match value {
         Value::Message(message) if message.encoded_len() == 0 => "(empty)".to_owned(),
         Value::Message(message) => return add_message(fields, &format!("{path}."), message),
+        Value::List(items) if items.is_empty() => "(empty)".to_owned(),
         Value::List(items) => {
             for (at, item) in items.iter_mut().enumerate() {
                 add_value(fields, format!("{path}[{at}]"), field, item);
