@@ -322,3 +322,12 @@ async fn pages_are_bounded_and_list_each_entry_once() {
         assert_eq!(reason, "INVALID_PAGE_TOKEN", "{token}");
     }
 }
+
+#[tokio::test]
+async fn list_shows_the_approval_rules_that_a_recovery_keeps() {
+    let node = Json::start().await;
+    crate::approval_rules::enable(&node, "main").await;
+    compromise(&node);
+    let lines = pages(&node, false).await.concat();
+    assert!(has(&lines, "CLUSTER_ACCESS approval rule", "2 of dee, eli"), "{lines:#?}");
+}

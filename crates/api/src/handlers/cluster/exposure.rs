@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use twinkeep_core::access::Scope;
 use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::access_point::ClientKey;
+use twinkeep_core::approvals::Rule;
 use twinkeep_core::audit::{Bucket, Destination};
 use twinkeep_core::backup::Backups;
 use twinkeep_core::clock::UnixMs;
@@ -38,7 +39,7 @@ const CHUNK_ROWS: usize = 128;
 /// Reads a chunk of one kind of record. A row gives at most one entry, except the first source's.
 type Source = fn(&Scan<'_>) -> Result<Chunk, Fault>;
 
-const SOURCES: [Source; 11] = [
+const SOURCES: [Source; 12] = [
     jwt_issuers,
     credentials,
     access_keys,
@@ -50,6 +51,7 @@ const SOURCES: [Source; 11] = [
     key_versions,
     secrets,
     cluster_access,
+    approval_rules,
 ];
 /// How many of the first sources a recovery revokes. They are listed only for a planned one.
 const REVOKED_SOURCES: u8 = 5;
@@ -303,5 +305,18 @@ fn cluster_access(scan: &Scan<'_>) -> Result<Chunk, Fault> {
             .collect();
         Ok((!held.is_empty())
             .then(|| entry(Kind::ClusterAccess, InstanceId::CLUSTER, caller, held.join(", "))))
+    })
+}
+
+/// An instance's rule is cluster-wide access too: its approvers decide on every new credential.
+fn approval_rules(scan: &Scan<'_>) -> Result<Chunk, Fault> {
+    scan.rows(Rule::PREFIX, |Rule { scope, required, approvers, .. }| {
+        let names: Vec<_> = approvers.iter().map(|one| one.caller.to_string()).collect();
+        let detail = format!("{required} of {}", names.join(", "));
+        Ok(Some(Exposure {
+            reason: "The attacker could have set the rule, or replaced its keys.".to_owned(),
+            remedy: "Confirm each key in `twinkeep approval list-rules` with its owner.".to_owned(),
+            ..entry(Kind::ClusterAccess, scope, "approval rule", detail)
+        }))
     })
 }

@@ -31,7 +31,7 @@ fn rule(instance: &str, names: &[&str]) -> Value {
     json!({"instanceId": instance, "required": 2, "approvers": Vec::from_iter(names.iter().map(approver))})
 }
 
-async fn enable(node: &Json, instance: &str) {
+pub(crate) async fn enable(node: &Json, instance: &str) {
     node.ok("admin", "PutApprovalRule", rule(instance, &APPROVERS)).await;
 }
 
