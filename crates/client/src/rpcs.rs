@@ -5,6 +5,7 @@ use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
 use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
 use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
+use twinkeep_proto::v1::method::{ApprovalMode, Method};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -20,6 +21,12 @@ fn with_token(token: &[u8]) -> Safety {
 /// As [`with_token`], for a write that should not be duplicated by an early hedge.
 fn slow_with_token(token: &[u8]) -> Safety {
     if token.is_empty() { Safety::Once } else { Safety::Laborious }
+}
+
+/// The safety of a write that needs no token. Under an approval rule, an early hedge would find the
+/// approval spent by the first attempt, and open another request.
+fn idempotent(method: Method) -> Safety {
+    if method.approval == ApprovalMode::Exempt { Safety::Repeatable } else { Safety::Laborious }
 }
 
 /// The safety of `CreateKey`. RSA key generation takes up to seconds, and should not be duplicated
@@ -52,42 +59,42 @@ const fn is_rsa(spec: v1::KeySpec) -> bool {
 
 /// Turns an RPC's `retry` option into a function from its request to its [`Safety`].
 macro_rules! safety {
-    (CreateKey WithToken) => {
+    (CREATE_KEY WithToken) => {
         create_key_safety
     };
-    (ImportKey WithToken) => {
+    (IMPORT_KEY WithToken) => {
         import_key_safety
     };
     // These wait for a database.
-    (RotateSecret WithToken) => {
+    (ROTATE_SECRET WithToken) => {
         |request| slow_with_token(&request.idempotency_token)
     };
-    (PutDatabaseConnection WithToken) => {
+    (PUT_DATABASE_CONNECTION WithToken) => {
         |request| slow_with_token(&request.idempotency_token)
     };
     // Each attempt with a wrong password brings the HSM's user closer to a lockout.
-    (EnableInstance Idempotent) => {
-        |request| if request.password.is_empty() { Safety::Repeatable } else { Safety::Once }
+    (ENABLE_INSTANCE Idempotent) => {
+        |request| if request.password.is_empty() { Safety::Laborious } else { Safety::Once }
     };
-    (GenerateDataKeyPair Crypto) => {
+    (GENERATE_DATA_KEY_PAIR Crypto) => {
         |request| key_pair_safety(request.key_pair_spec())
     };
-    (GenerateDataKeyPairWithoutPlaintext Crypto) => {
+    (GENERATE_DATA_KEY_PAIR_WITHOUT_PLAINTEXT Crypto) => {
         |request| key_pair_safety(request.key_pair_spec())
     };
-    ($name:ident WithToken) => {
+    ($method:ident WithToken) => {
         |request| with_token(&request.idempotency_token)
     };
-    ($name:ident Read) => {
+    ($method:ident Read) => {
         |_| Safety::Read
     };
-    ($name:ident Crypto) => {
+    ($method:ident Crypto) => {
         |_| Safety::Crypto
     };
-    ($name:ident Idempotent) => {
-        |_| Safety::Repeatable
+    ($method:ident Idempotent) => {
+        |_| idempotent(v1::method::$method)
     };
-    ($name:ident Never) => {
+    ($method:ident Never) => {
         |_| Safety::Once
     };
 }
@@ -120,7 +127,7 @@ macro_rules! methods {
                 /// Returns an [`Error`], which says whether to retry and whether the call may have
                 /// taken effect.
                 pub async fn $call(&self, request: v1::$request) -> Result<v1::$response, Error> {
-                    unary!($way, self, safety!($name $retry), request, $stub $call $method).await
+                    unary!($way, self, safety!($method $retry), request, $stub $call $method).await
                 }
             )*
             $(
@@ -170,3 +177,14 @@ twinkeep_proto::credential_service_rpcs!(methods { CredentialServiceClient by co
 twinkeep_proto::login_service_rpcs!(methods { LoginServiceClient by control });
 twinkeep_proto::approval_service_rpcs!(methods { ApprovalServiceClient by control });
 twinkeep_proto::access_point_service_rpcs!(methods { AccessPointServiceClient by control });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_that_can_spend_an_approval_is_hedged_late() {
+        assert_eq!(idempotent(v1::method::ISSUE_CALLER_CERTIFICATE), Safety::Laborious);
+        assert_eq!(idempotent(v1::method::REVOKE_CERTIFICATE), Safety::Repeatable);
+    }
+}

@@ -14,7 +14,8 @@ pub enum Safety {
     /// A write that takes effect once however often it is sent, by its nature or through an
     /// idempotency token.
     Repeatable,
-    /// Like [`Self::Repeatable`], but slow and expensive for the nodes, such as RSA key generation.
+    /// Like [`Self::Repeatable`], but hedged late, because a second copy has a cost: it generates
+    /// another RSA key, for example, or opens another approval request.
     Laborious,
     /// A write that must not be repeated. It is retried only if it certainly had no effect.
     Once,
