@@ -54,7 +54,8 @@ impl Client {
                 Err(Error::NotFound(_)) => {
                     return Err(Error::Precondition(format!(
                         "approval request {id} was rejected, has expired, or was used or replaced \
-                         by another call"
+                         by another call; a restore, a root key rotation or a change of any rule \
+                         also voids it"
                     )));
                 }
                 Err(error) if !error.is_retryable() => return Err(error),
