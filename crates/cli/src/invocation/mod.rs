@@ -68,6 +68,8 @@ impl Invocation {
     fn differs_on_each_run(&self) -> bool {
         match &*self.path.join(" ") {
             "key import" | "migrate vault" => true,
+            // Another run writes a new order, which the operators would have to sign again.
+            "heal" => true,
             "access-point create-client-key" if !self.has("password_file") => true,
             // Two changes: another run would repeat the first, and never reach the second.
             "secret set-rotation" if self.has("interval") || self.has("min_interval") => {
@@ -131,6 +133,12 @@ fn typed_values(argument: &Arg, matches: &ArgMatches) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn heal_waits_for_approval() {
+        let invocation = Invocation::parse(vec!["twinkeep".into(), "heal".into()]).unwrap();
+        assert!(invocation.context.wait_for_approval);
+    }
 
     #[test]
     fn resuming_with_a_new_interval_waits_for_approval() {
