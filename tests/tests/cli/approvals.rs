@@ -98,7 +98,8 @@ fn certificate_needs_two_other_people(cluster: &Cluster) -> anyhow::Result<()> {
     refused(&signing(&id, "bob").replace("bob.age", "admin.age"), "signature is invalid")?;
     // An approver needs no role.
     let ann = "twinkeep --token-file ann.token approval";
-    ensure!(cluster.succeeds(&format!("{ann} list"))?.contains(&id));
+    let listed = cluster.succeeds(&format!("{ann} list"))?;
+    ensure!(listed.lines().any(|row| row.starts_with(&id) && row.contains(" web ")), "{listed}");
     let shown = cluster.succeeds(&format!("{ann} approve {id} --key ann.age --yes 2>&1"))?;
     ensure!(shown.contains("caller: web") && shown.contains("1 of 2"), "{shown}");
     ensure!(requested(cluster, issue)? == id);

@@ -65,6 +65,24 @@ impl Request {
         text.join("\n")
     }
 
+    /// Names what the change is about, to tell the requests of a list apart.
+    fn target(&self) -> &str {
+        const NAMES: [&str; 8] = [
+            "caller",
+            "key_id",
+            "alias",
+            "name",
+            "node_id",
+            "object_id",
+            "access_point",
+            "instance",
+        ];
+        let is_name =
+            |path: &str| path.rsplit('.').next().is_some_and(|last| NAMES.contains(&last));
+        let named = self.fields.iter().chain(&self.targets).find(|(path, _)| is_name(path));
+        named.map_or("the cluster", |(_, value)| value.as_str())
+    }
+
     fn progress(&self, out: &mut dyn Write) -> io::Result<()> {
         for rule in &self.rules {
             writeln!(out, "rule         {}: {}", scope(&rule.instance_id), rule.describe())?;
@@ -113,11 +131,12 @@ impl Show for Listed {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |one: &Request| {
             let status = if one.approved { "approved" } else { "waiting" };
-            [one.approval_id.as_str(), &one.requester, &words(&one.operation), status, &one.expires]
+            let change = words(&one.operation);
+            [one.approval_id.as_str(), &one.requester, &change, one.target(), status, &one.expires]
                 .map(str::to_owned)
         };
         let rows: Vec<_> = self.approvals.iter().map(row).collect();
-        columns(out, ["ID", "REQUESTER", "CHANGE", "STATUS", "EXPIRES"], &rows)
+        columns(out, ["ID", "REQUESTER", "CHANGE", "TARGET", "STATUS", "EXPIRES"], &rows)
     }
 }
 
