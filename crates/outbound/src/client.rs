@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use http::header::{HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
@@ -21,7 +22,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::allow::{Denied, Guard};
+use crate::allow::{AllowList, Denied, Guard};
 
 /// Longest wait for one address to accept.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -99,7 +100,18 @@ pub(crate) fn tls_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 
 /// Sends requests over pooled connections. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Client(legacy::Client<HttpsConnector<Dialer>, Full<Bytes>>);
+pub struct Client {
+    guard: Option<Arc<Guard>>,
+    connector: HttpsConnector<Dialer>,
+    pool: Arc<ArcSwapOption<Pool>>,
+}
+
+/// The connections that were opened under one allow-list.
+#[derive(Debug)]
+struct Pool {
+    list: Option<Arc<AllowList>>,
+    connections: legacy::Client<HttpsConnector<Dialer>, Full<Bytes>>,
+}
 
 impl Client {
     /// Creates a client. Without a guard it connects anywhere, which is for a user's own command line.
@@ -119,9 +131,22 @@ impl Client {
         if let Some(name) = name {
             connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
+        let connector = connector.enable_http1().wrap_connector(Dialer(guard.clone()));
+        Self { guard, connector, pool: Arc::default() }
+    }
+
+    /// Returns the pool of the current allow-list. Only dialing checks the list, so a busy connection
+    /// would otherwise outlast its entry.
+    fn pool(&self) -> Arc<Pool> {
+        let list = self.guard.as_deref().map(Guard::list);
+        if let Some(pool) = self.pool.load_full().filter(|pool| pool.list == list) {
+            return pool;
+        }
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
-        Self(builder.build(connector.enable_http1().wrap_connector(Dialer(guard))))
+        let pool = Arc::new(Pool { list, connections: builder.build(self.connector.clone()) });
+        self.pool.store(Some(Arc::clone(&pool)));
+        pool
     }
 
     /// Sends a request and reads the whole response.
@@ -135,8 +160,8 @@ impl Client {
     ) -> Result<Response<Bytes>, Error> {
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let exchange = async {
-            let response =
-                self.0.request(request.map(Full::new)).await.map_err(|error| explain(&error))?;
+            let sent = self.pool().connections.request(request.map(Full::new));
+            let response = sent.await.map_err(|error| explain(&error))?;
             let (head, body) = response.into_parts();
             match Limited::new(body, limits.response_bytes).collect().await {
                 Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
@@ -245,7 +270,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::AllowList;
 
     /// Sends one request to a loopback server that responds with `response`, or never.
     async fn fetch(
@@ -267,6 +291,27 @@ mod tests {
         Client::new(Some(Arc::new(guard)), trusting("").unwrap())
             .send(request, Limits { time, response_bytes: 4 })
             .await
+    }
+
+    #[tokio::test]
+    async fn open_connection_is_not_used_after_its_entry_is_removed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            while stream.read(&mut [0; 1024]).await.is_ok_and(|bytes| bytes > 0) {
+                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            }
+        });
+        let rules = vec![address.parse().unwrap()];
+        let guard = Arc::new(Guard::new(AllowList { rules, ..AllowList::default() }));
+        let client = Client::new(Some(Arc::clone(&guard)), trusting("").unwrap());
+        let request = || Request::get(format!("http://{address}/")).body(Bytes::new()).unwrap();
+        let limits = Limits { time: Duration::from_secs(30), response_bytes: 4 };
+        client.send(request(), limits).await.unwrap();
+        assert!(Arc::ptr_eq(&client.pool(), &client.pool()));
+        guard.set(AllowList::default());
+        assert!(matches!(client.send(request(), limits).await, Err(Error::Denied(_))));
     }
 
     #[tokio::test]
