@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::topology::Standing;
-use twinkeep_pipeline::ports::ClusterError;
+use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_raft::{Member, Node};
 
 /// How long the other nodes have to respond. Nodes exchange hellos once a second.
@@ -24,6 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
     let asked = Instant::now();
     loop {
+        // No peer responds to a removed node, which would therefore report them all as lost.
+        if raft.roster().is_removed(me.get()) {
+            return Err(ControlError::NoLeader.into());
+        }
         let waited = asked.elapsed();
         let responds = |member: &Member| {
             member.node == me.get() || member.peer_status.is_some_and(|read| read.ago < waited)
@@ -88,7 +92,7 @@ mod tests {
     use tonic::Extensions;
     use twinkeep_core::apply::Trust;
     use twinkeep_core::id::{ClusterId, Incarnation};
-    use twinkeep_core::record::Record as _;
+    use twinkeep_core::record::{NodeRecord, Record as _};
     use twinkeep_core::topology::NodeRole;
     use twinkeep_keyring::CommandVerifier;
     use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
@@ -176,6 +180,14 @@ mod tests {
             assert!(removal.is_err(), "it did not wait: {removal:?}");
             // If the promoted node is lost, it can be removed instead.
             check(&raft, first, promoted).await.unwrap();
+
+            // Once removed, that node leaves further removals to the others.
+            let mut state = Memory::default();
+            node_record(1).store(&mut state);
+            NodeRecord { standing: Standing::Removed, ..node_record(2) }.store(&mut state);
+            raft.roster().refresh(&state).unwrap();
+            let refused = check(&raft, promoted, first).await;
+            assert!(matches!(refused, Err(ClusterError::Control(ControlError::NoLeader))));
         });
     }
 
