@@ -11,7 +11,7 @@ use aws_lc_rs::signature::{
 };
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_envelope::ciphertext::{self, Header};
-use twinkeep_envelope::{Context, OpenKey};
+use twinkeep_envelope::{Context, EnvelopeKey, OpenKey};
 
 use crate::load::sample::count;
 use crate::system::cores;
@@ -51,7 +51,7 @@ impl Bare {
         let random = SystemRandom::new();
         match self {
             Self::Seal(len) => {
-                let key = OpenKey::build(|bytes| bytes.fill(0x42));
+                let key = EnvelopeKey::from(OpenKey::build(|bytes| bytes.fill(0x42)));
                 let header = Header::new(KeyId::from_bytes([7; 16]), KeyVersionNumber::FIRST);
                 let plaintext = vec![0x5a; len];
                 repeat(time, || {
