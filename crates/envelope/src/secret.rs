@@ -236,4 +236,26 @@ mod tests {
         assert!(OpenKey::from_slice(&[0; 31]).is_none());
         assert!(OpenKey::from_slice(&[0; 33]).is_none());
     }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn hmac_state_is_wiped_with_its_key() {
+        use std::os::unix::fs::FileExt as _;
+
+        let key = EnvelopeKey::from(OpenKey::build(|bytes| bytes.fill(0x5c)));
+        let (memory, address) = (std::fs::File::open("/proc/self/mem").unwrap(), key.hmac.as_ptr());
+        let read = || {
+            let mut bytes = [0; size_of::<hmac::Key>()];
+            memory.read_exact_at(&mut bytes, address.addr() as u64).unwrap();
+            bytes
+        };
+        let before = read();
+        let surviving = |now: &[u8]| {
+            let pairs = before.windows(16).zip(now.windows(16));
+            pairs.filter(|(before, now)| before == now && !now.contains(&0)).count()
+        };
+        assert_ne!(surviving(&read()), 0);
+        drop(key);
+        assert_eq!(surviving(&read()), 0);
+    }
 }

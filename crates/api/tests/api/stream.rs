@@ -170,6 +170,22 @@ async fn calls_that_arrive_together_share_a_recheck_and_keep_their_own_ids_and_s
 }
 
 #[tokio::test]
+async fn call_that_needs_newer_state_does_not_join_the_call_before_it() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut calls = Calls::open(&node, "key-user").await.unwrap();
+    calls.exchange(encrypt(&key_id)).await;
+    let min_state_index = node.control.applied() + 1;
+    let ahead =
+        v1::EncryptRequest { key_id: key_id.clone(), min_state_index, ..Default::default() };
+    calls.send(1, 60_000, encrypt(&key_id)).await;
+    calls.send(2, 60_000, Body::Encrypt(ahead)).await;
+    assert_eq!(code(&calls.response().await.1), Code::Ok);
+    node.disable(&key_id).await;
+    assert_eq!(code(&calls.response().await.1), Code::FailedPrecondition);
+}
+
+#[tokio::test]
 async fn quick_call_does_not_wait_behind_a_slow_one() {
     let node = TestNode::start().await;
     let slow = node.key_in(MAIN, KeySpec::Rsa4096, KeyUsage::SignVerify).await.key_id;

@@ -31,6 +31,8 @@ struct Item {
     version: u32,
     derivation: Bytes,
     pairs: Vec<v1::ContextPair>,
+    aad: Bytes,
+    algorithm: i32,
     data: Bytes,
     crc32c: Option<u32>,
     /// The ciphertext, signature or MAC of `data`, once it is known.
@@ -112,7 +114,7 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
                 data: vec![at; self.pick(&[1, 32, 100])].into(),
                 ..Item::default()
             };
-            match self.rng.below(24) {
+            match self.rng.below(28) {
                 _ if at == 0 => {}
                 0 => key = self.pick(keys),
                 1 => item.key.clone_from(&self.keys[self.rng.index(self.keys.len())]),
@@ -124,6 +126,12 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
                     let value = self.pick(&["acme", "denied", "write-only"]).to_owned();
                     item.pairs.push(v1::ContextPair { key: "tenant".to_owned(), value });
                 }
+                10 => item.aad = vec![at].into(),
+                11 => {
+                    item.algorithm = self
+                        .pick(&[v1::Algorithm::SymmetricDefault, v1::Algorithm::HmacSha512])
+                        .into()
+                }
                 _ => {}
             }
             item
@@ -132,6 +140,7 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
     }
 
     /// Sends a request for each item, with a change before the first (`false`) or during it (`true`).
+    /// Then damages some outputs.
     async fn exchange<O: Forms>(
         &mut self,
         (form, change): (Form, Option<(Change, bool)>),
@@ -167,6 +176,13 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
             move_random_bytes(&mut result, item);
             self.transcript.push(format!("{form:?} {change:?} {id:?} {result:?}"));
         }
+        for item in &mut items[1..] {
+            if self.rng.once_in(12)
+                && let Some((last, rest)) = item.output.split_last()
+            {
+                item.output = [rest, &[last ^ 1]].concat().into();
+            }
+        }
     }
 
     /// Produces outputs, and has them decrypted or verified. Then repeats both with a change.
@@ -192,22 +208,29 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
             match (kind, produces) {
                 (0, true) => exchange!(Encrypt EncryptRequest, |item|
                     key_id: item.key, plaintext: item.data, plaintext_crc32c: item.crc32c,
-                    encryption_context: item.pairs, derivation_context: item.derivation),
+                    algorithm: item.algorithm,
+                    encryption_context: item.pairs, aad: item.aad,
+                    derivation_context: item.derivation),
                 (1, true) => exchange!(GenerateDataKey GenerateDataKeyRequest, |item|
                     key_id: item.key, length_bytes: item.data.len() as u32,
-                    encryption_context: item.pairs, derivation_context: item.derivation),
+                    encryption_context: item.pairs, aad: item.aad,
+                    derivation_context: item.derivation),
                 (0 | 1, false) => exchange!(Decrypt DecryptRequest, |item|
                     key_id: if item.data.len() == 1 { item.key } else { String::new() },
-                    ciphertext: item.output,
-                    encryption_context: item.pairs, derivation_context: item.derivation),
+                    ciphertext: item.output, algorithm: item.algorithm,
+                    encryption_context: item.pairs, aad: item.aad,
+                    derivation_context: item.derivation),
                 (2, true) => exchange!(Sign SignRequest, |item|
-                    key_id: item.key, message: item.data, message_crc32c: item.crc32c),
+                    key_id: item.key, message: item.data, message_crc32c: item.crc32c,
+                    algorithm: item.algorithm),
                 (2, false) => exchange!(Verify VerifyRequest, |item|
                     key_id: item.key, message: item.data, signature: item.output),
                 (_, true) => exchange!(GenerateMac GenerateMacRequest, |item|
-                    key_id: item.key, message: item.data, message_crc32c: item.crc32c),
+                    key_id: item.key, message: item.data, message_crc32c: item.crc32c,
+                    algorithm: item.algorithm),
                 (_, false) => exchange!(VerifyMac VerifyMacRequest, |item|
-                    key_id: item.key, message: item.data, mac: item.output),
+                    key_id: item.key, message: item.data, mac: item.output,
+                    algorithm: item.algorithm),
             }
         }
     }
@@ -285,7 +308,9 @@ async fn both_paths_give_the_same_responses_and_audit_records() {
     assert!(general.short.is_empty());
     assert_eq!(short.short.len(), FORMS.len() * 7, "{:?}", short.short);
     assert_eq!(short.interrupted.len(), FORMS.len() * Change::ALL.len(), "{:?}", short.interrupted);
-    for words in ["denied-by", "retries 1", "Some 9000", "valid true", "valid false"] {
+    for words in
+        ["denied-by", "InvalidCiphertext", "retries 1", "Some 9000", "valid true", "valid false"]
+    {
         assert!(short.transcript.iter().any(|line| line.contains(words)), "no line has `{words}`");
     }
 }
