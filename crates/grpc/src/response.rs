@@ -90,7 +90,8 @@ impl ResponseBody {
     pub(crate) fn stream<T: Encode>(
         messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
     ) -> Self {
-        tonic::body::Body::new(Chunks { messages: Some(messages), end: None, capacity: 0 }).into()
+        let chunks = Chunks { messages: Some(messages), end: None, capacity: 0, must_yield: false };
+        tonic::body::Body::new(chunks).into()
     }
 }
 
@@ -136,6 +137,9 @@ struct Chunks<S> {
     end: Option<Status>,
     /// The expected size of the next chunk. Growing a buffer copies and wipes it.
     capacity: usize,
+    /// Whether the stream returned `Pending` after the last chunk's messages. hyper polls again
+    /// right after a chunk, so a stream whose time slice has ended would otherwise keep the thread.
+    must_yield: bool,
 }
 
 impl<T: Encode, S: Stream<Item = Result<T, Status>> + Unpin> Chunks<S> {
@@ -143,8 +147,11 @@ impl<T: Encode, S: Stream<Item = Result<T, Status>> + Unpin> Chunks<S> {
         let mut chunk = Vec::new();
         while chunk.len() < CHUNK_BYTES
             && let Some(messages) = &mut self.messages
-            && let Poll::Ready(next) = messages.poll_next_unpin(context)
         {
+            let Poll::Ready(next) = messages.poll_next_unpin(context) else {
+                self.must_yield = !chunk.is_empty();
+                break;
+            };
             match next.unwrap_or_else(|| Err(Status::ok(""))) {
                 Ok(message) => {
                     chunk.reserve(std::mem::take(&mut self.capacity));
@@ -162,6 +169,11 @@ impl<T: Encode, S: Stream<Item = Result<T, Status>> + Unpin> Body for Chunks<S> 
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> NextFrame {
+        if std::mem::take(&mut self.must_yield) {
+            // The stream's own wake-up is lost if hyper has waited for flow control since.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let chunk = self.ready_messages(context);
         if !chunk.is_empty() {
             self.capacity = chunk.len().min(CHUNK_BYTES) * 5 / 4;
@@ -198,6 +210,16 @@ mod tests {
         assert_eq!(trailers["grpc-status"], "10");
         assert_eq!(trailers["grpc-message"], "why");
         assert!(next(&mut body).is_none());
+    }
+
+    #[test]
+    fn stream_that_pauses_after_a_message_yields_the_thread() {
+        let message = || Poll::Ready(Some(Ok(1_u32)));
+        let mut polls = [message(), Poll::Pending, message(), Poll::Ready(None)].into_iter();
+        let mut body = ResponseBody::stream(stream::poll_fn(move |_| polls.next().unwrap()));
+        assert!(next(&mut body).unwrap().is_data());
+        assert!(body.frame().now_or_never().is_none());
+        assert!(next(&mut body).unwrap().is_data());
     }
 
     #[test]

@@ -64,7 +64,8 @@ impl Server {
     pub fn for_peers(services: Routes) -> Self {
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
-        // The limit on resets counts over a connection's lifetime, which can be months.
+        // h2's limit on resets also counts refused streams, over a connection's whole lifetime, so
+        // it would eventually end the calls of a correct client.
         http2.max_concurrent_streams(None).max_local_error_reset_streams(None);
         Self { http2, api: None, generated: services.prepare(), added: Vec::new(), new_span: None }
     }
