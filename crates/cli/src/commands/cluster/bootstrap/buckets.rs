@@ -62,8 +62,8 @@ pub(super) async fn check_new_voters(ops: &Client, nodes: &[Prepared<'_>]) -> an
         {
             bail!(
                 "{host} cannot back up to {}, so no node was promoted: {error}\nAll data nodes need \
-                 the same bucket or shared file system. Give this node access, or move the backup \
-                 with `twinkeep backup schedule set --bucket URL`",
+                 the same bucket or shared file system. Allow and mount it on this host, or move the \
+                 backup with `twinkeep backup schedule set --bucket URL`",
                 schedule.bucket
             );
         }

@@ -81,6 +81,9 @@ pub(crate) struct Bootstrap {
     wait: u64,
     #[arg(skip)]
     is_setup: bool,
+    /// Whether setup sets the backup's location next, which tests every node.
+    #[arg(skip)]
+    sets_backup: bool,
 }
 
 impl Bootstrap {
@@ -168,7 +171,7 @@ impl Bootstrap {
         }
         membership::name(&ops, &nodes).await?;
         update_contexts(&nodes, out, None)?;
-        if steps.contains(&Step::Promote) {
+        if steps.contains(&Step::Promote) && !self.sets_backup {
             Box::pin(buckets::check_new_voters(&ops, &nodes)).await?;
         }
         for step in steps {

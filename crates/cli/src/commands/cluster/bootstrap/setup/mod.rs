@@ -105,6 +105,7 @@ impl Setup {
             lifetime: LIFETIME_S,
             wait: WAIT_MAX.as_secs(),
             is_setup: true,
+            sets_backup: access.is_some(),
             ..Bootstrap::default()
         };
         let report = Box::pin(bootstrap.advance(context, &cluster, &out)).await?;
