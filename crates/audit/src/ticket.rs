@@ -36,12 +36,6 @@ impl Ticket {
         Self { shared, sequence, age, late }
     }
 
-    /// Returns the record's position in the log.
-    #[must_use]
-    pub const fn sequence(&self) -> u64 {
-        self.sequence
-    }
-
     /// Tells whether [`Ticket::wait`] has anything to wait for.
     #[must_use]
     pub const fn waits(&self, wait: Wait) -> bool {

@@ -125,14 +125,6 @@ impl Drop for EnvelopeKey {
 pub struct SecretBytes(Zeroizing<Box<[u8]>>);
 
 impl SecretBytes {
-    /// Copies the bytes to their place and wipes the source.
-    #[must_use]
-    pub fn take(source: &mut [u8]) -> Self {
-        let secret = Self::copy_of(source);
-        source.zeroize();
-        secret
-    }
-
     /// Takes over a vector. Where its capacity is its length nothing is copied; otherwise the bytes
     /// are copied and the vector is wiped over its whole capacity.
     #[must_use]
@@ -201,14 +193,6 @@ mod tests {
         let secret = SecretBytes::copy_of(&[0xab; 7]);
         assert_eq!(format!("{key:?}"), "OpenKey(32 bytes)");
         assert_eq!(format!("{secret:?}"), "SecretBytes(7 bytes)");
-    }
-
-    #[test]
-    fn taking_a_secret_wipes_the_source() {
-        let mut source = [0xab; 40];
-        let secret = SecretBytes::take(&mut source);
-        assert_eq!(source, [0; 40]);
-        assert_eq!(secret.danger_expose(), [0xab; 40]);
     }
 
     #[test]

@@ -44,11 +44,6 @@ impl InstanceKeys {
         self.clock += 1;
         self.entries.insert(name, Entry { key, last_used: self.clock });
     }
-
-    /// Removes all keys of an instance.
-    pub(crate) fn remove_instance(&mut self, instance: InstanceId) {
-        self.entries.retain(|(of, _), _| *of != instance);
-    }
 }
 
 #[cfg(test)]
@@ -81,16 +76,5 @@ mod tests {
         assert!(keys.get(&name(0)).is_some(), "was used last");
         assert!(keys.get(&name(1)).is_none(), "was evicted");
         assert!(keys.get(&name(9999)).is_some());
-    }
-
-    #[test]
-    fn removed_instance_has_no_cached_key() {
-        let arena = Arena::new(2).unwrap();
-        let mut keys = InstanceKeys::default();
-        keys.insert(name(1), key(&arena));
-        keys.insert(name(2), key(&arena));
-        keys.remove_instance(name(1).0);
-        assert!(keys.get(&name(1)).is_none());
-        assert!(keys.get(&name(2)).is_some());
     }
 }

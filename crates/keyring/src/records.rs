@@ -259,11 +259,6 @@ impl Keyring {
         record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 
-    /// Evicts an instance's keys from the cache. Calls in flight keep their key until they finish.
-    pub fn forget_instance(&self, instance: InstanceId) {
-        self.instance_cache().remove_instance(instance);
-    }
-
     fn instance_key(
         &self,
         state: &(impl Read + ?Sized),
@@ -331,7 +326,7 @@ impl Keyring {
         Wrap { level: WrapLevel::Epoch, key, version: epoch.get() }
     }
 
-    fn instance_cache(&self) -> MutexGuard<'_, InstanceKeys> {
+    pub(crate) fn instance_cache(&self) -> MutexGuard<'_, InstanceKeys> {
         // The cache is consistent after every statement of its methods, so poisoning can be
         // ignored.
         self.instances.lock().unwrap_or_else(PoisonError::into_inner)

@@ -252,7 +252,7 @@ async fn greet(
 ) {
     let Accepted { tcp, remote, is_proxy, place, handshake } = accepted;
     match timeout(limits.handshake, accept_tls(&acceptor, tcp, remote, is_proxy, place)).await {
-        // The permit goes back before the wait for tonic: finished handshakes hold up no other.
+        // The permit goes back before the wait for the server, so it delays no other handshake.
         Ok(Ok(mut finished)) => {
             finished.limit_strangers(limits.without_certificate);
             drop(handshake);

@@ -1,4 +1,4 @@
-//! The server side: TLS connections for tonic. [`crate::acceptor`] accepts them.
+//! The server side: TLS connections for hyper. [`crate::acceptor`] accepts them.
 //!
 //! A client that stalls, sends rubbish or opens connections without end costs bounded time and
 //! memory, and nothing that goes wrong with one connection ends the loop (RUSTSEC-2024-0376 was
@@ -64,7 +64,7 @@ impl Default for Limits {
     }
 }
 
-/// What is known of a connection; every request carries it in its extensions. Cheap to clone.
+/// What is known of a connection. Cheap to clone.
 #[derive(Clone)]
 pub struct ConnectInfo(Arc<Connection>);
 

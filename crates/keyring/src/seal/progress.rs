@@ -112,11 +112,6 @@ impl UnsealProgress {
         self.combine().map(Step::Open).map_err(|WrongKey| OfferError::WrongShares)
     }
 
-    /// Discards all submitted shares.
-    pub fn clear(&mut self) {
-        self.shares.clear();
-    }
-
     fn combine(&mut self) -> Result<SealKey, WrongKey> {
         let points: Vec<_> = self.shares.drain(..).map(|share| share.point).collect();
         SealKey::check(&self.seal, combine(&points))

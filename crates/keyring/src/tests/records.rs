@@ -107,7 +107,7 @@ fn evicted_instance_key_is_reloaded_from_its_record() {
     let record = seal(&cluster);
     cluster.delete(RecordKind::InstanceKey);
     open(&cluster, &record).expect("the key is still cached");
-    cluster.keyring().forget_instance(INSTANCE);
+    *cluster.keyring().instance_cache() = Default::default();
     assert!(matches!(open(&cluster, &record), Err(RecordError::NoInstanceKey(..))));
 }
 
@@ -115,7 +115,7 @@ fn evicted_instance_key_is_reloaded_from_its_record() {
 fn damaged_instance_key_is_distinguished_from_damaged_material() {
     let mut cluster = Cluster::new();
     let record = seal(&cluster);
-    cluster.keyring().forget_instance(INSTANCE);
+    *cluster.keyring().instance_cache() = Default::default();
     cluster.damage(RecordKind::InstanceKey);
     let refused = open(&cluster, &record).unwrap_err();
     assert!(matches!(refused, RecordError::Damaged(RecordKind::InstanceKey)));

@@ -142,12 +142,6 @@ impl Manifest {
         Self { cluster, node, cluster_version, index: applied.index, meta: applied.meta, files }
     }
 
-    /// Returns the cluster that the snapshot belongs to.
-    #[must_use]
-    pub fn cluster(&self) -> ClusterId {
-        self.cluster
-    }
-
     /// Returns the node that took the snapshot.
     #[must_use]
     pub fn node(&self) -> NodeId {
