@@ -49,7 +49,7 @@ pub const GROUP_COST_MAX: usize = 40;
 pub const GROUP_BYTES_PER_UNIT: usize = 4096;
 /// How many items of a batch are worked on side by side.
 pub const BATCH_PARALLEL: usize = 16;
-/// Largest message that is decoded at all: tonic refuses a longer one by its length prefix.
+/// Largest message that is decoded at all: a longer one is refused by its length prefix.
 pub const REQUEST_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 
 /// Most concurrent calls of one crypto stream. The node stops reading until one finishes.
