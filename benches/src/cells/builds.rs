@@ -32,6 +32,8 @@ const CALLS: [(&str, f64); 6] = [
     ("streamed Sign P-256", 1.0),
 ];
 
+const WARM_UPS_MAX: usize = 5;
+
 /// What callgrind counts, and one value for each.
 const COUNTED: [&str; 2] = ["instructions", "allocations"];
 type Counts = [f64; 2];
@@ -134,8 +136,12 @@ async fn count_calls(
     let mut counts = Vec::new();
     for (subject, (name, operations)) in subjects.iter_mut().zip(CALLS) {
         subject.server.process = process;
-        // Translates the code and fills the caches.
-        counter.during(subject, time / 2, None).await?;
+        // Translates the code and fills the caches. A slow machine sheds calls until that is done.
+        for _ in 0..WARM_UPS_MAX {
+            if counter.during(subject, time / 2, None).await.is_ok() {
+                break;
+            }
+        }
         let keep = profiles.map(|folder| folder.join(name.replace([' ', '/'], "-")));
         let per_call = counter.during(subject, time, keep.as_deref()).await?;
         counts.push(per_call.map(|total| total / operations));
