@@ -130,6 +130,7 @@ impl<'a> KeyRequest<'a> {
         let generates_ivs = spec == KeySpec::Aes256Gcm
             || (version.backend == BackendKind::Pkcs11 && spec.makes_envelopes());
         PreparedKey {
+            ids: None,
             counts_encryptions: generates_ivs && self.work == Work::Light,
             backend,
             version,
@@ -174,6 +175,8 @@ struct PreparedKey<'a> {
     transit: Option<Arc<transit::Version>>,
     /// Whether its result counts among the encryptions that the version bears.
     counts_encryptions: bool,
+    /// The key id and version id, formatted once for the responses of a group.
+    ids: Option<(String, String)>,
 }
 
 impl PreparedKey<'_> {
@@ -192,11 +195,11 @@ impl PreparedKey<'_> {
     }
 
     fn key_id(&self) -> String {
-        self.version.key.to_string()
+        self.ids.as_ref().map_or_else(|| self.version.key.to_string(), |(key, _)| key.clone())
     }
 
     fn version_id(&self) -> String {
-        self.version.id.to_string()
+        self.ids.as_ref().map_or_else(|| self.version.id.to_string(), |(_, id)| id.clone())
     }
 }
 

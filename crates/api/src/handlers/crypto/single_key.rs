@@ -123,11 +123,7 @@ fn run_now<O: SingleKey>(
     }
     let Some(ready) = crypto.ready_now(&key, wanted)? else { return Ok(None) };
     let name = O::key_name(request);
-    let ready = ready.select(wanted.usage, name.derivation_context)?;
-    let compute = |request: &O::Request, context: &Context<'_>, randomness: Option<Randomness>| {
-        O::compute(request, Operands { crypto, key: &key, ready: &ready, context, randomness })
-            .now_or_never()
-    };
+    let mut ready = ready.select(wanted.usage, name.derivation_context)?;
 
     let cost = wanted.cost(key.resource());
     let mut total = cost as usize;
@@ -137,6 +133,11 @@ fn run_now<O: SingleKey>(
             && O::key_name(next) == name
             && O::key_request(next, &key).is_ok_and(|own| own == wanted)
     });
+    ready.ids = (count > 0).then(|| (ready.key_id(), ready.version_id()));
+    let compute = |request: &O::Request, context: &Context<'_>, randomness: Option<Randomness>| {
+        O::compute(request, Operands { crypto, key: &key, ready: &ready, context, randomness })
+            .now_or_never()
+    };
     let mut randomness = if O::HAS_FIXED_PLAINTEXT && count > 0 {
         Randomness::for_fixed_plaintexts(1 + count)
             .map_err(|_| BackendError::from(Failure::Randomness))?
