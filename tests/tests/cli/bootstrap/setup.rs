@@ -92,6 +92,32 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
 }
 
 #[test]
+fn slow_setup_promotes_a_node_only_if_it_can_write_the_new_backup() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    let setup = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume my-a1 --address 127.0.1.1";
+    shell.succeeds(&format!("umask 077; printf %064d 7 >twinkeep-unseal; {setup}"))?;
+    let grow = r#"mkdir shared; cd my-a1/setup
+        sed -i '/^\[hosts\]/,$s/my-a1/my-{node}/g' cluster.toml
+        for n in 2 3; do
+            printf '[nodes.a%s]\nzone = "a"\naddress = "127.0.1.%s"\nlocal = true\n' $n $n
+            echo "config.outbound.directories = ['$HOME/shared']"
+        done >>cluster.toml
+        twinkeep cluster bootstrap cluster.toml || [ $? = 7 ]
+        for name in operator-1 operator-2; do
+            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order >cluster/approvals/$name
+        done"#;
+    shell.succeeds(grow)?;
+    for flags in ["--backup $PWD/unshared", ""] {
+        shell.exits(&format!("{setup} {flags}"), 1, &["no node was promoted"])?;
+    }
+    shell.exits(&format!("{setup} --backup $PWD/shared"), 0, &["promoting", "is ready"]).map(drop)
+}
+
+#[test]
 fn slow_setup_refuses_its_cluster_file_after_growth_from_a_copy() -> anyhow::Result<()> {
     if !in_private_network(&[])? {
         return Ok(());

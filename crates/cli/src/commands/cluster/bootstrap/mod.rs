@@ -81,9 +81,9 @@ pub(crate) struct Bootstrap {
     wait: u64,
     #[arg(skip)]
     is_setup: bool,
-    /// Whether setup sets the backup's location next, which tests every node.
+    /// The backup location that setup sets next.
     #[arg(skip)]
-    sets_backup: bool,
+    next_backup: Option<Box<v1::SetSnapshotScheduleRequest>>,
 }
 
 impl Bootstrap {
@@ -171,8 +171,8 @@ impl Bootstrap {
         }
         membership::name(&ops, &nodes).await?;
         update_contexts(&nodes, out, None)?;
-        if steps.contains(&Step::Promote) && !self.sets_backup {
-            Box::pin(buckets::check_new_voters(&ops, &nodes)).await?;
+        if steps.contains(&Step::Promote) {
+            Box::pin(buckets::check_new_voters(&ops, &nodes, self.next_backup.as_deref())).await?;
         }
         for step in steps {
             match removed_by(step, &status.members) {

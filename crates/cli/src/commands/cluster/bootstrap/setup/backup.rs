@@ -83,6 +83,17 @@ async fn rules(endpoint: &http::Uri) -> anyhow::Result<Vec<String>> {
     Ok(rules)
 }
 
+pub(super) fn request(access: &Access) -> v1::SetSnapshotScheduleRequest {
+    v1::SetSnapshotScheduleRequest {
+        bucket: access.url.to_string(),
+        access_key_id: access.access_key_id.clone(),
+        secret_access_key: access.secret.to_string(),
+        ca_pem: access.ca_pem.clone(),
+        continuous: Some(true),
+        ..Default::default()
+    }
+}
+
 /// Sets the schedule if a location is given. Returns the schedule's URL once the backup works.
 pub(super) async fn enable(
     ops: &Client,
@@ -91,15 +102,8 @@ pub(super) async fn enable(
 ) -> anyhow::Result<String> {
     if let Some(access) = access {
         eprintln!("enabling the backup");
-        let request = v1::SetSnapshotScheduleRequest {
-            bucket: access.url.to_string(),
-            access_key_id: access.access_key_id,
-            secret_access_key: access.secret.to_string(),
-            ca_pem: access.ca_pem,
-            continuous: Some(true),
-            ..Default::default()
-        };
-        test_and_set(ops.clone(), request, |client| client.with_deadline(TEST_CALL)).await?;
+        test_and_set(ops.clone(), request(&access), |client| client.with_deadline(TEST_CALL))
+            .await?;
     }
     let current = async || {
         let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;

@@ -105,7 +105,7 @@ impl Setup {
             lifetime: LIFETIME_S,
             wait: WAIT_MAX.as_secs(),
             is_setup: true,
-            sets_backup: access.is_some(),
+            next_backup: access.as_ref().map(backup::request).map(Box::new),
             ..Bootstrap::default()
         };
         let report = Box::pin(bootstrap.advance(context, &cluster, &out)).await?;
