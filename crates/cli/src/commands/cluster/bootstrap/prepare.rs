@@ -53,7 +53,7 @@ pub(super) async fn prepare<'a>(
     let mut nodes: Vec<_> = cluster.nodes.values().collect();
     nodes.sort_by_key(|node| (node.learner, !node.is_data()));
     let mut inspected = Vec::new();
-    eprintln!("checking {} hosts", nodes.len());
+    eprintln!("checking {} host{}", nodes.len(), if nodes.len() == 1 { "" } else { "s" });
     for node in nodes {
         let host = Host { cluster, node };
         let found = host.run("inspect", node.host_name().as_slice()).await?;
