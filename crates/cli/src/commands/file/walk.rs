@@ -6,10 +6,12 @@
 
 use std::collections::HashSet;
 use std::fs::{self, FileType};
+use std::io::Read as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
+use twinkeep_envelope::file::MAGIC;
 
 use super::names::{Direction, shown};
 use super::paths::FilePaths;
@@ -73,7 +75,10 @@ impl Walk {
             };
         }
         if !named && !path.file_name().is_some_and(|name| self.direction.accepts(name)) {
-            return Ok(None);
+            let is_missed = self.direction != Direction::Encrypt && is_encrypted(&path);
+            let note =
+                "is encrypted, but does not end in `.twinkeep`: skipped; give it as an argument";
+            return Ok(is_missed.then(|| Found::Left(format!("{} {note}", shown(&path)))));
         }
         let target = self.direction.target(&place).ok_or_else(|| {
             anyhow!(
@@ -129,6 +134,11 @@ impl Iterator for Walk {
 /// path without one, such as `.` and `..`.
 fn below(into: &Path, path: &Path) -> PathBuf {
     path.file_name().map_or_else(|| into.to_owned(), |name| into.join(name))
+}
+
+fn is_encrypted(path: &Path) -> bool {
+    let mut head = [0; MAGIC.len()];
+    fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok() && head == MAGIC
 }
 
 fn kind_name(kind: FileType) -> &'static str {
@@ -224,6 +234,17 @@ mod tests {
         let named = walk(folder.path(), Direction::Encrypt, &["@/docs/link", "@/docs/socket"]);
         assert_eq!(named[0], "docs/link > docs/link.twinkeep");
         assert!(named[1].starts_with("! docs/socket is a socket"), "{named:?}");
+    }
+
+    #[test]
+    fn encrypted_file_with_another_name_is_reported() {
+        let folder = tree();
+        fs::write(folder.path().join("docs/hello.enc"), MAGIC).unwrap();
+        for direction in [Direction::Rewrap, Direction::Decrypt] {
+            let found = walk(folder.path(), direction, &["@/docs"]);
+            assert!(found[0].starts_with("- docs/hello.enc is encrypted"), "{found:?}");
+            assert_eq!(found.len(), 2, "{found:?}");
+        }
     }
 
     #[test]
