@@ -54,6 +54,8 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.exits("twinkeep rewrap --to ' ' hello.enc", 2, &["is blank"])?;
     shell.succeeds("echo value | twinkeep secret create first")?;
     shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
+    shell.succeeds("twinkeep access issue-certificate ops --days 1 --out short; cp short/ops.{pem,key} my*/setup/cluster/ops")?;
+    shell.exits("twinkeep doctor", 1, &["ops/ops.pem", "ops/ops.toml"])?;
     ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
     shell.succeeds("mv my*/setup/recovery .")?;
     shell.exits("grep -rlIE 'tkshare1|AGE-SECRET-KEY' my*", 1, &[])?;

@@ -15,6 +15,7 @@ use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
 use super::super::version::access_changes;
+use crate::context::shell_word;
 use crate::ui::exit::NEW_CERTIFICATE;
 
 /// The deadline for each node's response.
@@ -53,6 +54,7 @@ pub(super) async fn facts(
         }
     }
     let mut certificates: Vec<_> = certificate.map(callers).transpose()?.into_iter().collect();
+    certificates.extend(certificate.and_then(ops_certificate));
     // All nodes say the same of the cluster: they read it from the replicated state.
     let any = responses.iter().flatten().next();
     certificates.extend(any.iter().flat_map(|any| &any.authorities).map(ca_certificate));
@@ -291,6 +293,22 @@ fn admin_certificate(certificate: &v1::AdminCertificateEnd) -> Certificate {
         hint: Remedy::from("its holder can run `twinkeep access renew-certificate`")
             .see("runbook.md", "admin-certificate-ends"),
     }
+}
+
+/// Reads the certificate that setup and bootstrap call with, if `own` is the admin's from the same
+/// output directory.
+fn ops_certificate(own: &Path) -> Option<Certificate> {
+    let folder = own.ancestors().nth(2).filter(|_| own.ends_with("admin/admin.pem"))?.join("ops");
+    let (path, config) = (folder.join("ops.pem"), folder.join("ops.toml"));
+    let config = shell_word(&config.to_string_lossy());
+    let hint = format!(
+        "before it expires, run `twinkeep --config {config} access renew-certificate`; afterwards, an admin must issue a new one"
+    );
+    Some(Certificate {
+        whose: format!("the certificate {}, which setup and bootstrap use,", path.display()),
+        hint: hint.into(),
+        ..callers(&path).ok()?
+    })
 }
 
 /// Reads the end of the caller's own certificate.
