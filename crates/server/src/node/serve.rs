@@ -120,7 +120,11 @@ pub(crate) async fn serve(
     stop.leaving.cancel();
     node.prepare_successor().await;
     assembly.control.stop();
-    if let Err(error) = node.drain(Instant::now() + TRANSFER_TIMEOUT).await {
+    let has_peers = node.status().members.len() > 1;
+    let timeout = if has_peers { TRANSFER_TIMEOUT } else { Duration::ZERO };
+    if let Err(error) = node.drain(Instant::now() + timeout).await
+        && has_peers
+    {
         tracing::warn!(%error, "the leadership transfer failed");
     }
     stop.ending.cancel();
