@@ -56,17 +56,17 @@ impl super::Node {
 }
 
 impl Shared {
-    /// Proposes a signed batch on this node, preceded by a clock command if the replicated clock is
-    /// stale.
+    /// Proposes signed batches on this node, preceded by a clock command if the replicated clock is
+    /// stale. Returns the result of the last.
     ///
-    /// Both go to Raft in one message, so it accepts both or neither. A batch appended without its
+    /// All go to Raft in one message, so it accepts all or none. A batch appended without its
     /// clock command would get the previous time, however old. Concurrent batches may each bring a
     /// clock command; the clock never goes back.
-    pub(super) async fn write(
+    pub(super) async fn write<const N: usize>(
         &self,
-        batch: Bytes,
+        batches: [Bytes; N],
     ) -> Result<WriteResponse<TypeConfig>, WriteError> {
-        let entries = self.due_time().into_iter().chain([SignedBytes(batch)]);
+        let entries = self.due_time().into_iter().chain(batches.map(SignedBytes));
         let results = self.raft.client_write_many(entries).await?;
         let mut results: Vec<_> = results.try_collect().await?;
         results.pop().expect("each entry has a result").map_err(RaftError::APIError)

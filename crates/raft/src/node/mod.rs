@@ -10,6 +10,7 @@ mod drain;
 mod fatal;
 mod heartbeat;
 mod leadership;
+mod marker;
 mod open;
 mod propose;
 mod read;

@@ -156,6 +156,7 @@ impl Shared {
         batch: Bytes,
         deadline: Instant,
     ) -> Result<Written, ProposeFailure> {
+        self.until_marker_is_due(deadline).await;
         if self.role == NodeRole::Witness || self.draining() {
             return Err(ProposeFailure::NotLeader(
                 self.leader().filter(|l| *l != self.me.node.get()),
@@ -164,7 +165,7 @@ impl Shared {
         if batch.len() > BATCH_BYTES_MAX {
             return Err(ProposeFailure::Refused(format!("{} bytes are too many", batch.len())));
         }
-        let done = match timeout_at(deadline, self.write(batch)).await {
+        let done = match timeout_at(deadline, self.write_with_marker(batch)).await {
             Ok(Ok(done)) => done,
             Ok(Err(error)) => return Err(declined(error)),
             Err(_) => return Err(ProposeFailure::Unknown),

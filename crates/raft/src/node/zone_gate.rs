@@ -6,8 +6,7 @@
 //! runs three tasks for this while it leads:
 //!
 //! - One recomputes, whenever openraft's metrics change, the last index that may be acknowledged.
-//! - One proposes the durability marker that makes new key versions usable. It proposes one marker
-//!   at a time, so versions created meanwhile share the next.
+//! - One proposes the durability marker that makes new key versions usable ([`super::marker`]).
 //! - One proposes a new replication mode when a zone falls silent or returns.
 //!
 //! All three rely on what the voters reported to this leader. That is safe even for a deposed
@@ -31,6 +30,7 @@ use twinkeep_proto::peer::v1 as pb;
 use twinkeep_storage::Note;
 
 use super::Shared;
+use super::marker::MarkerLock;
 use crate::blocking::blocking;
 use crate::lease::{Grant, LastResponse};
 use crate::metrics::{self, ZONE_WAIT_SECONDS};
@@ -70,23 +70,28 @@ pub(crate) enum GateError {
 
 /// A leadership of this node, and what it may acknowledge now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct GateState {
+pub(super) struct GateState {
     led: LeaderTerm,
-    status: DurabilityStatus,
+    pub(super) status: DurabilityStatus,
 }
 
 /// What the leader may acknowledge.
 pub(super) struct Gate {
+    pub(super) marker: MarkerLock,
     /// Records how long writes wait at the gate.
     wait: Histogram,
     /// `None` while this node does not lead.
-    status: watch::Sender<Option<GateState>>,
+    pub(super) status: watch::Sender<Option<GateState>>,
 }
 
 impl Default for Gate {
     fn default() -> Self {
         metrics::count_mode_changes();
-        Self { wait: histogram!(ZONE_WAIT_SECONDS), status: watch::Sender::new(None) }
+        Self {
+            marker: MarkerLock::default(),
+            wait: histogram!(ZONE_WAIT_SECONDS),
+            status: watch::Sender::new(None),
+        }
     }
 }
 
@@ -229,39 +234,6 @@ impl Shared {
         }
     }
 
-    /// Proposes durability markers for as long as the node runs.
-    pub(super) async fn mark_durable(self: Arc<Self>) {
-        let mut status = self.gate.status.subscribe();
-        let mut unmarked = self.replication.unmarked();
-        loop {
-            // Mark as seen before reading, so that a change in between wakes this task again.
-            unmarked.mark_unchanged();
-            let due = status
-                .borrow_and_update()
-                .and_then(|gate_state| self.due_marker(&gate_state.status));
-            if let Some(command) = due {
-                self.propose_internal(command).await;
-                continue;
-            }
-            let alive = tokio::select! {
-                changed = status.changed() => changed.is_ok(),
-                changed = unmarked.changed() => changed.is_ok(),
-            };
-            if !alive {
-                return;
-            }
-        }
-    }
-
-    fn due_marker(&self, status: &DurabilityStatus) -> Option<Command> {
-        let applied = self.replication.applied();
-        let applied = applied.borrow();
-        let upto = status.durable?;
-        let unmarked = *self.replication.unmarked().borrow();
-        let is_due = applied.has_modes && unmarked.is_due(applied.usable_up_to, upto);
-        is_due.then_some(Command::ZoneDurable { upto, judged_under: status.revision })
-    }
-
     /// Proposes replication modes for as long as Raft runs. Sleeps while this node follows.
     pub(super) async fn manage_replication_mode(self: Arc<Self>) {
         let (mut led, mut watch) = (None, ModeMonitor::default());
@@ -340,13 +312,18 @@ impl Shared {
         }
     }
 
-    /// Proposes an internal command, and returns whether it was applied. Pauses briefly after a
-    /// failure, so that the caller can retry at once.
-    pub(super) async fn propose_internal(&self, command: Command) -> bool {
+    /// Signs an internal command. Returns `None` if this node is sealed.
+    pub(super) fn sign_internal(&self, command: Command) -> Option<Bytes> {
         let proposal = Proposal { actor: None, token: None, command, guard: None };
         let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.replicated_ms());
         let batch = Batch { not_after_ms, commands: vec![proposal] };
-        let Some(signed) = sign_batch(self.me, &*self.signer, &batch) else {
+        Some(sign_batch(self.me, &*self.signer, &batch)?.to_bytes().into())
+    }
+
+    /// Proposes an internal command, and returns whether it was applied. Pauses briefly after a
+    /// failure, so that the caller can retry at once.
+    pub(super) async fn propose_internal(&self, command: Command) -> bool {
+        let Some(signed) = self.sign_internal(command) else {
             // A sealed leader cannot sign markers or modes, so an unsealed node takes over if there
             // is one.
             tracing::debug!("this leader is sealed and cannot sign markers or modes");
@@ -357,7 +334,7 @@ impl Shared {
         // A repeat after the timeout does no harm: a mode is proposed for a revision, and a marker
         // only moves forward.
         let limit = self.config.timing.failover;
-        match timeout(limit, self.write(signed.to_bytes().into())).await {
+        match timeout(limit, self.write([signed])).await {
             Ok(Ok(done)) if matches!(done.response.outcomes.as_slice(), [Outcome::Applied(_)]) => {
                 return true;
             }

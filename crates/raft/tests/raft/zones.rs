@@ -199,6 +199,38 @@ async fn a_new_key_waits_while_a_zone_lacks_it() {
     assert_eq!(call.await.unwrap().unwrap().durability, Some(Durability::SingleZone));
 }
 
+/// Markers go with the batches that follow, and the last one goes alone.
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_writes_get_their_own_outcomes_and_usable_keys() {
+    let cluster = &in_sync().await;
+    propose_as_caller(cluster, 1, create_instance("main", INSTANCE)).await;
+    let writers = (1..=4u8).map(|writer| async move {
+        let node = u64::from(writer);
+        let mut succeeded = 0;
+        for number in (0..10).map(|n| writer * 10 + n) {
+            let batch =
+                signed_as(&KEY, node, "admin", vec![create_key(number), create_key(number + 100)]);
+            let deadline = soon();
+            let done = match cluster.node(node).propose(batch, deadline).await {
+                // An election leaves the outcome unknown. A lost marker would last until the deadline.
+                Err(ProposeError::Timeout)
+                    if Instant::now() + Duration::from_secs(1) < deadline =>
+                {
+                    continue;
+                }
+                done => done.unwrap(),
+            };
+            assert_eq!(done.outcomes.len(), 2, "a marker has one outcome");
+            cluster.all_applied(done.index).await;
+            let version = cluster.version(node, KeyId::from_bytes([number; 16]));
+            assert!(cluster.node(node).replication().usable_up_to() >= version.created_index);
+            succeeded += 1;
+        }
+        assert!(succeeded > 0);
+    });
+    futures::future::join_all(writers).await;
+}
+
 /// Leadership is transferred while an entry is committed but may not be acknowledged yet. The
 /// waiting node gets the acknowledgement from the next leader.
 #[tokio::test(flavor = "multi_thread")]
