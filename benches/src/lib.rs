@@ -5,7 +5,7 @@
 //! interleaved measurements, A B A B, given as a median with its range. [`system`] pins processes to cores and reads kernel
 //! counters, [`load`] sends and times calls, [`servers`] starts the measured processes, and
 //! [`cells`] defines the comparisons. [`failover`] (zone loss) and [`learners`] (adding nodes) are
-//! separate programs. `docs/reference/results.md` explains the results.
+//! separate programs. `docs/internals/benchmarks.md` explains the results.
 
 mod bench;
 mod cells;

@@ -27,7 +27,7 @@ const WAITING_MAX: usize = 1024;
 const WAITING_OF_ONE_MAX: usize = WAITING_MAX / 2;
 /// How far workers stand back behind threads that poll sockets, which have 0: a thread of niceness
 /// 15 gets a thirtieth of a core that another keeps busy (sched(7)), and what is left idle. What
-/// other values do is measured in docs/reference/results.md.
+/// other values do is measured in docs/internals/benchmarks.md.
 pub(super) const NICENESS: i32 = 15;
 
 /// Bounded access to worker threads. Started with the first operation, ended with the pool.
