@@ -183,12 +183,13 @@ impl Counter {
             bail!("{} was refused: {refusal}", subject.call.method);
         }
         self.command("dump")?;
-        let (mut instructions, mut allocations) = (0, 0);
+        let (mut threads, mut instructions, mut allocations) = (0, 0, 0);
         for file in std::fs::read_dir(&self.dumps)? {
             let file = file?;
             let path = file.path();
             let dump = std::fs::read_to_string(&path)?;
             if CALL_MODULES.iter().any(|module| dump.contains(module)) {
+                threads += 1;
                 let own = dump.lines().find_map(|line| line.strip_prefix("totals: "));
                 instructions += own.context("callgrind wrote no total")?.trim().parse::<u64>()?;
                 allocations += malloc_calls(&dump)?;
@@ -199,7 +200,8 @@ impl Counter {
             }
             std::fs::remove_file(path)?;
         }
-        ensure!(instructions > 0, "no thread ran {CALL_MODULES:?}; is the program stripped?");
+        // One serves the calls, and another writes their records.
+        ensure!(threads >= 2, "{threads} threads ran {CALL_MODULES:?}: stripped, or all inlined?");
         ensure!(allocations > 0, "callgrind recorded no call to malloc");
         Ok([instructions, allocations].map(|total| count(total) / count(tally.all_responses())))
     }
