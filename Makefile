@@ -14,7 +14,7 @@ PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-fe
 SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
-.PHONY: help build programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
+.PHONY: help build optimized programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
 	test lint test-system test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix docs screenshots package test-package
 
 help: ## Lists the commands
@@ -48,10 +48,12 @@ test-upgrade: programs ## Builds the previous release, then upgrades and rolls b
 
 build: ## Builds release binaries, statically linked with the bundled RocksDB
 	@scripts/setup
-	@rocksdb=$$(scripts/rocksdb bundled) && ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 AWS_LC_SYS_NO_JITTER_ENTROPY=0 \
-		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-model --exclude twinkeep-sim --bins --lib
+	@scripts/cargo-release --bins --lib
 
-package: build ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image
+optimized: build
+	@scripts/optimize-server
+
+package: optimized ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image; PGO=0 is quicker
 	@scripts/setup package
 	@scripts/package $(BIN)
 
@@ -68,7 +70,7 @@ testbed-programs:
 	@scripts/setup testbed
 	@cargo build --locked $(PROGRAMS) -p twinkeep-chaos
 
-bench: build ## Benchmarks a cluster against baselines; writes reports/bench.json and bench.svg
+bench: optimized ## Benchmarks a cluster against baselines; writes reports/bench.json and bench.svg
 	@scripts/setup bench
 	@$(BIN)/twinkeep-bench $(BENCH)
 

@@ -17,7 +17,7 @@ jobs:
 
   package:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     # The packages need this distribution's C library or a newer one.
     container:
       image: rust:1.95-bookworm
