@@ -585,10 +585,9 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow
     workstation.runs("damaged").await?;
     let request =
         v1::EncryptRequest { key_id: first_key, plaintext: "x".into(), ..Default::default() };
-    workstation
-        .cluster
-        .client_at("app", b1)?
-        .encrypt(request)
+    // A node can vote before it has its first freshness lease.
+    let client = workstation.cluster.client_at("app", b1)?;
+    twinkeep_tests::until(async || Ok(client.encrypt(request.clone()).await?))
         .await
         .context("the new node lacks the key")?;
 

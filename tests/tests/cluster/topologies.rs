@@ -87,7 +87,8 @@ async fn one_node_per_site_survives_any_site_loss_and_grows_only_in_balance() ->
     create_everywhere(&cluster, Durability::EveryZone).await?;
     cluster.until_caught_up().await?;
     ensure!(survives(&cluster, "any one node")?["slack"] == 1);
-    encrypt(&cluster.client_at("app", cluster.node("a3")?)?, &cluster).await
+    let learner = cluster.client_at("app", cluster.node("a3")?)?;
+    twinkeep_tests::until(async || encrypt(&learner, &cluster).await).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
