@@ -40,6 +40,8 @@ async fn mistake_is_reported_at_its_line() {
     let node = Json::start().await;
     for (right, wrong, line, words) in [
         ("\"1\"", "\"2\"", 1, "Version"),
+        ("\"1\"", "\"2012-10-17\"", 1, "also read secrets"),
+        ("\"1\"", "\"2008-10-17\"", 1, "also read secrets"),
         ("alias/a*", "a*", 2, "Resource"),
         ("Deny", "Refuse", 3, "Allow or Deny"),
         ("kms:Verify", "kms:Verfy", 5, "matches no action"),

@@ -43,6 +43,10 @@ const DESTINATION: &str = "kms:DestinationInstance";
 const VAULT: &str = "Vault:";
 /// The template whose resources must be transit keys.
 const TRANSIT_ADMIN: &str = "transit-admin";
+/// With only its version changed, an IAM policy would allow more than it does in AWS.
+const IAM_POLICY: &str = "Version: this is an AWS IAM policy, which must be translated. Actions here are Twinkeep's RPCs, so \
+    `kms:*` and `kms:Get*` also read secrets, and a Deny can cover less than in AWS. Name each RPC, use the Resource \
+    `key/*` instead of `*`, and then set Version to \"1\"";
 
 /// The ready-made policies and their actions.
 pub const TEMPLATES: [(&str, &[Permission]); 9] = {
@@ -218,10 +222,11 @@ pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
         let document: Document =
             serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string())?;
         json.end().map_err(|error| error.to_string())?;
-        if document.version.is_some_and(|version| version != "1") {
-            return Err("Version: write \"1\"".to_owned());
+        match (document.version.as_deref(), kind) {
+            (None | Some("1"), _) => policy(document.statement, kind),
+            (Some("2012-10-17" | "2008-10-17"), Kind::Caller(_)) => Err(IAM_POLICY.to_owned()),
+            _ => Err("Version: write \"1\"".to_owned()),
         }
-        policy(document.statement, kind)
     };
     read().map_err(printable)
 }
