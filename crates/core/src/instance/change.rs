@@ -156,7 +156,9 @@ pub enum InstanceRefusal {
         used: u64,
     },
     /// The HSM's zones are not the instance's.
-    #[error("the HSM endpoints must be given for the instance's zones, {0} and {1}")]
+    #[error(
+        "the HSM endpoints must be given for the instance's zones, {0} and {1}; `twinkeep instance enable --move` takes new ones with `--via`"
+    )]
     #[n(10)]
     HsmZones(#[n(0)] ZoneName, #[n(1)] ZoneName),
     /// Renewal makes no sense.
