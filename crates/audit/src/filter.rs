@@ -19,7 +19,7 @@ pub struct Filter {
     pub secret: Option<SecretName>,
     /// Its request id.
     pub request: Option<RequestId>,
-    /// Its caller's name.
+    /// Its caller's name, or that of the caller who assumed a role with it.
     pub caller: Option<String>,
     /// Its operation, in any case.
     pub operation: Option<String>,
@@ -67,30 +67,38 @@ impl Filter {
             && self.instances.as_ref().is_none_or(|all| all.contains(&call.instance))
             && self.key.is_none_or(names)
             && self.request.is_none_or(|id| id == call.request)
-            && self.matches_secret(named)
             && self.matches_text(
                 call.principal.name.as_str(),
                 call.operation.as_str(),
                 call.outcome.as_str(),
+                &named,
             )
     }
 
-    /// Tells whether the kinds and names of a call's resources include the wanted secret.
-    pub fn matches_secret<'a>(&self, mut named: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        self.secret.as_ref().is_none_or(|wanted| {
-            named.any(|(kind, name)| {
-                matches!(kind, "secret" | "admin-secret") && name == wanted.as_str()
-            })
-        })
-    }
-
-    /// Tells whether the fields that are text match.
+    /// Tells whether the fields that are text match. `named` has the kinds and names of the call's
+    /// resources.
     #[must_use]
-    pub fn matches_text(&self, caller: &str, operation: &str, outcome: &str) -> bool {
+    pub fn matches_text<'a>(
+        &self,
+        caller: &str,
+        operation: &str,
+        outcome: &str,
+        named: &(impl Iterator<Item = (&'a str, &'a str)> + Clone),
+    ) -> bool {
         let same = |wanted: &Option<String>, found: &str| {
             wanted.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(found))
         };
-        self.caller.as_ref().is_none_or(|wanted| wanted == caller)
+        let names = |kinds: &[&str], wanted: &str| {
+            named.clone().any(|(kind, name)| kinds.contains(&kind) && name == wanted)
+        };
+        let is_caller = |wanted: &str| {
+            wanted == caller || operation == "Login" && names(&["source-caller"], wanted)
+        };
+        self.caller.as_deref().is_none_or(is_caller)
+            && self
+                .secret
+                .as_ref()
+                .is_none_or(|one| names(&["secret", "admin-secret"], one.as_str()))
             && same(&self.operation, operation)
             && same(&self.outcome, outcome)
     }

@@ -206,8 +206,9 @@ fn damaged(name: &str) -> BucketError {
 fn matching(bytes: &[u8], filter: &Filter) -> Option<Option<Found>> {
     let json = std::str::from_utf8(bytes).ok()?;
     let line: Line = serde_json::from_str(json).ok()?;
+    let named = line.resources.iter().map(|one| (&*one.kind, &*one.name));
     if line.kind != "call"
-        || !filter.matches_text(&line.principal.name, &line.operation, &line.outcome)
+        || !filter.matches_text(&line.principal.name, &line.operation, &line.outcome, &named)
     {
         return Some(None);
     }
@@ -222,8 +223,7 @@ fn matching(bytes: &[u8], filter: &Filter) -> Option<Option<Found>> {
     let matches = filter.time.contains(&time_unix_ns)
         && filter.instances.as_ref().is_none_or(|wanted| wanted.contains(&instance))
         && filter.key.is_none_or(names)
-        && filter.request.is_none_or(|id| line.request.parse() == Ok(id))
-        && filter.matches_secret(line.resources.iter().map(|one| (&*one.kind, &*one.name)));
+        && filter.request.is_none_or(|id| line.request.parse() == Ok(id));
     let Line {
         node,
         sequence,

@@ -8,6 +8,7 @@ use http::request::Builder;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
+use twinkeep_audit::Filter;
 use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
 use twinkeep_core::record::ClusterVersion;
@@ -174,6 +175,8 @@ async fn audit_leads_from_a_call_to_the_source_caller() {
         assert_eq!((record.instance, record.principal.name.as_str()), (MAIN, "web"));
         has(&format!("{record:?}"), words);
     }
+    let of_source = Filter { caller: Some("ci".to_owned()), ..Filter::default() };
+    assert_eq!(records.iter().filter(|one| of_source.matches(one)).collect::<Vec<_>>(), [login]);
     let log = format!("{records:?}");
     assert!(!log.contains(&session.secret) && !log.contains("tka_") && !log.contains("tks_"));
 }
@@ -195,6 +198,26 @@ async fn only_a_named_caller_without_a_deny_assumes_a_role() {
     let deny = json!([{"Effect": "Deny", "Action": ["kms:Login"], "Resource": ["*"]}]);
     node.policy(json!({"caller": "ci", "name": "quarantine"}), deny).await;
     has(&source.sts(&node, &assume()).await, "<Code>AccessDenied<");
+}
+
+#[tokio::test]
+async fn deny_in_the_roles_instance_stops_new_sessions() {
+    let (denied, allowed) = ("<Code>AccessDenied<", "<SessionToken>");
+    for (instance, resource, words) in [
+        ("main", "*".to_owned(), denied),
+        ("", format!("{MAIN}/*"), denied),
+        ("main", "key/*".to_owned(), allowed),
+        ("other", "*".to_owned(), allowed),
+        ("", format!("{OTHER}/*"), allowed),
+    ] {
+        let (node, source, _) = start().await;
+        let target = json!({"caller": "ci", "name": "quarantine", "instanceId": instance});
+        let deny = json!([{"Effect": "Deny", "Action": "kms:*", "Resource": resource}]);
+        node.policy(target, deny).await;
+        has(&source.sts(&node, &assume()).await, words);
+        let record = format!("{:?}", node.recorded().last());
+        assert_eq!(record.contains("quarantine"), words == denied, "{record}");
+    }
 }
 
 #[tokio::test]

@@ -336,6 +336,24 @@ impl Binding {
         };
         self.is_cluster_admin() && !Self::RECOVERY.into_iter().any(denies)
     }
+
+    /// Returns the statement that keeps the caller from assuming an instance's roles. The
+    /// instance's own policies count, because the session would escape them.
+    #[must_use]
+    pub fn denies_login_to(
+        &self,
+        instance: InstanceId,
+        source: Option<IpAddr>,
+    ) -> Option<Matched<'_>> {
+        let request = Request::new(Permission::Login, Subject::Instance(instance), source);
+        let mut decision = Decision::default();
+        for attached in &self.attached.policies {
+            if [InstanceId::CLUSTER, instance].contains(&attached.scope) {
+                request.apply(Holder::Caller(attached), &attached.policy, |_| true, &mut decision);
+            }
+        }
+        decision.denied_by
+    }
 }
 
 /// What a caller must not give itself by changing tags or aliases, before cluster version 15.

@@ -9,6 +9,7 @@ use twinkeep_core::login::{LoginRole, Method, SESSION_TTL_S_MAX, SessionName, Vi
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
+use super::audit::PendingRecord;
 use super::login::{short_lived, source, unless_stale};
 use super::{Bearer, Gate, Peer, Principal, Proof, Signed};
 use crate::error::{CallError, Invalid, Unauthenticated};
@@ -100,19 +101,24 @@ impl Gate {
 pub(super) fn assume(
     role: Option<LoginRole>,
     signed: &Signed,
-    peer: &Peer,
+    record: &PendingRecord,
     records: &Records,
 ) -> Result<(LoginRole, Via), CallError> {
-    if records.caller(&signed.caller)?.denying_statement(Permission::Login, source(peer)).is_some()
-    {
+    let trusts = |role: &LoginRole| matches!(&role.settings.method, Method::Callers(all) if all.contains(&signed.caller));
+    let role = role.filter(trusts).ok_or_else(|| match records.control().freshness() {
+        Freshness::Fresh => CallError::NeedsMoreAccess(NOT_TRUSTED),
+        _ => unless_stale(Unauthenticated::Signature(NOT_TRUSTED), records),
+    })?;
+    let caller = records.caller(&signed.caller)?;
+    if let Some(deny) = caller.binding.denies_login_to(role.key.instance, source(&record.peer)) {
+        record.annotate(|fields| {
+            fields.instance = Some(role.key.instance);
+            fields.detail("login-role", &role.key);
+            fields.denied_by(deny);
+        });
         return Err(CallError::DeniedByPolicy(Permission::Login));
     }
-    let trusts = |role: &LoginRole| matches!(&role.settings.method, Method::Callers(all) if all.contains(&signed.caller));
-    match (role.filter(trusts), records.control().freshness()) {
-        (Some(role), _) => Ok((role, Via::AccessKey(signed.id.clone()))),
-        (None, Freshness::Fresh) => Err(CallError::NeedsMoreAccess(NOT_TRUSTED)),
-        (None, _) => Err(unless_stale(Unauthenticated::Signature(NOT_TRUSTED), records)),
-    }
+    Ok((role, Via::AccessKey(signed.id.clone())))
 }
 
 /// Returns the name of a new session, and its validity period in seconds.

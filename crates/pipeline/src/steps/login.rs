@@ -166,7 +166,7 @@ impl Gate {
             (Principal::AccessKey(signed), Some(_)) => {
                 record.set_principal(peer.principal(Some(&signed.caller)));
                 let (role, via) =
-                    aws_session::assume(role_of(request, peer, records)?, signed, peer, records)?;
+                    aws_session::assume(role_of(request, peer, records)?, signed, record, records)?;
                 note_role(record, &role);
                 record.annotate(|fields| fields.detail("source-caller", &signed.caller));
                 (role, via)
