@@ -14,6 +14,15 @@ pub(crate) struct CallerFiles<'a> {
     pub(crate) caller: &'a str,
 }
 
+/// What to do with the endpoints of a file that lists none of the current nodes.
+#[derive(Clone, Copy)]
+pub(crate) enum Unmatched {
+    /// The user may have chosen them, for example a load balancer.
+    Keep,
+    /// They may date from before a restore at a new address.
+    Replace,
+}
+
 impl CallerFiles<'_> {
     pub(crate) const ROOT: &'static str = "endpoint-root.pem";
 
@@ -41,11 +50,12 @@ impl CallerFiles<'_> {
     }
 
     /// Adds the `current` endpoints to `NAME.toml`, and drops the `removed` addresses. A file that was
-    /// moved away, or edited to list none of these nodes, is left alone.
+    /// moved away is left alone.
     pub(crate) fn update_endpoints(
         &self,
         current: &[Endpoint],
         removed: &[String],
+        unmatched: Unmatched,
     ) -> anyhow::Result<()> {
         let path = self.path("toml");
         let text = twinkeep_pki::input::text(&path).unwrap_or_default();
@@ -60,7 +70,15 @@ impl CallerFiles<'_> {
             .iter()
             .filter(|one| !listed.iter().any(|table| is_at(table, &one.address)))
             .collect();
-        if missing.len() == current.len() || (missing.is_empty() && removed.is_empty()) {
+        if missing.len() == current.len() {
+            match unmatched {
+                Unmatched::Keep => return Ok(()),
+                Unmatched::Replace => {
+                    eprintln!("{} lists no current node; replacing its endpoints", path.display());
+                    listed.clear();
+                }
+            }
+        } else if missing.is_empty() && removed.is_empty() {
             return Ok(());
         }
         listed.retain(|table| !removed.iter().any(|address| is_at(table, address)));

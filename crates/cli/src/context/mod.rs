@@ -31,7 +31,7 @@ use twinkeep_pki::credential::CredentialError;
 use crate::ui::duration;
 use crate::ui::exit::{Advice, NEW_CERTIFICATE};
 use crate::ui::output::{Format, time};
-pub(crate) use caller_files::CallerFiles;
+pub(crate) use caller_files::{CallerFiles, Unmatched};
 pub(crate) use file::Endpoint;
 use file::{Config, DEV, File};
 

@@ -68,7 +68,12 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     setup("", 1, &["is missing or incomplete"])?;
     shell.succeeds("twinkeep backup schedule disable")?;
     setup("--context admin --backup $PWD/'my kms/backup'", 0, &["is ready"])?;
-    setup("", 0, &["is ready"])?;
+    // After a restore at a new address, the saved contexts still have the old one.
+    let contexts = "my*/setup/cluster/{admin/admin,ops/ops}.toml";
+    shell.succeeds(&format!("sed -i s/127.0.1.1/127.0.1.9/ {contexts}"))?;
+    setup("", 0, &["ops.toml lists no current node", "is ready"])?;
+    shell.exits(&format!("grep -F 127.0.1.9 {contexts}"), 1, &[])?;
+    shell.exits(&format!("grep -lF 127.0.1.1 {contexts}"), 0, &["admin.toml", "ops.toml"])?;
 
     shell.succeeds(KILL)?;
     for command in ["status", "doctor"] {

@@ -38,7 +38,7 @@ use self::plan::Step;
 use self::prepare::Prepared;
 use self::report::{Configured, PendingChange, Report, Waiting};
 use crate::commands::cluster::admission::LIFETIME_S_MAX;
-use crate::context::{Context, Endpoint, announce_approval_wait};
+use crate::context::{Context, Endpoint, Unmatched, announce_approval_wait};
 use crate::service::status::{from_leader, named_address};
 use crate::system::work_dir::EXIT_WAITING;
 use crate::ui::duration;
@@ -236,9 +236,9 @@ fn update_contexts(
     let removed =
         [removed.map(|place| place.client_address.clone()), removed.and_then(named_address)];
     let removed: Vec<_> = removed.into_iter().flatten().collect();
-    [ADMIN, OPS]
-        .into_iter()
-        .try_for_each(|caller| out.caller(caller).update_endpoints(&current, &removed))
+    [ADMIN, OPS].into_iter().try_for_each(|caller| {
+        out.caller(caller).update_endpoints(&current, &removed, Unmatched::Keep)
+    })
 }
 
 /// Returns a client for `ops` once all data nodes that have joined are serving. Creates that caller and the contexts if necessary.

@@ -31,7 +31,7 @@ use super::{ADMIN, Bootstrap, OPS};
 use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S;
 use crate::commands::cluster::names::label;
-use crate::context::{Context, Endpoint};
+use crate::context::{Context, Endpoint, Unmatched};
 use crate::system::work_dir::{EXIT_WAITING, WorkDir};
 use crate::ui::exit::Usage;
 use crate::ui::output::{show, shown};
@@ -116,6 +116,9 @@ impl Setup {
             return Ok(EXIT_WAITING.into());
         }
 
+        for caller in [ADMIN, OPS] {
+            out.caller(caller).update_endpoints(&endpoints(&cluster), &[], Unmatched::Replace)?;
+        }
         let ops = context.with_approval_wait(out.caller(OPS).client(endpoints(&cluster))?);
         let cluster_id = check_auto_unseal(&ops, own_node(&cluster)?).await?;
         layout
