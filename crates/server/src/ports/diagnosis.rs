@@ -95,8 +95,19 @@ fn remaining(files: &[PathBuf]) -> Vec<String> {
 
 /// Returns each mount point of the kernel's table, and whether its file system is a local one.
 fn mounts(table: &str) -> Vec<(PathBuf, bool)> {
-    const LOCAL: [&str; 10] =
-        ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "overlay", "tmpfs"];
+    const LOCAL: [&str; 11] = [
+        "ext2",
+        "ext3",
+        "ext4",
+        "xfs",
+        "btrfs",
+        "zfs",
+        "f2fs",
+        "bcachefs",
+        "overlay",
+        "fuse.fuse-overlayfs",
+        "tmpfs",
+    ];
     let mount = |line: &str| {
         let mut fields = line.split(' ').skip(1);
         Some((PathBuf::from(fields.next()?.replace(r"\040", " ")), LOCAL.contains(&fields.next()?)))
@@ -189,6 +200,8 @@ mod tests {
     fn network_file_systems_are_not_local() {
         let table = "/dev/sda1 / ext4 rw 0 0\nnas:/kms /mnt/my\\040nas nfs4 rw 0 0\n";
         assert_eq!(mounts(table), [("/".into(), true), ("/mnt/my nas".into(), false)]);
+        let fuse = "overlay / fuse.fuse-overlayfs rw 0 0\nnas: /mnt fuse.sshfs rw 0 0\n";
+        assert_eq!(mounts(fuse), [("/".into(), true), ("/mnt".into(), false)]);
     }
 
     #[test]
