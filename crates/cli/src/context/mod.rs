@@ -213,9 +213,9 @@ impl Context {
     ) -> anyhow::Result<(Client, Vec<String>)> {
         if config.endpoints.is_empty() {
             bail!(
-                "no cluster is configured: start one with `twinkeep dev up`, add one with \
-                 `twinkeep context set`, pass a file with `--config`, or pass `--endpoint`, \
-                 `--root`, `--certificate` and `--private-key`"
+                "no cluster is configured: start one with `twinkeep setup` (production) or \
+                 `twinkeep dev up`, add one with `twinkeep context set`, pass a file with \
+                 `--config`, or pass `--endpoint`, `--root`, `--certificate` and `--private-key`"
             );
         }
         let addresses: Vec<_> = config.endpoints.iter().map(|node| node.address.clone()).collect();
