@@ -164,7 +164,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              key list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::HsmUnavailable) => {
-            "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot"
+            "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot; if an HSM lacks the key, see docs/runbook.md#hsm-key-missing"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::AuditBacklogFull) => {
             "an admin can fix the bucket, or run `twinkeep instance audit enable` with a larger --max-backlog or --when-full DROP"
