@@ -57,7 +57,7 @@ impl Connect {
             rotate_after: self.rotate_after.unwrap_or_default(),
             min_state_index: 0,
         };
-        eprintln!("twinkeep: a node is logging in and probing the HSM's capabilities");
+        eprintln!("twinkeep: once the request is accepted, a node will log in and probe the HSM");
         slow_client(context, client).connect_hsm(request).await?;
         let status = Status::settled(client, &instance_id).await?;
         show(context.format(), &status)?;
