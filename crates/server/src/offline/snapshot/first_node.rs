@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
+use rustix::fs::{Access, access};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::record::{NodeRecord, Record as _};
@@ -87,6 +88,7 @@ impl NodeArgs {
         config.map_or(Ok(()), |config| self.check_config(config))?;
         if let Some(out) = &self.out {
             check_empty("--out", out, "Shares")?;
+            check_writable("--out", out)?;
         }
         let Some(admin_out) = &self.admin_out else { return Ok(()) };
         if let Some(out) = &self.out {
@@ -96,7 +98,8 @@ impl NodeArgs {
                 out.display()
             );
         }
-        check_empty("--admin-out", admin_out, "Certificates")
+        check_empty("--admin-out", admin_out, "Certificates")?;
+        check_writable("--admin-out", admin_out)
     }
 
     fn check_config(&self, config: &Config) -> anyhow::Result<()> {
@@ -241,6 +244,15 @@ fn check_empty(flag: &str, out: &Path, files: &str) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Checks that the directory of a flag can be written or created. Writes nothing.
+fn check_writable(flag: &str, out: &Path) -> anyhow::Result<()> {
+    let existing = out.ancestors().find(|above| above.exists()).unwrap_or(Path::new("."));
+    // The final `.` makes the call fail for anything but a directory.
+    access(existing.join("."), Access::WRITE_OK)
+        .map_err(std::io::Error::from)
+        .with_context(|| format!("{flag} {} is not writable", out.display()))
 }
 
 /// Tells whether a path is inside a folder. Neither needs to exist.
