@@ -42,8 +42,9 @@ impl<'a> Plan<'a> {
             Some("new CAs accept no existing certificate")
         } else {
             carried.as_ref().is_some_and(|carried| carried.needs_admin).then_some(
-                "no cluster admin may be left: an admin's credential was revoked later, and no \
-                 other is on record (the certificate from `init` never is)",
+                "no cluster admin may be left: a credential or JWT issuer that an admin may have \
+                 used was revoked later, and no valid admin certificate or token is on record \
+                 (the certificate from `init` never is)",
             )
         };
         if let (Some(why), None) = (lockout, out) {
