@@ -112,11 +112,11 @@ def check_kv_1_is_copied_and_keeps_an_applications_write(_):
         write(client, "secret/config", delete_version_after="1h")
         expect(migrate(vault, client, "--dry-run", code=1), "secret/", "FAILED", "expire")
         write(client, "secret/config", delete_version_after="0s")
-        for number in [1, 2**70]:
+        for number, flags in [(1, "--copy-missing"), (2**70, "")]:
             for name in names:
                 write(vault, name, n=number)
-            expect(migrate(vault, client, "--dry-run"), "old/a", "WILL_COPY")
-            migrate(vault, client)
+            expect(migrate(vault, client, f"--dry-run {flags}"), "old/a", "WILL_COPY")
+            migrate(vault, client, flags)
             eventually(lambda number=number: [has(client.read(name)["data"], n=number) for name in names])
         has(client.read("sys/mounts")["data"]["old/"], description="Zoë's <team>")
         write(client, "old/a", n="switched")
@@ -143,3 +143,26 @@ def check_deletions_in_twinkeep_are_not_undone(_):
             assert client.read(path) is None
         migrate(vault, client, "--copy-missing")
         assert all(client.read(path) for path in deleted)
+
+
+def check_disabled_mounts_stay_disabled(_):
+    client, mounts = tenant(), {"old": "kv", "new": "kv-v2", "signing": "transit"}
+    with real_vault() as vault:
+        for mount, engine in mounts.items():
+            vault.sys.enable_secrets_engine(engine, path=mount)
+        write(vault, "old/leaked", n=1)
+        eventually(lambda: write(vault, "new/data/db", data={}))
+        write(vault, "signing/keys/orders", exportable=True)
+        migrate(vault, client)
+        eventually(lambda: client.delete("old/leaked"))
+        for mount in mounts:
+            client.sys.disable_secrets_engine(mount)
+        vault.sys.enable_secrets_engine("transit", path="added")
+        for arguments in ["--dry-run", ""]:
+            report = migrate(vault, client, arguments, code=1)
+            for mount in mounts:
+                expect(report, f"{mount}/", "FAILED", "--copy-missing")
+                assert f"{mount}/" not in client.read("sys/mounts")["data"]
+        expect(report, "added/", "COPIED")
+        migrate(vault, client, " ".join(f"--exclude {mount}" for mount in mounts))
+        expect(migrate(vault, client, "--copy-missing"), "old/leaked", "COPIED")

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::ensure;
 use twinkeep_client::v1;
 
 use super::Migration;
@@ -13,6 +14,38 @@ pub(super) const DELETED: &str = "its earlier copy was deleted in Twinkeep; pass
 const NEW_OR_DELETED: &str = "it is not copied yet, or was deleted in Twinkeep; pass --copy-missing, or --exclude to keep it deleted";
 const MAY_RESTORE: &str =
     "a secret that was erased in Twinkeep looks new, and is copied again unless you pass --exclude";
+
+/// An instance starts at revision 1. Adding a mount and removing it each increment the revision.
+const EARLIEST_REMOVAL_REVISION: u64 = 3;
+
+/// Fails if preparing the mount could undo its removal. `names` are its contents in Vault.
+pub(super) async fn check_mount(
+    migration: &Migration,
+    mount: &Mount,
+    names: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    let instance = &migration.instance;
+    if migration.options.copy_missing || instance.revision < EARLIEST_REMOVAL_REVISION {
+        return Ok(());
+    }
+    let own = instance.mounts.iter().find(|one| one.path == mount.path.as_str());
+    let may_be_removed = match (mount.engine, own.map(v1::Mount::engine)) {
+        (Engine::Kv1, None) => true,
+        // It may have been upgraded and emptied. `Mount::prepare` refuses one that has secrets.
+        (Engine::Kv1, Some(v1::MountEngine::Kv)) => mount.list_native(migration).await?.is_empty(),
+        // Scripts rely on new mounts of these engines being copied, so only leftovers count.
+        (Engine::Kv, None) => !mount.list_native(migration).await?.is_empty(),
+        // Unrelated aliases can start with the mount's path.
+        (Engine::Transit, None) => !mount.list_native(migration).await?.is_disjoint(names),
+        (_, Some(_)) => false,
+    };
+    ensure!(
+        !may_be_removed,
+        "this mount is not copied yet, or was disabled in Twinkeep, so it is left out with its \
+         contents; pass --copy-missing, or --exclude to keep it disabled"
+    );
+    Ok(())
+}
 
 /// Returns the names that may be copied, and reports the others.
 pub(super) async fn leave_out(

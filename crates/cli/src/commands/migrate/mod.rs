@@ -68,7 +68,7 @@ pub(crate) struct Options {
     /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of `max_versions`. They cannot be restored.
     #[arg(long)]
     destroy_removed_versions: bool,
-    /// Also copy what may have been deleted in Twinkeep since an earlier run: keys, JWT roles and KV version 1 secrets. Safe until applications have switched.
+    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, JWT roles and KV version 1 secrets. Safe until applications have switched.
     #[arg(long)]
     copy_missing: bool,
     /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.
@@ -135,6 +135,10 @@ impl Migration {
 
         let mut prepared = Vec::new();
         for (mount, names) in listed {
+            if let Err(error) = deleted::check_mount(self, mount, &names).await {
+                report.add(mount.join(""), failure(error)?);
+                continue;
+            }
             report.add(mount.join(""), mount.prepare(self).await.or_else(failure)?);
             if !report.status(&mount.join("")).is_some_and(Status::is_problem) {
                 let existing = mount.list_native(self).await?;
