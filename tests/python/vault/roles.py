@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from harness import admin, connect, guide_example, has, real_vault, send
+from harness import admin, connect, guide_example, has, real_vault, send, tenant
 from migration import migrate, paths, write
 from policies import log_in
 
@@ -183,3 +183,25 @@ def check_jwt_roles_accept_the_same_claims(client):
             assert paths(report, "NEEDS_CHANGE") == {"auth/ci/jobs/role/star"}
             assert "config has changed" in report["auth/ci/jobs/role/any"]
         migrate(vault, client, "auth --exclude auth/ci/jobs/role/star --issuers-updated")
+
+
+def check_another_kv_version_does_not_remove_access(_):
+    client, flags = tenant(), "auth --accept-losses"
+    with real_vault() as vault:
+        vault.sys.enable_auth_method("approle")
+        vault.sys.enable_secrets_engine("kv", path="old")
+        vault.sys.create_or_update_policy("reader", 'path "old/db" { capabilities = ["read"] }')
+        write(vault, "old/db", a="b")
+        write(vault, SHOP, token_policies="reader")
+        write(vault, f"{SHOP}/role-id", role_id="old-id")
+        migrate(vault, client, "--accept-losses")
+        app = log_in(client, "shop", "old-id", client.name)[0]
+
+        write(vault, "sys/mounts/old/tune", options={"version": "2"})
+        for arguments in [f"{flags} --dry-run", flags]:
+            refusal = migrate(vault, client, arguments, code=1)[SHOP]
+            assert "old is KV version 2 in Vault and KV version 1 in Twinkeep" in refusal
+            assert send(app, "GET", "old/db")[0] == 200
+        admin(refusal.split("`")[1].removeprefix("twinkeep "))
+        assert SHOP in paths(migrate(vault, client, flags), "COPIED")
+    admin(f"access login-role delete approle/shop --instance {client.name}")

@@ -74,6 +74,9 @@ impl Copier<'_> {
         findings.notes.push(format!("caller {}", role.caller));
 
         let new_policy = self.is_new_policy(&role.caller, access.document.as_ref()).await?;
+        if new_policy && stored.is_some() {
+            self.policies.check_engines(&role.policy_names, &self.migration.instance.name)?;
+        }
         let writes_policy = new_policy && !options.dry_run;
         let proofs = |role: &v1::LoginRole| {
             (role.jwt.clone(), role.app_role.clone(), role.token_cidrs.clone())

@@ -100,7 +100,7 @@ impl Logins {
     }
 
     async fn copy_all(&self, migration: &Migration, report: &mut Report) -> anyhow::Result<()> {
-        let policies = Policies::read(migration).await?;
+        let policies = Policies::read(migration, report).await?;
         let identities = identity::with_own_access(migration, &self.methods).await?;
         let copier = copy::Copier {
             migration,

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_client::v1;
+use twinkeep_core::mount::MountPath;
 
 use crate::commands::access::vault_file::mounts_of;
 use crate::commands::access::vault_policy::{Mounts, Rules};
 use crate::commands::migrate::Migration;
-use crate::commands::migrate::mounts::Listed;
+use crate::commands::migrate::mounts::{Engine, Listed};
 use crate::commands::migrate::report::{Findings, Report, Status};
 
 const FOLDER: &str = "sys/policies/acl/";
@@ -22,6 +23,14 @@ pub(super) struct Policies {
     texts: BTreeMap<String, String>,
     /// Also those that are not selected, so that a role's policy does not depend on the selection.
     mounts: Mounts,
+    mismatches: Vec<Mismatch>,
+}
+
+/// A mount that translations leave out: under another engine, the same paths mean something else.
+struct Mismatch {
+    path: MountPath,
+    in_vault: Engine,
+    in_twinkeep: Engine,
 }
 
 /// What a role's tokens may do.
@@ -31,7 +40,7 @@ pub(super) struct Access {
 }
 
 impl Policies {
-    pub(super) async fn read(migration: &Migration) -> anyhow::Result<Self> {
+    pub(super) async fn read(migration: &Migration, report: &Report) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
         struct Stored {
             policy: String,
@@ -46,18 +55,42 @@ impl Policies {
             .iter()
             .filter_map(|(path, mount)| Some((path.parse().ok()?, mount.engine()?)))
             .collect();
-        if !migration.options.dry_run {
-            let request = v1::DescribeInstanceRequest {
-                instance_id: migration.instance_id(),
-                ..Default::default()
-            };
-            let own = mounts_of(
-                &migration.client.describe_instance(request).await?.instance.unwrap_or_default(),
-            );
-            // Under another engine, the same paths mean something else.
-            mounts.retain(|path, engine| own.get(path).is_none_or(|own| own == engine));
+        let request = v1::DescribeInstanceRequest {
+            instance_id: migration.instance_id(),
+            ..Default::default()
+        };
+        let instance = migration.client.describe_instance(request).await?.instance;
+        let mut mismatches = Vec::new();
+        for (path, in_twinkeep) in mounts_of(&instance.unwrap_or_default()) {
+            let Some(&in_vault) = mounts.get(&path) else { continue };
+            // A dry run has not changed the mount's KV version.
+            let will_match = report.status(&format!("{path}/")) == Some(Status::WillCopy);
+            if in_vault != in_twinkeep && !will_match {
+                mounts.remove(&path);
+                mismatches.push(Mismatch { path, in_vault, in_twinkeep });
+            }
         }
-        Ok(Self { texts, mounts })
+        Ok(Self { texts, mounts, mismatches })
+    }
+
+    /// Fails if these policies grant access to a mount whose engine differs between the systems.
+    pub(super) fn check_engines(&self, names: &[String], instance: &str) -> anyhow::Result<()> {
+        let rules = self.merged(names.iter())?;
+        for Mismatch { path, in_vault, in_twinkeep } in &self.mismatches {
+            let is_used = [*in_vault, *in_twinkeep].into_iter().any(|engine| {
+                rules.translate(&Mounts::from([(path.clone(), engine)])).document.is_some()
+            });
+            ensure!(
+                !is_used,
+                "the mount {path} is {} in Vault and {} in Twinkeep, so the role is not updated, \
+                 and keeps any access that Vault has removed; run `twinkeep instance mount \
+                 {instance} {path} --engine {in_vault} --replace`, which changes the paths that \
+                 clients use, or edit the role yourself and --exclude it",
+                engine_name(*in_vault),
+                engine_name(*in_twinkeep)
+            );
+        }
+        Ok(())
     }
 
     pub(super) fn translate(
@@ -114,5 +147,13 @@ impl Policies {
 
     fn written(&self) -> impl Iterator<Item = &String> {
         self.texts.keys().filter(|name| !BUILT_IN.contains(&name.as_str()))
+    }
+}
+
+fn engine_name(engine: Engine) -> &'static str {
+    match engine {
+        Engine::Transit => "transit",
+        Engine::Kv => "KV version 2",
+        Engine::Kv1 => "KV version 1",
     }
 }
