@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import time
 from pathlib import Path
 
@@ -99,8 +100,16 @@ def check_changed_and_recreated_app_roles(client):
         app.auth.approle.login(vault.read(f"{web}/role-id")["data"]["role_id"], secret_id)
         assert send(app, "GET", "secret/data/web")[0] == 403
         write(vault, web, token_policies="reader")
-        report = migrate(vault, client, web)
+        report = migrate(vault, client, f"{web} --copy-missing")
         assert "existing tokens" in report[web] and "no copied role" in report[pki]
+        assert send(app, "GET", "secret/data/web")[0] == 200
+
+        caller = re.search(r"caller (vault\.\S+)", report[web])[1]
+        admin(f"access delete-policy --caller {caller} --instance {client.name} --name vault")
+        for arguments in [f"{web} --dry-run", web]:
+            assert "--copy-missing" in migrate(vault, client, arguments, code=1)[web]
+            assert send(app, "GET", "secret/data/web")[0] == 403
+        migrate(vault, client, f"{web} --copy-missing")
         assert send(app, "GET", "secret/data/web")[0] == 200
 
         vault.delete(web)
@@ -109,7 +118,8 @@ def check_changed_and_recreated_app_roles(client):
         refusal = migrate(vault, client, f"{web} --accept-losses", code=1)[web]
         assert "role id has changed" in refusal
         admin(refusal.split("`")[1].removeprefix("twinkeep "))
-        assert web in paths(migrate(vault, client, web), "COPIED")
+        assert "deleted in Twinkeep" in migrate(vault, client, web, code=1)[web]
+        assert web in paths(migrate(vault, client, f"{web} --copy-missing"), "COPIED")
         assert send(connect(client.url, ""), "POST", "auth/approle/login", login)[0] == 400
         log_in(client, "web", login["role_id"])
     for name in ["web", "other"]:
@@ -164,7 +174,7 @@ def check_jwt_roles_accept_the_same_claims(client):
 
         vault.sys.create_or_update_policy("reader", READER)
         write(vault, "auth/ci/jobs/role/any", **common, token_policies="reader")
-        migrate(vault, client, "auth")
+        migrate(vault, client, "auth --copy-missing")
         admin(f"access login-role delete ci/jobs/any --instance {client.name}")
         assert "deleted in Twinkeep" in migrate(vault, client, "auth", code=1)["auth/ci/jobs/role/any"]
         assert not accepts(client, "ci/jobs", "any", valid)

@@ -68,7 +68,7 @@ pub(crate) struct Options {
     /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of `max_versions`. They cannot be restored.
     #[arg(long)]
     destroy_removed_versions: bool,
-    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, JWT roles and KV version 1 secrets. Safe until applications have switched.
+    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, login roles, their policies and KV version 1 secrets. Safe until applications have switched.
     #[arg(long)]
     copy_missing: bool,
     /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.

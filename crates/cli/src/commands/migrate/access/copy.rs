@@ -50,8 +50,8 @@ impl Copier<'_> {
             Err(change) => return Ok(Status::NeedsChange.because(change)),
         };
         self.complete(&mut role, method, name, &mut findings).await?;
-        // A deleted role leaves its caller's policy. An AppRole would return without secret ids.
-        if stored.is_none() && role.jwt.is_some() && !options.copy_missing {
+        // A deleted role leaves its caller's policy.
+        if stored.is_none() && !options.copy_missing {
             ensure!(!self.is_new_policy(&role.caller, None).await?, DELETED);
         }
         let role_id = role.app_role.as_ref().map(|login| login.role_id.as_str());
@@ -59,7 +59,7 @@ impl Copier<'_> {
         ensure!(
             earlier_login.zip(role_id).is_none_or(|(earlier, id)| earlier.role_id == id),
             "its role id has changed, so this may be a new role that must not accept the old \
-             secret ids; delete the copy, migrate again, and create new secret ids"
+             secret ids; delete the copy, migrate with --copy-missing, and create new secret ids"
         );
         if let Some(Identity { name, .. }) =
             self.identities.iter().find(|one| one.applies_to(method, role_id))
@@ -76,6 +76,12 @@ impl Copier<'_> {
         let new_policy = self.is_new_policy(&role.caller, access.document.as_ref()).await?;
         if new_policy && stored.is_some() {
             self.policies.check_engines(&role.policy_names, &self.migration.instance.name)?;
+            let has_policy = self.is_new_policy(&role.caller, None).await?;
+            ensure!(
+                has_policy || options.copy_missing,
+                "its policy is not copied yet, or was deleted in Twinkeep; pass --copy-missing, or \
+                 --exclude to keep it deleted"
+            );
         }
         let writes_policy = new_policy && !options.dry_run;
         let proofs = |role: &v1::LoginRole| {
