@@ -135,6 +135,24 @@ def check_interrupted_migration_resumes(_):
         assert value(client, "s001") == {"n": "late"}
 
 
+def check_used_version_number_has_a_remedy(_):
+    client = tenant()
+    with real_vault() as vault:
+        write(vault, "secret/data/db", data={"n": 1})
+        migrate(vault, client)
+        write(vault, "secret/data/db", data={"n": 2})
+
+        def use_number(path):
+            if path == "secret/data/db?version=2":
+                write(client, "secret/data/db", data={})
+
+        with proxy(vault, use_number) as busy:
+            report = migrate(busy, client, code=1)
+        expect(report, "secret/db", "FAILED", "secret delete --force")
+        follow_remedy(report["secret/db"])
+        expect(migrate(vault, client), "secret/db", "COPIED")
+
+
 def check_differences_are_reported_and_nothing_is_overwritten(_):
     client = tenant()
     with real_vault() as vault:

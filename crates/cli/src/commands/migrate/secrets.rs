@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -117,7 +117,13 @@ pub(super) async fn copy(
         };
     }
     for request in requests {
-        migration.client.put_secret_value(request).await?;
+        match migration.client.put_secret_value(request).await {
+            // After a restore, numbers above the newest version also count as used.
+            Err(error) if error.reason() == Some(ErrorReason::AlreadyExists) => {
+                bail!("{error}. {}", secret.target.remedy())
+            }
+            written => written?,
+        };
     }
     Ok(Status::Copied.with(notes))
 }
