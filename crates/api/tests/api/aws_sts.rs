@@ -221,6 +221,15 @@ async fn deny_in_the_roles_instance_stops_new_sessions() {
 }
 
 #[tokio::test]
+async fn node_that_may_have_missed_a_deny_starts_no_session_for_an_access_key() {
+    let (node, source, _) = start().await;
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(9)) });
+    has(&source.sts(&node, &assume()).await, "<Code>ServiceUnavailable<");
+    node.control.set_freshness(Freshness::Fresh);
+    has(&source.sts(&node, &assume()).await, "<SessionToken>");
+}
+
+#[tokio::test]
 async fn restricting_parameters_are_applied_or_refused() {
     let (node, source, _) = start().await;
     for (parameter, words) in [

@@ -22,6 +22,8 @@ use crate::state::signing_keys::{Session, Signature, SignatureError};
 
 /// One text for both causes, so that a caller learns nothing about another tenant's roles.
 const NOT_TRUSTED: &str = "the role does not exist or does not name you as a source caller; see `twinkeep access login-role describe sts/NAME`";
+const NO_LEADER: &str =
+    "this node has not heard from a leader, so it cannot check your policies; call another node";
 
 /// The sender of a request that is correctly signed with temporary credentials.
 #[derive(Debug)]
@@ -109,6 +111,10 @@ pub(super) fn assume(
         Freshness::Fresh => CallError::NeedsMoreAccess(NOT_TRUSTED),
         _ => unless_stale(Unauthenticated::Signature(NOT_TRUSTED), records),
     })?;
+    // The caller's policies are not checked again when the session is used.
+    if records.control().freshness() != Freshness::Fresh {
+        return Err(Unauthenticated::Unverifiable(NO_LEADER).into());
+    }
     let caller = records.caller(&signed.caller)?;
     if let Some(deny) = caller.binding.denies_login_to(role.key.instance, source(&record.peer)) {
         record.annotate(|fields| {
