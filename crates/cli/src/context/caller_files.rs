@@ -74,7 +74,10 @@ impl CallerFiles<'_> {
             match unmatched {
                 Unmatched::Keep => return Ok(()),
                 Unmatched::Replace => {
-                    eprintln!("{} lists no current node; replacing its endpoints", path.display());
+                    let old: Vec<_> =
+                        listed.iter().filter_map(|table| table.get("address")?.as_str()).collect();
+                    let path = path.display();
+                    eprintln!("{path} lists no current node; replacing the endpoints {old:?}");
                     listed.clear();
                 }
             }

@@ -71,7 +71,7 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     // After a restore at a new address, the saved contexts still have the old one.
     let contexts = "my*/setup/cluster/{admin/admin,ops/ops}.toml";
     shell.succeeds(&format!("sed -i s/127.0.1.1/127.0.1.9/ {contexts}"))?;
-    setup("", 0, &["ops.toml lists no current node", "is ready"])?;
+    setup("", 0, &["ops.toml lists no current node", "endpoints [\"127.0.1.9:", "is ready"])?;
     shell.exits(&format!("grep -F 127.0.1.9 {contexts}"), 1, &[])?;
     shell.exits(&format!("grep -lF 127.0.1.1 {contexts}"), 0, &["admin.toml", "ops.toml"])?;
 
