@@ -36,7 +36,7 @@ pub(crate) struct Search {
     /// The call with this request id, as in an error message.
     #[arg(long, value_name = "ID")]
     request_id: Option<RequestId>,
-    /// Calls by this caller.
+    /// Calls by this caller, including its AssumeRole logins.
     #[arg(long, value_parser = NonEmpty::new())]
     caller: Option<String>,
     /// Calls in this instance, by id or name.
