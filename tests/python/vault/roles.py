@@ -107,7 +107,8 @@ def check_changed_and_recreated_app_roles(client):
         caller = re.search(r"caller (vault\.\S+)", report[web])[1]
         admin(f"access delete-policy --caller {caller} --instance {client.name} --name vault")
         for arguments in [f"{web} --dry-run", web]:
-            assert "--copy-missing" in migrate(vault, client, arguments, code=1)[web]
+            refusal = migrate(vault, client, arguments, code=1)[web]
+            assert "--copy-missing" in refusal and "copy it again, unless you pass --exclude" in refusal
             assert send(app, "GET", "secret/data/web")[0] == 403
         migrate(vault, client, f"{web} --copy-missing")
         assert send(app, "GET", "secret/data/web")[0] == 200

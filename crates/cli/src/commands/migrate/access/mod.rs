@@ -20,6 +20,7 @@ use super::{Migration, failure};
 const ROOT: &str = "auth/";
 /// Starts the description of a copied role. Only such a role is ever replaced.
 const MARK: &str = "Copied from Vault";
+const MAY_RETURN: &str = "A later run can then copy it again, unless you pass --exclude";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginOptions {
@@ -119,7 +120,9 @@ impl Logins {
                 let earlier =
                     self.existing.get(&path).filter(|role| role.description.starts_with(MARK));
                 if let Some((status, earlier)) = refusal.zip(earlier) {
-                    report.add(path, status.because(still_open(earlier)));
+                    // A role without a policy leaves no trace when it is deleted.
+                    let note = format!("{}. {MAY_RETURN}", still_open(earlier));
+                    report.add(path, status.because(note));
                 }
             }
         }
