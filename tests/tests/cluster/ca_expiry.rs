@@ -82,7 +82,7 @@ async fn operators_without_an_admin_certificate_rotate_the_cas_in_their_last_wee
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_cas_fail_the_rehearsal_and_new_cas_end_a_rotation() -> anyhow::Result<()> {
-    let start = format!("{ROTATE} start --out both.pem; mkdir scratch");
+    let start = format!("{ROTATE} start --out both.pem; mkdir scratch; ln -s nowhere dangling");
     let Some(cluster) = lost_after(&start).await? else { return Ok(()) };
     let refuses = |mode: &str| {
         let restore = on(410, &format!("{RESTORE} {mode} --incarnation 1"));
@@ -99,9 +99,11 @@ async fn expired_cas_fail_the_rehearsal_and_new_cas_end_a_rotation() -> anyhow::
         cluster.succeeds(&on(410, &format!("{complete} {mode}")))?;
         let too_high = format!("{complete} {mode} --incarnation 4000000000");
         cluster.fails(&too_high, 1, "too high")?;
-        // Even root cannot create a directory below a file.
-        let unwritable = format!("{RESTORE} {mode} --admin-out both.pem/rescue");
-        cluster.fails(&unwritable, 1, "rescue is not writable")?;
+        // Even root cannot create a directory below these.
+        for above in ["both.pem", "dangling"] {
+            let unwritable = format!("{RESTORE} {mode} --admin-out {above}/rescue");
+            cluster.fails(&unwritable, 1, "rescue is not writable")?;
+        }
     }
     ensure!(files()? == before, "a rehearsal or dry run left files");
     refuses("")?;
