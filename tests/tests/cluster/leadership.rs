@@ -240,6 +240,20 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn drain_accepts_a_successor_that_was_just_unsealed() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let (admin, b1) = (cluster.client_at("admin", cluster.node("a1")?)?, cluster.node("b1")?);
+    let drain = v1::DrainZoneRequest { zone: "a".to_owned(), ..Default::default() };
+    until_in_sync(&admin).await?;
+    cluster.client_at("admin", b1)?.seal(v1::SealRequest::default()).await?;
+    // Long enough for a1 to learn of the seal.
+    sleep(Duration::from_millis(1500)).await;
+    cluster.succeeds(&format!("twinkeep unseal --from passphrase {}", b1.client_address))?;
+    admin.drain_zone(drain).await?;
+    until_led_in(&admin, &cluster, "b").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write()
 -> anyhow::Result<()> {
     let cluster =

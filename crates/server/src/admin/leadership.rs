@@ -17,10 +17,12 @@ use twinkeep_pipeline::ports::{
 
 use crate::ports::cluster::Cluster;
 
-/// How often the current leader is polled.
+/// How often the leader and its possible successors are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drain waits for leadership to move. After a timeout, leadership still moves later.
 const MOVE_MAX: Duration = Duration::from_secs(5);
+/// Peers report their seal state once a second, so one that was just unsealed still looks sealed.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Applies a change. After a drain, waits until leadership has left the zone.
@@ -37,7 +39,7 @@ impl Cluster {
         self.control.wait_applied(index, deadline).await?;
         if let LeadershipChange::Drain(zone) = change
             && self.has_voters(zone)
-            && self.node().eligible_leaders(zone).is_empty()
+            && !self.wait_for_successor(zone, deadline).await
         {
             return Err(ClusterError::NoSuccessor(zone.clone()));
         }
@@ -85,17 +87,17 @@ impl Cluster {
 
     /// Waits until this node sees a leader outside the zone. Returns `false` on timeout.
     async fn wait_for_leader_outside(&self, zone: &ZoneName, deadline: Instant) -> bool {
-        let deadline = deadline.min(Instant::now() + MOVE_MAX);
-        loop {
+        let has_moved = || {
             let leader = self.node().leader().and_then(|node| self.node().roster().active(node));
-            if leader.is_some_and(|leader| leader.placement.zone != *zone) {
-                return true;
-            }
-            if Instant::now() + POLL_INTERVAL >= deadline {
-                return false;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+            leader.is_some_and(|leader| leader.placement.zone != *zone)
+        };
+        poll_until(has_moved, deadline.min(Instant::now() + MOVE_MAX)).await
+    }
+
+    /// Returns whether a node outside the zone became able to lead in time.
+    async fn wait_for_successor(&self, zone: &ZoneName, deadline: Instant) -> bool {
+        let has_successor = || !self.node().eligible_leaders(zone).is_empty();
+        poll_until(has_successor, deadline.min(Instant::now() + SUCCESSOR_WAIT_MAX)).await
     }
 
     /// Tells whether the zone has a data node. Other zones cannot have been drained.
@@ -136,6 +138,17 @@ fn changed(
         LeadershipChange::Prefer(zone) => leadership.preferred.clone_from(zone),
     }
     Ok(leadership)
+}
+
+/// Returns whether a condition became true before the deadline.
+async fn poll_until(condition: impl Fn() -> bool, deadline: Instant) -> bool {
+    while !condition() {
+        if Instant::now() + POLL_INTERVAL >= deadline {
+            return false;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    true
 }
 
 #[cfg(test)]
