@@ -132,9 +132,12 @@ impl Model {
             ensure!(!resource.is_withdrawn, "{subject} works, but was revoked or disabled");
             ensure!(worked, "{subject} works, but did not at the point");
         } else if worked {
-            // An issuer is removed by name, so the removal may cover another branch's keys.
-            let is_withdrawn = self.named(&subject).any(|id| self.resources[&id].is_withdrawn);
-            ensure!(is_withdrawn, "{subject} is refused, but no revocation or disable stands");
+            // Issuers are compared by name, so another branch may have removed or replaced this one.
+            let ends_it = |other: Step| other > id || self.resources[&other].is_withdrawn;
+            ensure!(
+                self.named(&subject).any(ends_it),
+                "{subject} is refused, but was not revoked, disabled or replaced"
+            );
             ensure!(review.has_applied(&subject), "{subject} is not listed as applied again");
         }
         Ok(())
