@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use twinkeep_storage::StateDb;
-use twinkeep_storage::snapshot::Snapshot;
+use twinkeep_storage::snapshot::{CHUNK_BYTES, Snapshot};
 
 use super::damage;
 use crate::identity::DataDir;
 
-/// Rows of one step, which also reads one chunk and takes a few milliseconds.
+/// Rows of one step, which also reads 1 to 2 MiB of the snapshot and takes a few milliseconds.
 const STEP_ROWS: usize = 4096;
-/// Steps before the node starts: about 130,000 rows and 32 chunks.
+/// Steps before the node starts: about 130,000 rows, and at least 32 MiB of the snapshot.
 const STEPS_BEFORE_START: usize = 32;
 /// Pause before a step is repeated after an error other than corruption, such as a lack of file
 /// descriptors, and how often.
@@ -92,14 +92,19 @@ impl Verification {
 
     fn step(mut self) -> anyhow::Result<Option<Self>> {
         let snapshot = self.snapshot.upgrade();
-        let snapshot = snapshot.filter(|snapshot| self.next_chunk < snapshot.manifest().chunks());
-        if let Some(snapshot) = &snapshot {
+        let chunks = snapshot.as_ref().map_or(0, |snapshot| snapshot.manifest().chunks());
+        // Every file ends with a short chunk, and even a small state has dozens of files.
+        let mut bytes = 0;
+        while let Some(snapshot) = &snapshot
+            && self.next_chunk < chunks
+            && bytes < CHUNK_BYTES
+        {
             let chunk = snapshot.chunk(self.next_chunk);
-            chunk.context("the newest snapshot cannot be prepared for transfer")?;
+            bytes += chunk.context("the newest snapshot cannot be prepared for transfer")?.len();
             self.next_chunk += 1;
         }
         let has_rows = self.state.verify_next(STEP_ROWS).context("the state cannot be used")?;
-        Ok((snapshot.is_some() || has_rows).then_some(self))
+        Ok((self.next_chunk < chunks || has_rows).then_some(self))
     }
 }
 
@@ -111,6 +116,26 @@ mod tests {
     use twinkeep_storage::{Identity, SnapshotStore};
 
     use super::*;
+
+    #[test]
+    fn small_snapshot_with_many_files_is_verified_before_the_start() {
+        let home = tempfile::tempdir().unwrap();
+        let owner = Identity { cluster: ClusterId::from_bytes([1; 16]), node: NodeId::FIRST };
+        let state = Arc::new(StateDb::open(&home.path().join("state"), owner).unwrap());
+        let snapshots = SnapshotStore::open(&home.path().join("snapshots"), owner.cluster).unwrap();
+        // Each snapshot adds a file for each table.
+        for index in 1..=3_u64 {
+            let mut transaction = state.begin();
+            for table in Table::ALL {
+                transaction.put(*table, &index.to_be_bytes(), vec![0]);
+            }
+            state.commit(transaction, &Applied { index, meta: Vec::new() }).unwrap();
+            snapshots.build(&state, owner, 1, |_| Ok::<_, Fault>(vec![0; 64])).unwrap();
+        }
+        assert!(snapshots.latest().unwrap().manifest().chunks() > STEPS_BEFORE_START as u64);
+        let data = DataDir::open(&home.path().join("data")).unwrap();
+        assert!(Verification::begin(&data, &state, snapshots.latest()).unwrap().is_none());
+    }
 
     #[tokio::test]
     async fn damage_beyond_the_first_part_is_found_while_the_node_serves() {
