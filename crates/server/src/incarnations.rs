@@ -32,16 +32,19 @@ const MARKER_FILE: &str = "ended.toml";
 const REMOVED_FILE: &str = "removed";
 /// The join pass of a node that joins the next incarnation, or that replaces a damaged node.
 pub(crate) const RECOVERY_PASS: &str = "recovery-pass.toml";
+/// Names the timing profile of a node's first start, unless that was the default.
+pub(crate) const FIRST_PROFILE: &str = "first-timing-profile";
 /// The folder in which the first node of a new incarnation is built.
 pub(crate) const STAGING_DIR: &str = "next";
 /// The files that belong to one incarnation, in the order in which they are moved. The identity is
 /// last, so its location shows whether the move is complete. The node and endpoint private keys are
 /// not listed, because they are kept.
-const INCARNATION_FILES: [&str; 11] = [
+const INCARNATION_FILES: [&str; 12] = [
     "node.pem",
     "node-root.pem",
     "pass.toml",
     RECOVERY_PASS,
+    FIRST_PROFILE,
     "endpoint.pem",
     "log",
     "state",
