@@ -99,10 +99,10 @@ async fn expired_cas_fail_the_rehearsal_and_new_cas_end_a_rotation() -> anyhow::
         cluster.succeeds(&on(410, &format!("{complete} {mode}")))?;
         let too_high = format!("{complete} {mode} --incarnation 4000000000");
         cluster.fails(&too_high, 1, "too high")?;
-        // Even root cannot create a directory below these.
-        for above in ["both.pem", "dangling"] {
-            let unwritable = format!("{RESTORE} {mode} --admin-out {above}/rescue");
-            cluster.fails(&unwritable, 1, "rescue is not writable")?;
+        // Even root cannot create these directories.
+        for out in ["both.pem/rescue", "both.pem/", "dangling/rescue", "dangling/"] {
+            let unwritable = format!("{RESTORE} {mode} --admin-out {out}");
+            cluster.fails(&unwritable, 1, &format!("{out} is not writable"))?;
         }
     }
     ensure!(files()? == before, "a rehearsal or dry run left files");

@@ -248,9 +248,9 @@ fn check_empty(flag: &str, out: &Path, files: &str) -> anyhow::Result<()> {
 
 /// Checks that the directory of a flag can be written or created. Writes nothing.
 fn check_writable(flag: &str, out: &Path) -> anyhow::Result<()> {
-    // No directory can be created in the place of a dangling link.
+    // No directory can be created in the place of a dangling link. A trailing slash would hide one.
     let is_there = |above: &&Path| above.symlink_metadata().is_ok();
-    let existing = out.ancestors().find(is_there).unwrap_or(Path::new("."));
+    let existing = out.components().as_path().ancestors().find(is_there).unwrap_or(Path::new("."));
     // The final `.` makes the call fail for anything but a directory.
     access(existing.join("."), Access::WRITE_OK)
         .map_err(std::io::Error::from)
