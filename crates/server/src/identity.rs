@@ -16,12 +16,15 @@ use serde::{Deserialize, Serialize};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, NodeRecord};
+use twinkeep_core::timing::TimingProfile;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 use twinkeep_raft::Pin;
 use twinkeep_sysmem::file::{create_dir_all, create_new, replace};
 use zeroize::Zeroizing;
+
+use crate::incarnations::FIRST_PROFILE;
 
 /// The contents of `identity.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,6 +303,24 @@ impl DataDir {
         self.write("identity.toml", text.as_bytes())
     }
 
+    /// Saves the profile that the node learns when it initializes or joins. The node may restart
+    /// before its state is on disk, and could not reach a distant witness with the default.
+    pub(crate) fn save_first_profile(&self, profile: TimingProfile) -> anyhow::Result<()> {
+        self.write(FIRST_PROFILE, profile.to_string().as_bytes())
+    }
+
+    /// Returns the profile for a node without state. Releases up to 0.3.0 did not save it.
+    pub(crate) fn first_profile(&self) -> anyhow::Result<TimingProfile> {
+        let path = self.path(FIRST_PROFILE);
+        let unusable = || format!("cannot read {}", path.display());
+        match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                Ok(TimingProfile::Default)
+            }
+            read => read.with_context(unusable)?.parse().with_context(unusable),
+        }
+    }
+
     /// Syncs the folder, which makes renames in it durable.
     pub(crate) fn sync(&self) -> anyhow::Result<()> {
         let synced = File::open(&self.0).and_then(|folder| folder.sync_all());
@@ -394,6 +415,17 @@ mod tests {
         let read = data.identity().unwrap().unwrap();
         assert_eq!(read, identity);
         assert_eq!(read.trust().unwrap(), trust());
+    }
+
+    #[test]
+    fn first_profile_is_the_last_one_saved_or_the_default() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::open(&dir.path().join("n")).unwrap();
+        assert_eq!(data.first_profile().unwrap(), TimingProfile::Default);
+        for profile in [TimingProfile::WideArea, TimingProfile::Default] {
+            data.save_first_profile(profile).unwrap();
+            assert_eq!(data.first_profile().unwrap(), profile);
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ const MARKER_FILE: &str = "ended.toml";
 const REMOVED_FILE: &str = "removed";
 /// The join pass of a node that joins the next incarnation, or that replaces a damaged node.
 pub(crate) const RECOVERY_PASS: &str = "recovery-pass.toml";
-/// Names the timing profile of a node's first start, unless that was the default.
+/// Names the timing profile of a node's first start.
 pub(crate) const FIRST_PROFILE: &str = "first-timing-profile";
 /// The folder in which the first node of a new incarnation is built.
 pub(crate) const STAGING_DIR: &str = "next";

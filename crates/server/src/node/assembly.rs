@@ -34,7 +34,6 @@ use crate::admin::unseal::Unsealer;
 use crate::config::{Config, Role};
 use crate::host::Host;
 use crate::identity::{DataDir, Identity, JoinPass};
-use crate::incarnations::FIRST_PROFILE;
 use crate::ports::control::Control;
 use crate::ports::issuer::Issuer;
 use crate::ports::vault::NodeVault;
@@ -110,30 +109,12 @@ impl Assembly {
     }
 }
 
-/// Returns the profile of a node without state. A node learns it only when it initializes or joins,
-/// and may restart before its state is on disk. With the default, it cannot reach a distant witness.
-fn first_profile(data: &DataDir, given: TimingProfile) -> anyhow::Result<TimingProfile> {
-    if given != TimingProfile::Default {
-        data.write(FIRST_PROFILE, given.to_string().as_bytes())?;
-        return Ok(given);
-    }
-    let path = data.path(FIRST_PROFILE);
-    let unusable = || format!("cannot read {}", path.display());
-    match std::fs::read_to_string(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(given),
-        read => read.with_context(unusable)?.parse().with_context(unusable),
-    }
-}
-
 /// Opens the on-disk stores and the peer port. Nothing is sent before [`Node::run`].
-///
-/// `initial_profile` applies if the node has no state yet.
 pub(crate) async fn assemble(
     config: &Config,
     host: &Arc<dyn Host>,
     data: &DataDir,
     identity: &Identity,
-    initial_profile: TimingProfile,
 ) -> anyhow::Result<Assembly> {
     let clock = host.clock();
     let (cluster, incarnation, id) =
@@ -169,7 +150,7 @@ pub(crate) async fn assemble(
     roster.addresses().set_own(config.node.addresses());
     let profile = match ClusterRecord::load(&state.latest(), &())? {
         Some(cluster) => cluster.timing_profile(),
-        None => first_profile(data, initial_profile)?,
+        None => data.first_profile()?,
     };
     tracing::info!(%profile, "timing profile");
     let raft_config = raft_config(config, data, profile, host.has_threads());
@@ -364,20 +345,5 @@ impl PeerTrust for MemberOrAdmitted {
             admission.node == node && admission.expires_ms > self.clock.unix_ms()
         };
         admission.ok().flatten().as_ref().is_some_and(is_open)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn node_without_state_keeps_its_first_profile_across_a_restart() {
-        let home = tempfile::tempdir().unwrap();
-        let data = DataDir::open(&home.path().join("data")).unwrap();
-        let start = |given| first_profile(&data, given).unwrap();
-        assert_eq!(start(TimingProfile::Default), TimingProfile::Default);
-        assert_eq!(start(TimingProfile::WideArea), TimingProfile::WideArea);
-        assert_eq!(start(TimingProfile::Default), TimingProfile::WideArea);
     }
 }

@@ -320,7 +320,8 @@ impl InitPlan {
             },
             unix_ms: now_ms,
         };
-        let assembly = assemble(config, host, data, &identity, self.timing).await?;
+        data.save_first_profile(self.timing)?;
+        let assembly = assemble(config, host, data, &identity).await?;
         propose(&assembly, &founded.keyring, genesis, now_ms).await?;
         assembly.vault.unseal(founded.keyring);
         data.save_identity(&identity)?;

@@ -34,8 +34,7 @@ const HINT: &str = "joining needs an unsealed data node with a leader; a pass is
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
-/// Joins the cluster that the pass names. Returns the root key (for a data node) and the cluster's
-/// timing profile.
+/// Joins the cluster that the pass names. Returns the root key, for a data node.
 ///
 /// The identity is written last: a node without one has not joined.
 pub(crate) async fn join(
@@ -43,7 +42,7 @@ pub(crate) async fn join(
     clock: &dyn Clock,
     data: &DataDir,
     pass: &JoinPass,
-) -> anyhow::Result<(Option<OpenKey>, TimingProfile)> {
+) -> anyhow::Result<Option<OpenKey>> {
     node_key(data)?;
     data.write("node.pem", pass.certificate.as_bytes())?;
     data.write("node-root.pem", pass.node_root.as_bytes())?;
@@ -55,10 +54,11 @@ pub(crate) async fn join(
     let roots =
         pem::read_certificates(pass.node_root.as_bytes()).context("the pass's node-root")?;
     let tls = PeerTls::new(credential, roots, pass.identity.cluster()?, roster);
-    let joined = request_join(config, pass, &tls).await?;
+    let (root, profile) = request_join(config, pass, &tls).await?;
+    data.save_first_profile(profile)?;
     data.save_identity(&pass.identity)?;
     tracing::info!("the node has joined");
-    Ok(joined)
+    Ok(root)
 }
 
 /// Tries the data nodes until one has recorded this node. Every attempt sends the same request,

@@ -38,7 +38,6 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::UnixListener;
-use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_pki::{PrivateKey, pem};
 
@@ -76,17 +75,16 @@ async fn start_and_serve(
         identity.check_expected(config.cluster_id()?, pass.as_ref()).with_context(|| {
             format!("the data folder {} is not this node's", config.node.data_dir.display())
         })?;
-        let assembly =
-            assembly::assemble(&config, host, &data, &identity, TimingProfile::Default).await?;
+        let assembly = assembly::assemble(&config, host, &data, &identity).await?;
         return serve::serve(&config, &data, assembly, None, scrape).await;
     }
     if let Some(pass) = pass.transpose()? {
         pass.identity
             .check_expected(config.cluster_id()?, None)
             .context("the pass in join.pass-file is not for this node")?;
-        let (root, profile) = join::join(&config, &*host.clock(), &data, &pass).await?;
+        let root = join::join(&config, &*host.clock(), &data, &pass).await?;
         let identity = data.identity()?.context("joining left no identity")?;
-        let assembly = assembly::assemble(&config, host, &data, &identity, profile).await?;
+        let assembly = assembly::assemble(&config, host, &data, &identity).await?;
         return serve::serve(&config, &data, assembly, root, scrape).await;
     }
     if config.node.role == Role::Witness {
