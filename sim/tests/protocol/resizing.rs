@@ -152,13 +152,12 @@ impl Operator {
         let records = world.nodes().into_iter().map(|node| load(world, through, &id(node)));
         let records: Vec<NodeRecord> = records.collect::<Option<_>>()?;
         let status = world.status(through);
-        let voting = status.members.iter().filter(|member| member.is_voter);
-        let voting: BTreeSet<_> = voting.map(|member| member.node).collect();
-        let has_voters = !status.is_joint && voting.iter().eq(voters);
+        let has_voters = [through].iter().chain(voters).all(|node| knows(world, *node, voters));
         let change = |record: &NodeRecord| {
             let to = match record.standing {
                 _ if voters.contains(&record.id.get()) => Standing::Voter,
-                // A former voter stays until no quorum needs it.
+                // A former voter stays until no quorum needs it, not even for the boot handshake of
+                // a voter that has missed the change.
                 Standing::Voter | Standing::Learner if !has_voters => Standing::Learner,
                 _ => Standing::Removed,
             };
@@ -174,6 +173,16 @@ impl Operator {
         }
         self.stage += usize::from(has_voters && status.members.len() == voters.len());
         None
+    }
+}
+
+/// Returns whether a node runs, and has exactly these voters.
+fn knows(world: &World, node: u64, voters: &[u64]) -> bool {
+    world.running.contains_key(&node) && {
+        let status = world.status(node);
+        let voting = status.members.iter().filter(|member| member.is_voter);
+        let voting: BTreeSet<_> = voting.map(|member| member.node).collect();
+        !status.is_joint && voting.iter().eq(voters)
     }
 }
 
