@@ -115,10 +115,9 @@ async fn long_runs_of_hidden_entries_are_crossed_with_encrypted_tokens() {
     for rpc in RPCS {
         let pages = follow(&node, rpc, request("NAME_DESCENDING"), NEXT).await;
         let text = json!(pages).to_string();
-        assert!(
-            text.contains("after:~") && !text.contains("/c0") && !text.contains(":c0"),
-            "{text}"
-        );
+        // The hidden names start with "c0". So can the random key ID in an ARN, after "key/".
+        let shows_hidden = text.contains("alias/c0") || text.contains(":c0");
+        assert!(text.contains("after:~") && !shows_hidden, "{text}");
         assert_eq!((&*names(&pages), &pages[0]["sorted"]["total"]), ("d b", &Value::Null));
         let mut body = request("NAME_DESCENDING");
         body["pageToken"] = pages.last().unwrap().pointer(PREVIOUS).unwrap().clone();
