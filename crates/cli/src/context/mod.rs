@@ -171,6 +171,11 @@ impl Context {
         Ok(self.connect()?.0)
     }
 
+    /// Creates a client for a saved context, whichever is current.
+    pub(crate) fn client_for(&self, name: &str) -> anyhow::Result<Client> {
+        Ok(self.build(self.load(Some(name))?.1, None)?.0)
+    }
+
     /// Creates the client, and returns the configured addresses.
     pub(crate) fn connect(&self) -> anyhow::Result<(Client, Vec<String>)> {
         self.connect_with(None)

@@ -93,6 +93,18 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
          --identity operator-1.age --identity operator-2.age",
     )?;
 
+    // Setup checks the certificate that the context names, which need not be its own.
+    shell.succeeds(
+        "twinkeep access issue-certificate admin --days 30 --out new
+         twinkeep --config new/admin.toml access revoke-certificate my*/setup/cluster/admin/admin.pem",
+    )?;
+    let refused = setup("", 3, &["is revoked", "twinkeep recover admin-order"])?;
+    ensure!(!refused.contains("is ready"), "{refused}");
+    shell.succeeds(
+        "twinkeep context set admin --certificate new/admin.pem --private-key new/admin.key",
+    )?;
+    setup("", 0, &["is ready"])?;
+
     // A lost disk must not lead to a new, empty cluster.
     shell.succeeds(&format!("{KILL}; rm -r my*/data"))?;
     setup("--foreground", 1, &["restore the backup"]).map(drop)

@@ -134,6 +134,7 @@ impl Setup {
         let context_file =
             first_use::save_context(context, &out, endpoints(&cluster), is_complete)?;
         dir.write(&dir.path(COMPLETE), "")?;
+        first_use::check_sign_in(context).await?;
 
         let wants_console = self.console || (is_interactive() && !self.foreground);
         let console_url = match wants_console {
