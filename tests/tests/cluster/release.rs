@@ -255,7 +255,8 @@ impl Fixture {
         ensure!(snapshots > 0, "the fixture has no Raft snapshot");
         self.check_audit_logs()?;
         self.twinkeep("dev up")?;
-        self.check_lists()?;
+        // The lists include live status, which differs until both zones and the backends are ready.
+        eventually(|| self.check_lists())?;
         self.check_samples()?;
         self.twinkeep("key create --instance main").map(drop)
     }
