@@ -103,6 +103,7 @@ def selected_keys_are_tagged_and_disabled(cluster, user):
     user.fill({aliases[0]: True})
     user.follow("Enable keys")
     user.submit("Enable keys")
+    user.sees("Changed 1 of 1 key.")
     user.sees("Enabled", user.row(aliases[0]))
 
     user.open("keys/create?instance=bulk")
