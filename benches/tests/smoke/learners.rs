@@ -72,9 +72,12 @@ fn check(sample: &Value) -> anyhow::Result<()> {
     let of_learners = nodes.iter().filter(|node| node["part"] == "learner").count();
     ensure!(nodes.len() == 4 + of_learners && of_learners as u64 == learners, "other nodes");
     let seconds = number(taken, "/crypto/leader/seconds")?;
+    // On a slow machine an idle debug build uses most of its quota, so the load can cost the leader its term.
+    // Nodes may then refuse calls, which the benchmark reports against its own target.
+    let had_election = number(taken, "/elections/0")? > 0.0;
     for node in nodes {
         ensure!(number(node, "/items")? >= 100.0, "{node} hardly serves");
-        ensure!(number(node, "/refused")? == 0.0, "{node} refuses calls");
+        ensure!(had_election || number(node, "/refused")? == 0.0, "{node} refuses calls");
         let used = number(node, "/cpu-s")? / seconds;
         // The kernel gives a tick at a time and takes back later what was too much.
         ensure!(used <= QUOTA * 1.3, "{node} used {used} of a core");
