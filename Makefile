@@ -119,7 +119,7 @@ chaos-negative: testbed-programs ## Disables each guarantee in turn and checks t
 	@scripts/setup test
 	@scripts/chaos-negative
 
-fix: ## Formats the code, applies clippy's fixes and regenerates crates/features
+fix: ## Formats the code, applies clippy's fixes and regenerates crates/testing/features
 	@scripts/setup
 	@scripts/features.py
 	@cargo fmt --all

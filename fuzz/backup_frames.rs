@@ -3,7 +3,7 @@
 #![no_main]
 
 // Included as source: its crate links RocksDB.
-#[path = "../crates/raft/src/codec/frames.rs"]
+#[path = "../crates/node/raft/src/codec/frames.rs"]
 mod frames;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -4,7 +4,7 @@
 
 // The CLI has no library target.
 #[allow(dead_code)]
-#[path = "../crates/cli/src/commands/cluster/bootstrap/cluster_file.rs"]
+#[path = "../crates/apps/cli/src/commands/cluster/bootstrap/cluster_file.rs"]
 mod cluster_file;
 
 use twinkeep_pki::{NodeList, text::from_toml};

@@ -3,7 +3,7 @@
 #![no_main]
 
 // Included as source: the module is private.
-#[path = "../crates/grpc/src/frame.rs"]
+#[path = "../crates/frontends/grpc/src/frame.rs"]
 mod frame;
 
 const MESSAGE_BYTES_MAX: usize = 1000;

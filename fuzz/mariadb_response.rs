@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../crates/database/src/mariadb/parse.rs"]
+#[path = "../crates/node/database/src/mariadb/parse.rs"]
 mod parse;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

@@ -4,7 +4,7 @@
 
 // The CLI has no library target.
 #[allow(dead_code)]
-#[path = "../crates/cli/src/commands/access/vault_policy/mod.rs"]
+#[path = "../crates/apps/cli/src/commands/access/vault_policy/mod.rs"]
 mod vault_policy;
 
 use vault_policy::{Mounts, Rules, is_vault_policy};

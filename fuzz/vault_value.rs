@@ -4,7 +4,7 @@
 
 // The CLI has no library target.
 #[allow(dead_code)]
-#[path = "../crates/cli/src/commands/migrate/value.rs"]
+#[path = "../crates/apps/cli/src/commands/migrate/value.rs"]
 mod value;
 
 use serde_json::{Value, from_slice};

@@ -4,9 +4,9 @@
 
 // Included as source: the reader is private, and its crate links RocksDB.
 #[expect(dead_code, reason = "the reader only lists a directory")]
-#[path = "../crates/storage/src/disk.rs"]
+#[path = "../crates/node/storage/src/disk.rs"]
 mod disk;
-#[path = "../crates/storage/src/log/wal.rs"]
+#[path = "../crates/node/storage/src/log/wal.rs"]
 mod wal;
 
 const BLOCK_BYTES: usize = 32 << 10;

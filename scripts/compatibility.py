@@ -20,7 +20,7 @@ from interfaces import REQUIRES, Skipped, agent, helm, json_api, python_client, 
 
 ROOT = Path(__file__).resolve().parent.parent
 # The protocol between a node and its HSM agent is not stored, and both ship together.
-NOT_STORED = ("crates/pkcs11/",)
+NOT_STORED = ("pkcs11",)
 
 ALTERNATIVES = re.compile(rf"({REQUIRES}.*: )(--\S+) or (--\S+)")
 TYPE = re.compile(r"^\s*(?:pub(?:\(\w+\))? )?(?:struct|enum) (\w+)|^\s*(\w+), \"[^\"]+\", \{", re.M)
@@ -102,11 +102,12 @@ def stored_facts(source: Path) -> Iterator[str]:
     options = (source / "proto/twinkeep/v1/options.proto").read_text()
     for permission, value in re.findall(r"^ *PERMISSION_(\w+) = ([1-9]\d*);", options, re.M):
         yield f"stored core Permission.{permission.title().replace('_', '')} = {value}"
-    for path in sorted(source.glob("crates/*/src/**/*.rs")):
+    for path in sorted(source.glob("crates/**/src/**/*.rs")):
         name = str(path.relative_to(source))
+        crate = Path(name.split("/src/")[0]).name
         text = re.sub(r"//.*", "", path.read_text().split("\n#[cfg(test)]\nmod tests {")[0])
         is_stored = re.search(r"minicbor|closed_set!|enum Table", text)
-        if name.startswith(NOT_STORED) or "tests" in name or not is_stored:
+        if crate in NOT_STORED or "tests" in name or not is_stored:
             continue
         types = [(match.start(), match[1] or match[2]) for match in TYPE.finditer(text)]
         variant = ("", "")
@@ -119,7 +120,7 @@ def stored_facts(source: Path) -> Iterator[str]:
             elif variant[0] == owner:
                 owner = ".".join(variant)
             number = match["number"] or match["value"]
-            yield f"stored {name.split('/')[1]} {owner}.{field} = {number}"
+            yield f"stored {crate} {owner}.{field} = {number}"
 
 
 def interface(source: Path, programs: Path) -> set[str]:

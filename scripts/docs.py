@@ -27,10 +27,10 @@ GENERATED_DIRECTORIES = {"target", "dist", "reports", "corpus", "artifacts", "__
 HIDDEN_SOURCE_DIRECTORIES = {".ci", ".config"}
 UNCHECKED = {
     # The start of docs/reference/api.md, where its links are checked.
-    Path("crates/gateway/tests/api-introduction.md"),
+    Path("crates/frontends/gateway/tests/api-introduction.md"),
     # The generators of frozen test vectors are not edited.
-    Path("crates/envelope/tests/vectors/file.py"),
-    Path("crates/envelope/tests/vectors/message.py"),
+    Path("crates/base/envelope/tests/vectors/file.py"),
+    Path("crates/base/envelope/tests/vectors/message.py"),
 }
 
 # A Markdown link or image with a relative target. Its text may contain brackets, but no image.

@@ -44,7 +44,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// The directory of another build, whose `twinkeep` is run instead of this one's.
     programs: Option<PathBuf>,
-    /// Reserves the cluster's ports while its nodes are down; see `crates/dev/src/layout/mod.rs`.
+    /// Reserves the cluster's ports while its nodes are down; see `crates/apps/dev/src/layout/mod.rs`.
     held: Vec<TcpListener>,
     _permit: Option<OwnedSemaphorePermit>,
 }

@@ -1,6 +1,6 @@
 //! A zone and the witness are lost together and return without the other zone. They are a majority,
 //! but must acknowledge nothing: operators may have recovered the cluster without them
-//! (crates/raft/src/boot/peer_confirmation.rs).
+//! (crates/node/raft/src/boot/peer_confirmation.rs).
 //!
 //! The recovery itself is not simulated. The lost side cannot detect it, so it must behave the same
 //! either way.

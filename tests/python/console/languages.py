@@ -10,7 +10,7 @@ import resources
 from playwright.sync_api import expect
 from rig import User
 
-ROUTES = Path(__file__).parents[3] / "crates/console/src/pages/mod.rs"
+ROUTES = Path(__file__).parents[3] / "crates/apps/console/src/pages/mod.rs"
 LABELS = "h1, h2, h3, th, dt, label, legend, button, .button, .badge, .hint, .empty, .label, nav a"
 # Actions keep the names that policies use.
 LABELS += ", select:not([name=operation]) option"

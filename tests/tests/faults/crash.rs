@@ -1,4 +1,4 @@
-//! All five processes are killed at once, repeatedly and at varying moments. `crates/storage/tests/power_cut.rs` tests
+//! All five processes are killed at once, repeatedly and at varying moments. `crates/node/storage/tests/power_cut.rs` tests
 //! the loss of unsynced writes, on a file system that can simulate it.
 
 use std::collections::BTreeMap;

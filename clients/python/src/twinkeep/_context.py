@@ -1,4 +1,4 @@
-"""Finds a cluster and caller in the CLI's configuration, in the order of crates/cli/src/context."""
+"""Finds a cluster and caller in the CLI's configuration, in the order of crates/apps/cli/src/context."""
 
 import os
 import tomllib
