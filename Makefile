@@ -9,8 +9,8 @@ MINUTES ?= 3
 BUILD_CPU_MINUTES := 26
 BIN := $(CARGO_TARGET_DIR)/release
 DEV := $(CARGO_TARGET_DIR)/debug
-# twinkeep-features gives the programs the same dependency features as the tests, so both share one build.
-PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-features
+# twinkeep-workspace-hack gives the programs the same dependency features as the tests, so both share one build.
+PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-workspace-hack
 SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
@@ -119,7 +119,7 @@ chaos-negative: testbed-programs ## Disables each guarantee in turn and checks t
 	@scripts/setup test
 	@scripts/chaos-negative
 
-fix: ## Formats the code, applies clippy's fixes and regenerates crates/testing/features
+fix: ## Formats the code, applies clippy's fixes and regenerates crates/testing/workspace-hack
 	@scripts/setup
 	@scripts/features.py
 	@cargo fmt --all

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Generate crates/testing/features/Cargo.toml, or check it with --check.
+"""Generate crates/testing/workspace-hack/Cargo.toml, or check it with --check.
 
 Cargo resolves features for the selected packages only, so `cargo test -p X` would recompile every
 dependency whose features differ from the workspace build. The generated crate enables the union of
@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-MANIFEST = ROOT / "crates/testing/features/Cargo.toml"
-NAME = "twinkeep-features"
+MANIFEST = ROOT / "crates/testing/workspace-hack/Cargo.toml"
+NAME = "twinkeep-workspace-hack"
 SHIPPED = ["twinkeep-cli", "twinkeep-server", "twinkeep-pkcs11"]
 TARGET = "x86_64-unknown-linux-gnu"
 PASSES_MAX = 6

@@ -18,7 +18,7 @@ from urllib.parse import quote
 ROOT = Path(__file__).resolve().parent.parent
 SHIPPED = ["twinkeep-cli", "twinkeep-server", "twinkeep-pkcs11", "twinkeep-pkcs11-module"]
 # The selection of `make build`, which decides the features of dependencies.
-BUILT = ["--workspace", "--exclude=twinkeep-features", "--exclude=twinkeep-model", "--exclude=twinkeep-sim"]
+BUILT = ["--workspace", "--exclude=twinkeep-workspace-hack", "--exclude=twinkeep-model", "--exclude=twinkeep-sim"]
 LICENSE_FILE = re.compile(r"(un)?licen[cs]e(?!.*\.rs$)|copying|copyright|notice", re.IGNORECASE)
 MIT_TERMS = re.compile(r"Permission is hereby granted.*?DEALINGS\s+IN\s+THE\s+SOFTWARE\.", re.DOTALL)
 

@@ -13,7 +13,7 @@ const PACKAGES: [&str; 6] = [
     "twinkeep-pkcs11",
     "twinkeep-terraform",
     "twinkeep-client",
-    "twinkeep-features",
+    "twinkeep-workspace-hack",
 ];
 
 /// Returns the path of one of our programs.
