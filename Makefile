@@ -48,13 +48,15 @@ test-upgrade: programs ## Builds the previous release, then upgrades and rolls b
 
 build: ## Builds release binaries, statically linked with the bundled RocksDB
 	@scripts/setup
-	@scripts/cargo-release --bins --lib
+	@scripts/cargo-release --workspace --exclude=twinkeep-{workspace-hack,model,sim} --bins --lib
 
-optimized: build
-	@scripts/optimize-server
+optimized:
+	@scripts/setup
+	@scripts/build-shipped --with-benchmarks
 
-package: optimized ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image; PGO=0 is quicker
+package: ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image; PGO=1 builds a faster server, more slowly
 	@scripts/setup package
+	@scripts/build-shipped
 	@scripts/package $(BIN)
 
 test-package: package ## Installs each package in a clean container and encrypts a file
@@ -70,7 +72,7 @@ testbed-programs:
 	@scripts/setup testbed
 	@cargo build --locked $(PROGRAMS) -p twinkeep-chaos
 
-bench: optimized ## Benchmarks a cluster against baselines; writes reports/bench.json and bench.svg
+bench: optimized ## Benchmarks a cluster against baselines; writes reports/bench.json and bench.svg; PGO=1 as for `make package`
 	@scripts/setup bench
 	@$(BIN)/twinkeep-bench $(BENCH)
 

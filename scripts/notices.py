@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Write the third-party notices and the CycloneDX SBOM of the programs that `make build` ships.
+"""Write the third-party notices and the CycloneDX SBOM of the programs that `make package` ships.
 
 usage: scripts/notices.py VERSION NOTICES.md SBOM.json
 
@@ -17,8 +17,8 @@ from urllib.parse import quote
 
 ROOT = Path(__file__).resolve().parent.parent
 SHIPPED = ["twinkeep-cli", "twinkeep-server", "twinkeep-pkcs11", "twinkeep-pkcs11-module"]
-# The selection of `make build`, which decides the features of dependencies.
-BUILT = ["--workspace", "--exclude=twinkeep-workspace-hack", "--exclude=twinkeep-model", "--exclude=twinkeep-sim"]
+# The selection of `make package`, which decides the features of dependencies.
+BUILT = [f"--package={name}" for name in SHIPPED]
 LICENSE_FILE = re.compile(r"(un)?licen[cs]e(?!.*\.rs$)|copying|copyright|notice", re.IGNORECASE)
 MIT_TERMS = re.compile(r"Permission is hereby granted.*?DEALINGS\s+IN\s+THE\s+SOFTWARE\.", re.DOTALL)
 

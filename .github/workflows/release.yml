@@ -33,7 +33,7 @@ jobs:
       - name: Check that the tag is the workspace's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: ./.github/actions/prepare
-      - run: make test-package
+      - run: make test-package PGO=1
       - name: Export the image
         working-directory: dist
         run: |
