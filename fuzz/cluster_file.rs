@@ -7,7 +7,8 @@
 #[path = "../crates/apps/cli/src/commands/cluster/bootstrap/cluster_file.rs"]
 mod cluster_file;
 
-use twinkeep_pki::{NodeList, text::from_toml};
+use twinkeep_orders::NodeList;
+use twinkeep_files::text::from_toml;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     if let Ok(cluster) = cluster_file::ClusterFile::parse(text) {

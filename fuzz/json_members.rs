@@ -3,7 +3,7 @@
 #![no_main]
 
 use serde_json::Value;
-use twinkeep_pki::json_members;
+use twinkeep_files::json_members;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     for member in json_members::parse(bytes).unwrap_or_default().into_values() {

@@ -3,7 +3,8 @@
 #![no_main]
 
 use twinkeep_core::root::Handout;
-use twinkeep_pki::{RootOrderFile, handout, text};
+use twinkeep_orders::{RootOrderFile, handout};
+use twinkeep_files::text;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // Without the armor, which mutations rarely keep valid.

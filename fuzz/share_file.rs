@@ -3,7 +3,7 @@
 #![no_main]
 
 use twinkeep_core::id::NodeId;
-use twinkeep_pki::input::{as_share, share_file, share_pins};
+use twinkeep_orders::{as_share, share_file, share_pins};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);

@@ -29,8 +29,9 @@ use tempfile::TempDir;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::{Channel, Endpoint};
 use twinkeep_client::{Builder, Client, v1};
-use twinkeep_pki::text::from_toml;
-use twinkeep_pki::{Connector, pem, tls};
+use twinkeep_files::text::from_toml;
+use twinkeep_net::Connector;
+use twinkeep_pki::{pem, tls};
 
 pub use isolation::{in_private_network, is_in_private_network, restart_in_private_network};
 pub use process::Process;

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
-use twinkeep_pki::{Limits, incoming};
+use twinkeep_net::{Limits, incoming};
 
 use super::certificates;
 use crate::proto::echo::echo_server::{Echo, EchoServer};

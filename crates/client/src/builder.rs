@@ -10,11 +10,12 @@ use std::{fmt, io};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tonic::transport::Endpoint;
 use tonic::transport::Uri;
+use twinkeep_files::input;
+use twinkeep_net::Connector;
+use twinkeep_pki::Credential;
 use twinkeep_pki::credential::CredentialError;
-use twinkeep_pki::input;
 use twinkeep_pki::pem::{self, NotPem};
 use twinkeep_pki::tls::{self, ConfigError};
-use twinkeep_pki::{Connector, Credential};
 use zeroize::Zeroizing;
 
 use crate::budget::Budget;

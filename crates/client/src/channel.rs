@@ -14,7 +14,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 use tonic::transport;
 use tower::Service;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use zeroize::Zeroizing;
 
 use crate::builder::BuildError;

@@ -22,8 +22,8 @@ use tokio::io::AsyncBufRead as _;
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Uri;
 use tower::Service;
-use twinkeep_pki::Connector;
-use twinkeep_pki::connect::Connection;
+use twinkeep_net::Connector;
+use twinkeep_net::connect::Connection;
 
 /// How long to wait for the server preface: many round trips between zones.
 const PREFACE_TIMEOUT: Duration = Duration::from_millis(250);

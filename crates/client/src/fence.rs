@@ -28,7 +28,8 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use twinkeep_core::id::{ClusterId, Incarnation};
-use twinkeep_pki::{EndpointTrust, Fenced, Identity, input};
+use twinkeep_files::input;
+use twinkeep_pki::{EndpointTrust, Fenced, Identity};
 
 /// First line of the file. The number is the format version.
 const TITLE: &str = "twinkeep-client-memory 1";

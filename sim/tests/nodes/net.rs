@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use turmoil::Sim;
 use turmoil::net::{TcpListener, TcpStream};
-use twinkeep_pki::net::{Arrival, Listener, Network, Socket};
+use twinkeep_net::transport::{Arrival, Listener, Network, Socket};
 
 /// Longest latency of a segment on a healthy link.
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(5);

@@ -20,7 +20,7 @@ use twinkeep_core::record::CommandKey;
 use twinkeep_core::root::{Group, Member, RootOrder};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_keyring::recovery::Identity;
-use twinkeep_pki::{RootOrderFile, handout, root_order};
+use twinkeep_orders::{RootOrderFile, handout, root_order};
 
 use crate::bootstrap::{self, OPERATORS, ShareSet, ShareSets};
 use crate::faults::Faults;

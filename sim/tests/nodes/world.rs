@@ -53,7 +53,7 @@ pub(crate) struct World {
 impl World {
     /// Sets up machines, on which no node runs yet.
     pub(crate) fn new(seed: u64, folder: &Path, event_log: EventLog) -> Self {
-        twinkeep_pki::net::simulate(&Turmoil);
+        twinkeep_net::transport::simulate(&Turmoil);
         // Nothing may begin before the clocks do: see `before_now`.
         set_now(2 * TICK);
         let mut random = StdRng::seed_from_u64(seed);

@@ -166,7 +166,7 @@ impl Stolen {
 
 fn identity_of(cluster: &Cluster, node: &Node) -> anyhow::Result<Identity> {
     let text = fs::read_to_string(cluster.data(node).join("identity.toml"))?;
-    let file: toml::Table = twinkeep_pki::text::from_toml(&text)?;
+    let file: toml::Table = twinkeep_files::text::from_toml(&text)?;
     let id = file["node"].as_integer().context("no node id")?;
     Ok(Identity {
         cluster: file["cluster"].as_str().context("no cluster id")?.parse()?,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tonic::transport::Endpoint;
 use twinkeep_client::v1;
-use twinkeep_pki::{Connector, pem, tls};
+use twinkeep_net::Connector;
+use twinkeep_pki::{pem, tls};
 use twinkeep_tests::{Cluster, eventually, in_private_network};
 
 const CURL: &str = "curl -sS -m 30 --noproxy '*' --cacert callers/endpoint-root.pem";

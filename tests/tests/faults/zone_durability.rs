@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use twinkeep_client::Client;
 use twinkeep_client::v1::{self, Durability, ReplicationMode};
 use twinkeep_core::id::KeyId;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::text::from_toml;
 use twinkeep_storage::LogDb;
 use twinkeep_tests::{Cluster, Node, unix_ms, until};
 

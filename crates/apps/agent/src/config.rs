@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use twinkeep_client::{BuildError, Builder, Client};
-use twinkeep_pki::input;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::input;
+use twinkeep_files::text::from_toml;
 
 use crate::{kmip, kubernetes, monitoring, proxy, renewal, secrets};
 

@@ -16,7 +16,8 @@ use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::{Credential, Facts, Validity, input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::{Credential, Facts, Validity, pem};
 
 use crate::atomic_file::AtomicFile;
 use crate::metrics::Exposition;

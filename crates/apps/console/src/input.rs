@@ -145,7 +145,7 @@ impl Input {
     }
 
     pub(crate) fn text_file(&self, name: &str) -> Result<String> {
-        twinkeep_pki::input::text_from(&Zeroizing::new(self.bytes(name)?)[..])
+        twinkeep_files::input::text_from(&Zeroizing::new(self.bytes(name)?)[..])
             .map_err(|error| Problem::field(name, error.to_string()))
     }
 }

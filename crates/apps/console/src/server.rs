@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use twinkeep_pki::net::Socket;
+use twinkeep_net::transport::Socket;
 
 use crate::i18n::Language;
 use crate::{Console, guard};

@@ -88,7 +88,7 @@ fn builder(config: &Value) -> anyhow::Result<Builder> {
             "ca_pem" => builder.root(text),
             "certificate_file" => builder.identity_files(text, config["private_key_file"].as_str()),
             "token_file" => builder.token_file(text),
-            "token" => builder.token(twinkeep_pki::input::without_bom(text).trim()),
+            "token" => builder.token(twinkeep_files::input::without_bom(text).trim()),
             _ => builder,
         };
     }

@@ -137,7 +137,9 @@ pub(crate) fn parse<'a>(
 }
 
 /// Hashes a DER-encoded `SubjectPublicKeyInfo`.
-pub(crate) fn sha256(spki: &[u8]) -> SpkiSha256 {
+/// Returns the SHA-256 of a public key (SPKI DER).
+#[must_use]
+pub fn sha256(spki: &[u8]) -> SpkiSha256 {
     digest::digest(&digest::SHA256, spki).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 

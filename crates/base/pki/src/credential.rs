@@ -24,8 +24,9 @@ use crate::authority::Hosts;
 use crate::certificate::{Facts, InvalidCertificate, parse as parse_certificate};
 use crate::identity::Identity;
 use crate::key::{PrivateKey, PublicKey};
+use crate::pem;
 use crate::pem::NotPem;
-use crate::{input, pem};
+use twinkeep_files::input;
 
 /// Longest certificate or key file that is read, in bytes.
 const FILE_BYTES_MAX: usize = 64 << 10;

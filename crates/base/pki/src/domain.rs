@@ -4,7 +4,7 @@
 use rustls_pki_types::CertificateDer;
 
 use crate::certificate::{InvalidCertificate, parse, sha256, unix};
-use crate::text::plain;
+use twinkeep_files::text::plain;
 
 /// What people recognise a security domain certificate by.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,10 +21,9 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_health::pb::health_server::HealthServer;
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+use twinkeep_net::{Limits, incoming};
 use twinkeep_pki::authority::Hosts;
-use twinkeep_pki::{
-    Authority, Callers, Credential, Endpoints, Limits, PrivateKey, Validity, incoming, pem, tls,
-};
+use twinkeep_pki::{Authority, Callers, Credential, Endpoints, PrivateKey, Validity, pem, tls};
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::cluster_service_server::{ClusterService, ClusterServiceServer};
 use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};

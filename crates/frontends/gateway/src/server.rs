@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
+use twinkeep_net::Incoming;
+use twinkeep_net::server::TlsConnection;
 use twinkeep_pipeline::Peer;
-use twinkeep_pki::Incoming;
-use twinkeep_pki::server::TlsConnection;
 
 use crate::drain::SharedBody;
 use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX};

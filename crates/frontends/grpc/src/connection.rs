@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::Peer;
-use twinkeep_pki::ConnectInfo;
 
 use crate::handler::Call;
 use crate::headers::Headers;

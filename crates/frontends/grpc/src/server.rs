@@ -21,8 +21,8 @@ use tower::Service;
 use tracing::Span;
 use twinkeep_api::Operations;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
+use twinkeep_net::Incoming;
 use twinkeep_pipeline::Peer;
-use twinkeep_pki::Incoming;
 
 use crate::connection::Connection;
 use crate::handler::{self, Route};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::EndpointName;
+use twinkeep_files::text::from_toml;
 use twinkeep_pki::pem;
-use twinkeep_pki::text::from_toml;
 
 use crate::fault::{Fault, Kind};
 use crate::login::Credential;
@@ -142,7 +142,7 @@ impl EndpointConfig {
 }
 
 fn read(path: &Path) -> Result<String, Fault> {
-    twinkeep_pki::input::text(path).map_err(|error| invalid(path, error))
+    twinkeep_files::input::text(path).map_err(|error| invalid(path, error))
 }
 
 fn invalid(path: &Path, problem: impl Display) -> Fault {

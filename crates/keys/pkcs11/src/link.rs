@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 use crate::config::{EndpointConfig, SESSIONS_MAX};
 use crate::fault::{Fault, Kind};

@@ -120,7 +120,7 @@ impl Quirks {
 #[cfg(test)]
 mod tests {
     use twinkeep_core::key::{Algorithm, KeySpec};
-    use twinkeep_pki::text::from_toml;
+    use twinkeep_files::text::from_toml;
 
     use super::*;
 

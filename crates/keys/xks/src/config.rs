@@ -34,8 +34,8 @@ impl ConfigFile {
         if text.len() > Self::BYTES_MAX {
             return Err(format!("the file is larger than {} bytes", Self::BYTES_MAX));
         }
-        let bytes = twinkeep_pki::input::without_bom(text).as_bytes();
-        if let Err(error) = twinkeep_pki::json::check_unique_keys(bytes, str::to_ascii_lowercase)
+        let bytes = twinkeep_files::input::without_bom(text).as_bytes();
+        if let Err(error) = twinkeep_files::json::check_unique_keys(bytes, str::to_ascii_lowercase)
             && error.is_data()
         {
             return Err(error.to_string());

@@ -21,7 +21,7 @@ use anyhow::{Context, bail};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use twinkeep_core::recovery::RecoveryOrder;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::text::from_toml;
 use twinkeep_raft::NodeIdentity;
 
 use crate::identity::{DataDir, Identity};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 use twinkeep_sysmem::time_slice;
 
 use crate::config::{self, Config};

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use twinkeep_keyring::Keyring;
-use twinkeep_pki::Limits;
+use twinkeep_net::Limits;
 use twinkeep_sysmem::Arena;
 
 use crate::config::{Config, Role};

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use crate::atomic_file::AtomicFile;
 

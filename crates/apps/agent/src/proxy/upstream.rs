@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 use tonic::{ConnectError, Status};
 use tower::Service as _;
 use twinkeep_client::Client;
-use twinkeep_pki::{Connector, input, pem, tls};
+use twinkeep_files::input;
+use twinkeep_net::Connector;
+use twinkeep_pki::{pem, tls};
 
 use super::config::Config;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::Context as _;
-use twinkeep_pki::json_members;
+use twinkeep_files::json_members;
 use zeroize::Zeroizing;
 
 use super::config::SecretFile;

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use serde::Deserialize;
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

@@ -9,8 +9,8 @@ use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::OrderFile;
-use twinkeep_pki::order::requested_key;
+use twinkeep_orders::OrderFile;
+use twinkeep_orders::order::requested_key;
 
 use super::idempotent;
 

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
-use twinkeep_pki::socket_path::SocketPath;
+use twinkeep_files::socket_path::SocketPath;
 
 /// Opens a gRPC channel over the socket.
 pub async fn connect(socket: &Path) -> anyhow::Result<Channel> {

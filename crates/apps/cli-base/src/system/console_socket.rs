@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
-use twinkeep_pki::socket_path::SocketPath;
+use twinkeep_files::socket_path::SocketPath;
 
 use crate::ui::output::{Show, shown};
 

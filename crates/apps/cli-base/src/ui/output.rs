@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 use twinkeep_core::clock::Utc;
-use twinkeep_pki::text::is_unsafe;
-pub use twinkeep_pki::text::plain;
+use twinkeep_files::text::is_unsafe;
+pub use twinkeep_files::text::plain;
 use twinkeep_report::Report;
 use twinkeep_sysmem::file::{Replacement, sync_parent};
 

@@ -85,7 +85,7 @@ fn quoted(string: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         // JSON leaves these as they are; YAML takes them for breaks, or for nothing that can be printed.
-        if twinkeep_pki::text::is_unsafe(c) || matches!(c, '\u{fffe}'..='\u{ffff}') {
+        if twinkeep_files::text::is_unsafe(c) || matches!(c, '\u{fffe}'..='\u{ffff}') {
             out += &format!("\\u{:04x}", u32::from(c));
         } else {
             out.push(c);

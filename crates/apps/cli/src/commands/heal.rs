@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::OrderFile;
+use twinkeep_orders::OrderFile;
 
 use crate::commands::cluster::admission::{self, LIFETIME_S};
 use crate::context::Context;

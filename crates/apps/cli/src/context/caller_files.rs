@@ -58,7 +58,7 @@ impl CallerFiles<'_> {
         unmatched: Unmatched,
     ) -> anyhow::Result<()> {
         let path = self.path("toml");
-        let text = twinkeep_pki::input::text(&path).unwrap_or_default();
+        let text = twinkeep_files::input::text(&path).unwrap_or_default();
         let Ok(mut file) = text.parse::<DocumentMut>() else { return Ok(()) };
         let Some(listed) = file.get_mut("endpoints").and_then(Item::as_array_of_tables_mut) else {
             return Ok(());

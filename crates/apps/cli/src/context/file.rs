@@ -30,8 +30,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 use twinkeep_client::{Builder, Client};
-use twinkeep_pki::input;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::input;
+use twinkeep_files::text::from_toml;
 
 /// The context name of a file that has no named contexts.
 pub(crate) const DEFAULT: &str = "default";

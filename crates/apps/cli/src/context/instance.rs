@@ -4,7 +4,7 @@ use anyhow::{Context as _, anyhow};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::InstanceName;
 use twinkeep_dev::Layout;
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use crate::ui::output::{replace, shown};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use anyhow::{Context as _, bail, ensure};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use super::private::private_folder;
 use crate::ui::output::{replace, shown};

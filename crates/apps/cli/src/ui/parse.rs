@@ -79,7 +79,7 @@ pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
         &alphabet::STANDARD,
         GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
     );
-    twinkeep_pki::input::refuse_utf16(text)?;
+    twinkeep_files::input::refuse_utf16(text)?;
     let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
     let digits = text.iter().filter(|c| !c.is_ascii_whitespace()).map(|c| match c {
         b'-' => b'+',

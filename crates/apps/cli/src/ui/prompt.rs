@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use twinkeep_pki::input::{
+use twinkeep_files::input::{
     LINE_BYTES_MAX, SECRET_BYTES_MAX, exact_line, secret_from, secret_line, without_bom,
 };
 use zeroize::Zeroizing;

@@ -3,7 +3,7 @@
 use twinkeep_client::v1;
 use twinkeep_core::approvals::{GatedCall, Statement};
 use twinkeep_core::clock::Utc;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 /// A consequence that a change's fields do not make obvious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use twinkeep_client::v1;
-use twinkeep_pki::json::check_unique_keys;
+use twinkeep_files::json::check_unique_keys;
 
 /// Maps the tokens that have certain claims to a caller.
 #[derive(Deserialize, Serialize)]

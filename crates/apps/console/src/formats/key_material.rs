@@ -5,8 +5,8 @@ use twinkeep_core::key::KeySpec;
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{Checked, WrappingKey};
 use twinkeep_envelope::SecretBytes;
+use twinkeep_files::input::refuse_utf16;
 use twinkeep_pki::credential::private_key_from_pem;
-use twinkeep_pki::input::refuse_utf16;
 
 /// Largest file with key material.
 pub const FILE_BYTES_MAX: usize = 64 << 10;

@@ -1,8 +1,8 @@
 //! An unseal share with its pinned node keys, or a passphrase.
 
 use twinkeep_client::v1;
+use twinkeep_files::input;
 use twinkeep_pki::certificate::SpkiSha256;
-use twinkeep_pki::input;
 use zeroize::Zeroizing;
 
 /// The prefixes of files that are often stored next to shares: an operator's key, with and without
@@ -31,7 +31,8 @@ impl Secret {
                  provide a share, which starts with `tkshare1`, or the passphrase";
             return Err(problem.to_owned());
         }
-        let pins = if may_have_pins(&text) { input::share_pins(&text) } else { Ok(Vec::new()) };
+        let pins =
+            if may_have_pins(&text) { twinkeep_orders::share_pins(&text) } else { Ok(Vec::new()) };
         let pins = pins.map_err(|error| format!("cannot use the share file: {error}"))?;
         Ok(Self { text, pins })
     }
@@ -50,7 +51,7 @@ impl Secret {
     /// Returns the share without its comments and pins; `None` for a passphrase.
     #[must_use]
     pub fn share(&self) -> Option<&str> {
-        input::as_share(&self.text)?.lines().next().map(str::trim_end)
+        twinkeep_orders::as_share(&self.text)?.lines().next().map(str::trim_end)
     }
 
     /// Returns the passphrase, if the text is not a share.

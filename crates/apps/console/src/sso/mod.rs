@@ -16,8 +16,8 @@ use http::header;
 use ring::hmac;
 use serde::Deserialize;
 use serde_json::Value;
+use twinkeep_files::text::plain;
 use twinkeep_outbound::{Client, Limits, trusting};
-use twinkeep_pki::text::plain;
 use url::Url;
 use zeroize::Zeroizing;
 

@@ -13,7 +13,8 @@ use twinkeep_cli_base::system::private::write_private;
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::{OrderFile, PrivateKey, pem};
+use twinkeep_orders::OrderFile;
+use twinkeep_pki::{PrivateKey, pem};
 use twinkeep_proto::local::v1::{InitRequest, Operator, Passphrase, init_request};
 
 use super::{external, hsm, process, removed};

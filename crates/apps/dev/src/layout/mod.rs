@@ -18,7 +18,7 @@ use twinkeep_cli_base::ui::duration;
 use twinkeep_cli_base::ui::output::replace;
 use twinkeep_core::arn::{DEFAULT_REGION, Region};
 use twinkeep_core::timing::TimingProfile;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::text::from_toml;
 
 use self::topology::Topology;
 

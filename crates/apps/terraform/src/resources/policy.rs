@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use twinkeep_client::v1::{self, PolicyTarget};
 use twinkeep_core::secret::SecretName;
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 
 use super::{Resource, SHARED_RECORDS, already_exists, checks, found};
 use crate::connection::Session;

@@ -18,13 +18,11 @@ use tokio::net::TcpListener;
 use tokio_stream::StreamExt;
 use tower::Service;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+use twinkeep_net::{ConnectInfo, Connector, Limits, incoming};
 use twinkeep_pki::authority::{Hosts, Purpose};
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::{self, PeerTls};
-use twinkeep_pki::{
-    Authority, Callers, ConnectInfo, Connector, Credential, Endpoints, Limits, Nodes, PrivateKey,
-    Validity, incoming,
-};
+use twinkeep_pki::{Authority, Callers, Credential, Endpoints, Nodes, PrivateKey, Validity};
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
@@ -209,7 +207,7 @@ pub(crate) async fn greet(connection: &mut (impl AsyncRead + AsyncWrite + Unpin)
 pub(crate) async fn listen(
     server: Arc<ServerConfig>,
     limits: Limits,
-) -> (SocketAddr, twinkeep_pki::Incoming) {
+) -> (SocketAddr, twinkeep_net::Incoming) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     (listener.local_addr().unwrap(), incoming(listener, server, limits))
 }

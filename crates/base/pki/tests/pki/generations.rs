@@ -9,11 +9,10 @@ use rcgen::{
 use tokio::net::TcpListener;
 use tokio_stream::StreamExt as _;
 use twinkeep_core::id::{Incarnation, NodeId};
+use twinkeep_net::{Limits, ServerTls, incoming};
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::{self, PeerTls};
-use twinkeep_pki::{
-    Authority, Credential, Limits, PeerTrust, PrivateKey, ServerTls, Validity, incoming,
-};
+use twinkeep_pki::{Authority, Credential, PeerTrust, PrivateKey, Validity};
 
 use crate::common::*;
 

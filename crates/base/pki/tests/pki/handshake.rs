@@ -9,8 +9,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_stream::StreamExt;
 use twinkeep_core::id::Incarnation;
+use twinkeep_net::Limits;
 use twinkeep_pki::authority::Hosts;
-use twinkeep_pki::{Authority, Identity, Limits, PrivateKey, Validity, tls};
+use twinkeep_pki::{Authority, Identity, PrivateKey, Validity, tls};
 
 #[tokio::test]
 async fn peers_learn_each_others_identity_and_share_a_secret() {

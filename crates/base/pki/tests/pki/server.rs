@@ -12,7 +12,8 @@ use tokio_stream::StreamExt;
 use tonic::transport::{Endpoint, Server};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
-use twinkeep_pki::{ConnectInfo, Connector, Identity, Limits, lanes, tls};
+use twinkeep_net::{ConnectInfo, Connector, Limits, lanes};
+use twinkeep_pki::{Identity, tls};
 
 const SOON: Duration = Duration::from_secs(5);
 

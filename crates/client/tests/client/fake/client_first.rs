@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
-use twinkeep_pki::server::{ConnectInfo, TlsConnection};
+use twinkeep_net::server::{ConnectInfo, TlsConnection};
 
 /// Buffers writes until the first read.
 pub(super) struct ClientFirst {

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 use twinkeep_proto::v1;
 use zeroize::Zeroize as _;
 

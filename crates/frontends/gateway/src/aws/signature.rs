@@ -8,8 +8,8 @@ use http::request::Parts;
 use twinkeep_api::{Home, Operations};
 use twinkeep_core::login::SessionName;
 use twinkeep_core::name::CallerName;
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::{Principal, SessionCheck, SignatureError};
-use twinkeep_pki::ConnectInfo;
 
 use super::TARGET;
 use super::error::{Code, Error};

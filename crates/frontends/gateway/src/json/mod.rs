@@ -18,7 +18,7 @@ use prost_reflect::{
 use serde_json::Value;
 use serde_json::error::Category;
 use serde_path_to_error::{Path, Segment, Track};
-use twinkeep_pki::json::check_unique_keys;
+use twinkeep_files::json::check_unique_keys;
 use twinkeep_proto::v1::method::Method;
 
 pub use self::schema::Schema;

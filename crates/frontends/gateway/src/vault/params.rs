@@ -8,7 +8,7 @@ use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Map, Value};
-use twinkeep_pki::json::check_unique_keys;
+use twinkeep_files::json::check_unique_keys;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::Error;

@@ -86,7 +86,7 @@ impl JobLimiter {
 mod tests {
     use twinkeep_core::id::KeyVersionId;
     use twinkeep_core::key::Algorithm;
-    use twinkeep_pki::text::from_toml;
+    use twinkeep_files::text::from_toml;
 
     use super::*;
     use crate::quirks::VENDORS;

@@ -13,7 +13,7 @@ use cryptoki::slot::{Limit, Slot};
 use cryptoki::types::RawAuthPin;
 use parking_lot::{Mutex, RwLock};
 use twinkeep_core::id::KeyVersionId;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 use super::codes;
 use crate::fault::{Fault, Kind};

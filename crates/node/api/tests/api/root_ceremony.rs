@@ -19,8 +19,8 @@ use twinkeep_core::record::{
 use twinkeep_core::root::{Cursor, Group, Progress, RootOrder, RootState, Wrapped};
 use twinkeep_core::state::Write as _;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_orders::{RootOrderFile, handout, root_order};
 use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
-use twinkeep_pki::{RootOrderFile, handout, root_order};
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{FORGED, Json, MAIN, OPERATORS, TestVault, base64, caller};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use twinkeep_core::secret::AccountName;
 use twinkeep_database::Login;
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 use zeroize::Zeroizing;
 
 /// Most bytes of a password.

@@ -20,8 +20,8 @@ use twinkeep_core::policy::{
     Test, Values, VaultAcl,
 };
 use twinkeep_core::tag::TagKey;
-use twinkeep_pki::input::without_bom;
-use twinkeep_pki::text::plain;
+use twinkeep_files::input::without_bom;
+use twinkeep_files::text::plain;
 
 /// Most bytes of a document.
 pub const BYTES_MAX: usize = 32 << 10;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 
 use super::policy_document::BYTES_MAX;
 

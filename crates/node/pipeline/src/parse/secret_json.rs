@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 use zeroize::Zeroizing;
 
 /// Most levels of objects in a patch.

@@ -11,8 +11,8 @@ use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::credential::{JwtIssuer, JwtIssuers, KeySource};
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::IssuerName;
+use twinkeep_files::text::plain;
 use twinkeep_outbound::{Client, Guard, Limits, trusting};
-use twinkeep_pki::text::plain;
 
 use crate::error::Unauthenticated;
 use crate::limits::RECORDS_CACHED_MAX;

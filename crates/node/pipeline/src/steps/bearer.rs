@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use parking_lot::Mutex;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
 use twinkeep_core::id::{InstanceId, TokenId};
-use twinkeep_pki::ConnectInfo;
+use twinkeep_net::ConnectInfo;
 use zeroize::Zeroizing;
 
 use crate::error::Unauthenticated;

@@ -9,7 +9,8 @@ use twinkeep_audit::call::{self, PrincipalKind};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::{ClusterId, InstanceId};
 use twinkeep_core::name::CallerName;
-use twinkeep_pki::{ConnectInfo, Facts, Identity, SpareSlot};
+use twinkeep_net::{ConnectInfo, SpareSlot};
+use twinkeep_pki::{Facts, Identity};
 
 use super::bearer::Bearer;
 use crate::error::Unauthenticated;

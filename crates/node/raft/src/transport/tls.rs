@@ -8,8 +8,9 @@ use tower::ServiceExt;
 use tower::util::BoxCloneService;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+use twinkeep_net::{ConnectInfo, Connector};
+use twinkeep_pki::Identity;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_pki::{ConnectInfo, Connector, Identity};
 
 use super::links::{CallError, Channel, InvalidAddress, KeepAlive, Transport};
 use crate::config::Config;

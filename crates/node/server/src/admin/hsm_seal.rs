@@ -9,10 +9,10 @@ use ring::rand::SystemRandom;
 use twinkeep_core::id::{ClusterId, NodeId, Revision};
 use twinkeep_core::record::{SealKind, SealRecord, SealedRecord};
 use twinkeep_envelope::{OpenKey, SecretBytes};
+use twinkeep_files::input;
 use twinkeep_keyring::{SealKey, seal};
 use twinkeep_pkcs11::seal::Guard;
 use twinkeep_pkcs11::{Credential, Installation};
-use twinkeep_pki::input;
 
 use super::unseal::{Trigger, Unsealer};
 use crate::config::HsmConfig;

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use twinkeep_envelope::OpenKey;
+use twinkeep_files::input;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::auto_unseal::{Holder, HostCredential, Ticket};
-use twinkeep_pki::input;
 use twinkeep_raft::NodeIdentity;
 use zeroize::Zeroizing;
 

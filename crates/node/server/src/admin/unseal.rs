@@ -10,11 +10,11 @@ use twinkeep_core::record::{ClusterRecord, Record, RecoveryRecord, SealId, SealK
 use twinkeep_core::root::{Group, RootLabel, RootRotationRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_envelope::{OpenKey, SecretBytes};
+use twinkeep_files::input;
 use twinkeep_keyring::{
     Keyring, OfferError, SealKey, Step, UnsealError, UnsealProgress as Shares, seal,
 };
 use twinkeep_pipeline::ports::{ClusterError, UnsealProgress, UnsealSecret};
-use twinkeep_pki::input;
 use twinkeep_proto::v1::SealStatus;
 use twinkeep_raft::CommandSigner as _;
 use twinkeep_storage::StateDb;
@@ -450,7 +450,7 @@ fn known_holders(state: &impl Read, epoch: Epoch) -> Result<Option<Group>, Fault
 /// Reads a share or a passphrase from a private file.
 pub(crate) fn read_unseal_secret(path: &Path) -> anyhow::Result<UnsealSecret> {
     let text = read_secret(path)?;
-    Ok(match input::as_share(&text) {
+    Ok(match twinkeep_orders::as_share(&text) {
         Some(share) => UnsealSecret::Share(Zeroizing::new(share.to_owned())),
         None => UnsealSecret::Passphrase(Zeroizing::new(text.trim_end_matches('\n').to_owned())),
     })

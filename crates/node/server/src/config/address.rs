@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use twinkeep_core::address::{Addresses, HostName, HostPort, InvalidAddress};
-use twinkeep_pki::net::{Listener, network};
+use twinkeep_net::transport::{Listener, network};
 
 use super::{Config, NodeConfig, Role};
 use crate::identity::DataDir;
@@ -210,7 +210,7 @@ impl NodeConfig {
     }
 
     fn saved(&self) -> String {
-        twinkeep_pki::input::text(self.data_dir.join(RESOLVED_NAMES_FILE)).unwrap_or_default()
+        twinkeep_files::input::text(self.data_dir.join(RESOLVED_NAMES_FILE)).unwrap_or_default()
     }
 
     /// Saves what the advertised names resolve to, so that the node can restart while DNS is down.
@@ -276,7 +276,7 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_pki::text::from_toml;
+    use twinkeep_files::text::from_toml;
 
     use super::*;
 

@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::{EndpointName, VpcName, VswitchName, ZoneName};
 use twinkeep_core::topology::{NodeRole, Placement};
-use twinkeep_pki::input;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::input;
+use twinkeep_files::text::from_toml;
 
 use address::Address;
 pub(crate) use address::listen_error;

@@ -18,8 +18,9 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_orders::AdminOrderFile;
 use twinkeep_pipeline::ports::{CallerIssuer as _, ControlPlane as _};
-use twinkeep_pki::{AdminOrderFile, Facts};
+use twinkeep_pki::Facts;
 use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
 
 use super::assembly::Assembly;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
 use twinkeep_jobs::{Schedule, Supervisor};
-use twinkeep_pki::net::network;
-use twinkeep_pki::proxy::BehindProxies;
+use twinkeep_net::proxy::BehindProxies;
+use twinkeep_net::transport::network;
+use twinkeep_net::{Lane, Limits, lanes};
 use twinkeep_pki::sni::{InstanceCertificates, with_instances};
 use twinkeep_pki::supplied::SuppliedCertificate;
-use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
+use twinkeep_pki::{Credential, tls};
 
 use super::assembly::Assembly;
 use super::trust;

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::UnixListener;
-use twinkeep_pki::socket_path::SocketPath;
+use twinkeep_files::socket_path::SocketPath;
 use twinkeep_pki::{PrivateKey, pem};
 
 use crate::config::{Config, Role};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 use twinkeep_core::id::NodeId;
 use twinkeep_keyring::join::Exporter;
-use twinkeep_pki::Connector;
+use twinkeep_net::Connector;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_proto::peer::v1::join_service_client::JoinServiceClient;
 

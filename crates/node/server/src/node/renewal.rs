@@ -12,7 +12,8 @@ use anyhow::{Context, bail, ensure};
 use tokio::time::{Instant, sleep};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::{Credential, Facts, Validity, input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::{Credential, Facts, Validity, pem};
 use twinkeep_proto::peer::v1::RenewCertificateRequest;
 
 use super::assembly::Assembly;

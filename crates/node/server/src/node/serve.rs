@@ -18,14 +18,15 @@ use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
 use twinkeep_grpc::{Server, health};
 use twinkeep_jobs::Schedule;
+use twinkeep_net::proxy::BehindProxies;
+use twinkeep_net::transport::Listener;
+use twinkeep_net::{Lane, Limits, lanes};
 use twinkeep_outbound::Guard;
 use twinkeep_pipeline::ports::{Backends, InstanceTable, Ports};
 use twinkeep_pipeline::trace_streams;
-use twinkeep_pki::net::Listener;
-use twinkeep_pki::proxy::BehindProxies;
 use twinkeep_pki::sni::{InstanceCertificates, with_instances, with_node_certificate};
 use twinkeep_pki::supplied::SuppliedCertificate;
-use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
+use twinkeep_pki::{Credential, tls};
 
 use super::assembly::Assembly;
 use super::unsealing::{self, Unsealing};

@@ -9,11 +9,10 @@ use twinkeep_core::ca::CaRecord;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::state::Read;
 use twinkeep_jobs::Schedule;
+use twinkeep_net::ServerTls;
 use twinkeep_pki::authority::Purpose;
 use twinkeep_pki::tls::{ConfigError, PeerTls};
-use twinkeep_pki::{
-    Callers, CertificateDer, Credential, Nodes, ServerConfig, ServerTls, pem, trusted_roots,
-};
+use twinkeep_pki::{Callers, CertificateDer, Credential, Nodes, ServerConfig, pem, trusted_roots};
 
 use super::assembly::Assembly;
 use crate::identity::DataDir;

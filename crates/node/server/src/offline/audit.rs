@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use twinkeep_audit::Head;
 use twinkeep_audit::signed::PublicKey;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 /// Checks the audit log in a folder.
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ impl AuditVerify {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let mut keys = Vec::new();
         for path in &self.public_key {
-            let text = twinkeep_pki::input::text(path).context("--public-key")?;
+            let text = twinkeep_files::input::text(path).context("--public-key")?;
             keys.extend(PublicKey::all(&text).context("--public-key")?);
         }
         let report =

@@ -9,9 +9,10 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::root::{Handout, RootLabel};
 use twinkeep_core::topology::NodeRole;
+use twinkeep_files::input;
 use twinkeep_keyring::OperatorKey;
 use twinkeep_keyring::recovery::Identity;
-use twinkeep_pki::{RootOrderFile, handout, input, root_order};
+use twinkeep_orders::{RootOrderFile, handout, root_order};
 
 use super::operator::{check_not_expired, identity};
 use crate::identity::write_private;
@@ -92,7 +93,7 @@ fn confirm(
     if let Some(share) = &received.share {
         let data = order.members.iter().filter(|member| member.role == NodeRole::Data);
         let pins: Vec<_> = data.map(|member| (member.node, member.spki_sha256)).collect();
-        let text = input::share_file(share.danger_expose(), &pins);
+        let text = twinkeep_orders::share_file(share.danger_expose(), &pins);
         store(&out.join(format!("share-{label}.txt")), &text, "your unseal share; keep it secret")?;
     }
     let bundle = out.join(format!("recovery-bundle-{label}"));

@@ -14,8 +14,9 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::json;
 use twinkeep_core::id::NodeId;
-use twinkeep_pki::text::from_toml;
-use twinkeep_pki::{input, pem};
+use twinkeep_files::input;
+use twinkeep_files::text::from_toml;
+use twinkeep_pki::pem;
 
 use crate::admin::seal_files::delete_enrollment;
 use crate::config::{Config, Role};

@@ -7,9 +7,10 @@ use anyhow::Context;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::name::CallerName;
+use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
-use twinkeep_pki::order::is_recovery;
-use twinkeep_pki::{AdminOrderFile, NodeList, OrderFile, RecoveryOrderFile, RootOrderFile, input};
+use twinkeep_orders::order::is_recovery;
+use twinkeep_orders::{AdminOrderFile, NodeList, OrderFile, RecoveryOrderFile, RootOrderFile};
 
 use super::ceremony::sign_order;
 use crate::clock::SystemClock;

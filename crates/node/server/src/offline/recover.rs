@@ -22,9 +22,11 @@ use twinkeep_core::id::NodeId;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::recovery::{RecoveryOrder, Survivor};
 use twinkeep_core::topology::Standing;
+use twinkeep_files::input;
+use twinkeep_files::text::from_toml;
 use twinkeep_keyring::CommandVerifier;
-use twinkeep_pki::text::from_toml;
-use twinkeep_pki::{Nodes, RecoveryOrderFile, input, pem, trusted_roots};
+use twinkeep_orders::RecoveryOrderFile;
+use twinkeep_pki::{Nodes, pem, trusted_roots};
 use twinkeep_raft::recovery::{PreviousIncarnation, RecoveredNode};
 use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use twinkeep_core::root::RootLabel;
+use twinkeep_files::input;
 use twinkeep_keyring::Bundle;
-use twinkeep_pki::input;
 
 use super::operator::identity;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use crate::ui::exit::Usage;
 use crate::ui::output::{is_stream, named_file, replace, shown};

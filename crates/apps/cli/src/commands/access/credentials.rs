@@ -9,7 +9,8 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::credential::Serial;
-use twinkeep_pki::{PrivateKey, input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::{PrivateKey, pem};
 
 use super::Grant;
 use super::credential_file::{check_writable, write_secret};

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_console::formats::jwt_rules::{Rule, parse_rules};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use super::credentials::read_certificates;
 use super::outcome::{Deleted, outcome};

@@ -21,7 +21,8 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use serde::Serialize;
 use twinkeep_client::{Client, Error, v1};
-use twinkeep_pki::{PrivateKey, input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::{PrivateKey, pem};
 
 pub(crate) use self::access_points::AccessPoint;
 pub(crate) use self::credentials::read_certificates;

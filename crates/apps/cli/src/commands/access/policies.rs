@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
 use twinkeep_client::{Client, Error, v1};
-use twinkeep_pki::input;
-use twinkeep_pki::text::plain;
+use twinkeep_files::input;
+use twinkeep_files::text::plain;
 
 use super::outcome::{Deleted, outcome};
 use super::vault_policy::is_vault_policy;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
+use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
-use twinkeep_pki::input;
 
 use crate::system::private::write_private;
 use crate::ui::exit::Usage;

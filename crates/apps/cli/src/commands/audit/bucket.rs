@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use twinkeep_delivery::{Access, Bucket, BucketUrl};
-use twinkeep_pki::{input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::pem;
 use zeroize::Zeroizing;
 
 use crate::ui::exit::Usage;

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::id::InstanceId;
 use twinkeep_delivery::{Range, Report};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use super::bucket::Credential;
 use super::values;

@@ -16,8 +16,8 @@ use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::Admission;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::OrderFile;
-use twinkeep_pki::input;
+use twinkeep_files::input;
+use twinkeep_orders::OrderFile;
 
 use crate::ui::duration;
 use crate::ui::output::{Format, Sink, document, time};

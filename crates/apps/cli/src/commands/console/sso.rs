@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use twinkeep_console::sso::{self, Provider, Registration};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use zeroize::Zeroizing;
 
 use crate::ui::output::shown;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use crate::context::file::{Config, DEFAULT, Endpoint, File};
 use crate::ui::output::replace;

@@ -67,7 +67,7 @@ fn public_key_der(path: &Path) -> anyhow::Result<Vec<u8>> {
         name(path),
         MAX >> 10
     );
-    twinkeep_pki::input::refuse_utf16(&bytes).with_context(|| name(path))?;
+    twinkeep_files::input::refuse_utf16(&bytes).with_context(|| name(path))?;
     Ok(match pem::read_public_key(&bytes) {
         Ok(der) => der,
         Err(NotPem::Der | NotPem::Missing(_) | NotPem::OtherKind { .. }) => bytes.to_vec(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::termios::tcgetwinsize;
 use twinkeep_client::file::Progress;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 /// Redraws per second.
 const REDRAW_HZ: u8 = 10;

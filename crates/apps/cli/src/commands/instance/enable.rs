@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use twinkeep_cli_base::view::hsm::Status;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use super::view::{Described, NO_INSTANCE};
 use crate::context::Context;

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::{input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::pem;
 
 use super::view::{Described, Secrets, last_used};
 use super::{Which, describe_with_secrets};

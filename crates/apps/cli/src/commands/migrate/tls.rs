@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use twinkeep_files::input;
 use twinkeep_outbound::{Client, Error, Identity, trusting_or_pinning};
 use twinkeep_pki::credential::tls_key_from_pem;
-use twinkeep_pki::{input, pem};
+use twinkeep_pki::pem;
 
 use crate::ui::exit::Usage;
 use crate::ui::output::shown;

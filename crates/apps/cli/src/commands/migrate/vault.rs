@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use twinkeep_files::input;
 use twinkeep_outbound::{Client, Error, Limits};
-use twinkeep_pki::input;
 use zeroize::Zeroizing;
 
 use super::tls::{self, Tls};

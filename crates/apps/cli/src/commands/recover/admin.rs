@@ -14,8 +14,10 @@ use twinkeep_client::Error;
 use twinkeep_core::admin_recovery::AdminOrder;
 use twinkeep_core::id::Incarnation;
 use twinkeep_core::name::CallerName;
-use twinkeep_pki::order::requested_key;
-use twinkeep_pki::{AdminOrderFile, PrivateKey, input, pem};
+use twinkeep_files::input;
+use twinkeep_orders::AdminOrderFile;
+use twinkeep_orders::order::requested_key;
+use twinkeep_pki::{PrivateKey, pem};
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 use twinkeep_proto::local::v1::{DescribeClusterRequest, RecoverAdminRequest};
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use twinkeep_proto::local::v1::GoAloneRequest;
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 

@@ -13,7 +13,8 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::recovery::{LastEntry, RecoveryOrder, Survivor};
-use twinkeep_pki::{PublicKey, RecoveryOrderFile};
+use twinkeep_orders::RecoveryOrderFile;
+use twinkeep_pki::PublicKey;
 
 use super::statement::{Candidate, Statement};
 use crate::context::Context;

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::json_members;
+use twinkeep_files::json_members;
 use twinkeep_sysmem::signal::inherit_ignored_sigpipe;
 
 use crate::ui::exit::{NotStarted, Usage};

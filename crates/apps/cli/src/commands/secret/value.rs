@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::secret::VALUE_BYTES_MAX;
-use twinkeep_pki::input::refuse_utf16;
+use twinkeep_files::input::refuse_utf16;
 use zeroize::Zeroizing;
 
 use super::view::Version;

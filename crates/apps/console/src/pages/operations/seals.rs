@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use twinkeep_client::{Client, Error, Fault, v1};
 use twinkeep_core::access::Permission as P;
-use twinkeep_pki::input::secret_from;
+use twinkeep_files::input::secret_from;
 use zeroize::Zeroizing;
 
 use crate::formats::unseal_secret::Secret;

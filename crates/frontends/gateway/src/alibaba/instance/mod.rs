@@ -23,8 +23,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use prost::Message as _;
 use twinkeep_api::Operations;
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::Principal;
-use twinkeep_pki::ConnectInfo;
 
 use self::calls::{Api, Call};
 use self::error::{Code, Error};

@@ -24,8 +24,8 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::{Peer, Principal, SignatureError};
-use twinkeep_pki::ConnectInfo;
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, UNSUPPORTED};

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use base64::Engine as _;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use twinkeep_pki::json::check_unique_keys;
+use twinkeep_files::json::check_unique_keys;
 
 use super::error::{Code, Error};
 use crate::encoding::BASE64;

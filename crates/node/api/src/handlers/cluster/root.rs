@@ -12,12 +12,13 @@ use twinkeep_core::root::{
     Staged, Starter,
 };
 use twinkeep_envelope::SecretBytes;
+use twinkeep_orders::order::OrderError;
+use twinkeep_orders::{RootOrderFile, handout, root_order};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{UNSEAL_SECRET_BYTES_MAX, check};
 use twinkeep_pipeline::ports::Stage;
 use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
-use twinkeep_pki::order::OrderError;
-use twinkeep_pki::{RootOrderFile, handout, pem, root_order};
+use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 
 use super::Cluster;

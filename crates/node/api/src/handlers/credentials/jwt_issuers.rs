@@ -7,6 +7,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_files::input::without_bom;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
@@ -16,7 +17,6 @@ use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use twinkeep_pipeline::state::jwts::{https_url, load};
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
-use twinkeep_pki::input::without_bom;
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 

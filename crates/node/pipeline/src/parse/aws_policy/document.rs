@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use twinkeep_core::policy::{Effect, Glob};
-use twinkeep_pki::json::check_unique_keys;
+use twinkeep_files::json::check_unique_keys;
 
 use crate::parse::policy_document::{List, Pairs, check_counts};
 

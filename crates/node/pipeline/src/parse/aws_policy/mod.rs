@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use twinkeep_core::arn::Account;
 use twinkeep_core::policy::{Effect, Glob, Policy, ResourcePattern, Statement};
-use twinkeep_pki::input::without_bom;
+use twinkeep_files::input::without_bom;
 
 use self::document::{VERSIONS, Written};
 use super::policy_document::{self, BYTES_MAX, Kind, printable};

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use twinkeep_core::record::SealRecord;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_files::input;
 use twinkeep_keyring::seal::passphrase;
-use twinkeep_pki::input;
 
 use crate::admin::unseal::PASSPHRASE_LEN_MIN;
 use crate::identity::read_secret;

@@ -18,10 +18,11 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::auto_unseal::Holder;
 use twinkeep_keyring::join::{DataNode, Exporter};
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_pki::Identity;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_pki::{ConnectInfo, Identity};
 use twinkeep_proto::peer::v1::unseal_service_client::UnsealServiceClient;
 use twinkeep_proto::peer::v1::unseal_service_server::UnsealService;
 use twinkeep_proto::peer::v1::{

@@ -13,8 +13,8 @@ use twinkeep_core::clock::Clock as _;
 use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::recovery::{FirstNode, RestorePoint};
 use twinkeep_core::topology::{Placement, Standing};
+use twinkeep_files::socket_path::SocketPath;
 use twinkeep_keyring::{CommandVerifier, Keyring, NewSeal, Quorum, Resealed, reseal};
-use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_raft::recovery::RecoveredNode;
 use twinkeep_storage::{SnapshotStore, StateDb};
 

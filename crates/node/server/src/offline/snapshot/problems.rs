@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twinkeep_core::id::Incarnation;
 use twinkeep_delivery::log::Finding;
 use twinkeep_delivery::snapshots::Name;
-use twinkeep_pki::text::plain;
+use twinkeep_files::text::plain;
 
 use super::file::root_key;
 use super::report::{PRINTED_MAX, warn};

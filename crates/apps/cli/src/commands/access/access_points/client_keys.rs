@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_crypto::random;
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use zeroize::Zeroizing;
 
 use super::outcome::{Deleted, outcome};

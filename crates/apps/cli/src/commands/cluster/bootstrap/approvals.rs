@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use twinkeep_client::v1;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::id::Incarnation;
-use twinkeep_pki::{NodeList, OrderFile};
+use twinkeep_orders::{NodeList, OrderFile};
 
 use super::cluster_file::ClusterFile;
 use super::output_dir::OutputDir;

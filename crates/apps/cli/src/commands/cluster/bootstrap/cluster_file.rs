@@ -17,8 +17,8 @@ use twinkeep_core::name::{CallerName, VpcName, VswitchName, ZoneName};
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::NodeList;
-use twinkeep_pki::text::{from_toml, is_unsafe};
+use twinkeep_files::text::{from_toml, is_unsafe};
+use twinkeep_orders::NodeList;
 
 const SHARES_MAX: u32 = 16;
 

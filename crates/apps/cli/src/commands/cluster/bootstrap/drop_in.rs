@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use toml::Value;
-use twinkeep_pki::text::is_unsafe;
+use twinkeep_files::text::is_unsafe;
 
 use super::host::Host;
 use super::settings;

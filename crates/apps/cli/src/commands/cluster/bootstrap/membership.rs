@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_pki::NodeList;
+use twinkeep_orders::NodeList;
 
 use super::approvals::Approvals;
 use super::host::{Host, retry};

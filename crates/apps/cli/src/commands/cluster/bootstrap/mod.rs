@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use self::cluster_file::ClusterFile;
 use self::membership::wait_until_serving;

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use crate::context::CallerFiles;
 use crate::system::private::private_folder;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use twinkeep_client::v1;
-use twinkeep_pki::order::requested_key;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::text::from_toml;
+use twinkeep_orders::order::requested_key;
 
 use super::cluster_file::ClusterFile;
 use super::config_change::ConfigChange;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use toml::{Table, Value};
-use twinkeep_pki::text::{TomlError, from_toml, plain};
+use twinkeep_files::text::{TomlError, from_toml, plain};
 
 /// Keys whose text is shown, besides addresses. Any other may hold a secret that was pasted by mistake.
 const SHOWN: [&str; 4] =

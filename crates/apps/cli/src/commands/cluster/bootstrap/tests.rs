@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use twinkeep_pki::text::from_toml;
+use twinkeep_files::text::from_toml;
 
 use super::cluster_file::{ClusterFile, Hosts};
 use super::host::{Host, quote};

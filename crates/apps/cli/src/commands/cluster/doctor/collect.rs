@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_doctor::Remedy;
 use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};

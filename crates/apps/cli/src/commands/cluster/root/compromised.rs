@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::root::{NewAdmin, RootOrder};
-use twinkeep_pki::{PrivateKey, PublicKey, RootOrderFile, input, pem};
+use twinkeep_files::input;
+use twinkeep_orders::RootOrderFile;
+use twinkeep_pki::{PrivateKey, PublicKey, pem};
 
 use super::describe::latest;
 use super::directory::Directory;

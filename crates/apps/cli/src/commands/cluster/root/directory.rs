@@ -10,8 +10,8 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
 use twinkeep_core::root::{Handout, RootOrder};
-use twinkeep_pki::root_order::is_signed_by;
-use twinkeep_pki::{RootOrderFile, handout};
+use twinkeep_orders::root_order::is_signed_by;
+use twinkeep_orders::{RootOrderFile, handout};
 
 use crate::commands::cluster::admission::approvals_of;
 use crate::system::private::private_folder;

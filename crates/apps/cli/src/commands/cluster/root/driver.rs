@@ -9,7 +9,7 @@ use twinkeep_cli_base::view::rewrap::Rewrap;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::root::{Group, Handout, RootLabel, RootOrder};
-use twinkeep_pki::{RootOrderFile, handout, root_order};
+use twinkeep_orders::{RootOrderFile, handout, root_order};
 
 use super::CeremonyOptions;
 use super::compromised::Recovery;

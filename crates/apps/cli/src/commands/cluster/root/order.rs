@@ -10,7 +10,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, CommandKey, Operator};
 use twinkeep_core::root::{Group, Member, RootOrder};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::root_order::{parse_named_key, parse_operator};
+use twinkeep_orders::root_order::{parse_named_key, parse_operator};
 
 use crate::ui::exit::Usage;
 

@@ -2,7 +2,7 @@ use clap::Parser as _;
 use twinkeep_client::v1;
 use twinkeep_core::record::Operator;
 use twinkeep_core::root::{Group, RootOrder};
-use twinkeep_pki::root_order::{parse_operator, public_key};
+use twinkeep_orders::root_order::{parse_operator, public_key};
 
 use super::directory::{Directory, Temporary};
 use super::order::{Wish, why_outdated};

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, Error, v1};
-use twinkeep_pki::{input, pem};
+use twinkeep_files::input;
+use twinkeep_pki::pem;
 
 use self::survey::Survey;
 use crate::context::Context;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 use twinkeep_xks::ConfigFile;
 use zeroize::Zeroizing;
 

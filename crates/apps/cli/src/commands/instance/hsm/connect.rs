@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::input;
+use twinkeep_files::input;
 
 use super::{Status, Which};
 use crate::context::Context;

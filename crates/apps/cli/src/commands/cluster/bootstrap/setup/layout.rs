@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 use ring::digest::{SHA256, digest};
 use toml::Value;
-use twinkeep_pki::input;
-use twinkeep_pki::text::is_unsafe;
+use twinkeep_files::input;
+use twinkeep_files::text::is_unsafe;
 
 use super::super::cluster_file::{ClusterFile, Hosts};
 use super::super::host::quote;

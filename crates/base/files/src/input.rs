@@ -10,8 +10,6 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-pub use crate::share_file::{InvalidPin, as_share, share_file, share_pins};
-
 /// Size limit of a configuration, order, pass, bundle or certificate file.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Size limit of a file with a private key or another secret.

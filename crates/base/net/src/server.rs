@@ -22,14 +22,14 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::endpoint::instance_of;
+use twinkeep_pki::certificate::{Facts, InvalidCertificate};
+use twinkeep_pki::identity::Identity;
 
 use crate::acceptor::ConnectionSlot;
-use crate::certificate::{Facts, InvalidCertificate};
 use crate::coalesce::Coalesced;
-use crate::identity::Identity;
-use crate::net::{Arrival, Socket};
 use crate::read_ahead::ReadAhead;
 use crate::spare::SpareSlot;
+use crate::transport::{Arrival, Socket};
 
 /// Label of the exported keying material that binds a join to its connection (RFC 8446, 7.5).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-twinkeep-join-v1";

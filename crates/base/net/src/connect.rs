@@ -25,10 +25,10 @@ use tower::Service;
 
 use crate::coalesce::Coalesced;
 use crate::counted::{Counted, Counter};
-use crate::net::{Socket, network};
 use crate::read_ahead::ReadAhead;
 use crate::resolver::resolve;
 use crate::server::{ConnectInfo, EXPORTER_LABEL};
+use crate::transport::{Socket, network};
 
 /// A connection to a server.
 pub type Connection = Coalesced<TlsStream<ReadAhead<Counted<Box<dyn Socket>>>>>;
@@ -55,7 +55,7 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Connects with a configuration from [`crate::tls`]; `limit` bounds the time from looking up
+    /// Connects with a configuration from [`twinkeep_pki::tls`]; `limit` bounds the time from looking up
     /// the host to the end of the handshake.
     #[must_use]
     pub fn new(config: Arc<ClientConfig>, limit: Duration) -> Self {

@@ -26,9 +26,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_stream::Stream;
 use tracing::{Instrument, debug, info_span, warn};
 
-use crate::net::{Arrival, Listener};
 use crate::server::{Limits, TlsConnection, accept_tls};
 use crate::spare::{SparePool, SpareSlot};
+use crate::transport::{Arrival, Listener};
 
 /// Pause after an accept that failed for want of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

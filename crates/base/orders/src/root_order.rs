@@ -25,10 +25,10 @@ use twinkeep_core::id::{Epoch, Incarnation, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, CommandKey, Operator};
 use twinkeep_core::root::{Group, Member, NewAdmin, RootLabel, RootOrder};
+use twinkeep_files::text::from_toml;
+use twinkeep_pki::certificate::sha256;
 
-use crate::certificate::sha256;
 use crate::order::{OrderError, date_time, requested_key, unix_ms, wrong};
-use crate::text::from_toml;
 
 const KIND: &str = "root-rotation";
 /// Length of an age X25519 recipient, with its prefix.
@@ -334,9 +334,10 @@ pub(crate) mod tests {
     use proptest::test_runner::RngSeed;
     use twinkeep_core::id::ClusterId;
     use twinkeep_core::topology::NodeRole;
+    use twinkeep_pki::{PrivateKey, pem};
 
     use super::*;
-    use crate::{AdminOrderFile, NodeList, OrderFile, PrivateKey, pem};
+    use crate::{AdminOrderFile, NodeList, OrderFile};
 
     const GOLDEN: &str = include_str!("root_order.golden");
 

@@ -22,9 +22,9 @@ use twinkeep_core::admission::AdmissionOrder;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::Incarnation;
 
-use crate::key::{PublicKey, RequestError};
-use crate::pem::{NotPem, read_certificate_request};
-use crate::text::{TomlError, from_toml, plain};
+use twinkeep_files::text::{TomlError, from_toml, plain};
+use twinkeep_pki::key::{PublicKey, RequestError};
+use twinkeep_pki::pem::{NotPem, read_certificate_request};
 
 /// An order with the signing request that it is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,10 +220,10 @@ pub(crate) fn unix_ms(written: &Datetime) -> Result<UnixMs, OrderError> {
 mod tests {
     use twinkeep_core::id::ClusterId;
     use twinkeep_core::topology::NodeRole;
+    use twinkeep_pki::key::PrivateKey;
+    use twinkeep_pki::pem;
 
     use super::*;
-    use crate::key::PrivateKey;
-    use crate::pem;
 
     fn csr() -> String {
         pem::certificate_request(&PrivateKey::generate().unwrap().certificate_request().unwrap())

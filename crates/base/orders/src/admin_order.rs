@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use toml::value::Datetime;
 use twinkeep_core::admin_recovery::AdminOrder;
 use twinkeep_core::id::Incarnation;
+use twinkeep_files::text::from_toml;
 
 use crate::order::{OrderError, OrderFile, date_time, requested_key, unix_ms, wrong};
-use crate::text::from_toml;
 
 const KIND: &str = "admin-recovery";
 
@@ -140,9 +140,9 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use twinkeep_core::id::ClusterId;
+    use twinkeep_pki::{PrivateKey, pem};
 
     use super::*;
-    use crate::{PrivateKey, pem};
 
     fn file() -> AdminOrderFile {
         let key = PrivateKey::generate().unwrap();

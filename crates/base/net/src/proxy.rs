@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use ppp::v2::{Addresses, Builder, Command, Header, PROTOCOL_PREFIX, Protocol, Version};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
-use crate::net::{Arrival, Listener, Socket};
+use crate::transport::{Arrival, Listener, Socket};
 
 const FIXED_BYTES: usize = 16;
 /// Room for the addresses and for the extensions that load balancers add.

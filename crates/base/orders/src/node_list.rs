@@ -11,9 +11,9 @@ use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use serde::Deserialize;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::name::ZoneName;
+use twinkeep_files::text::from_toml;
 
 use crate::order::{OrderError, OrderFile, date_time, wrong};
-use crate::text::from_toml;
 
 const KIND: &str = "node-list";
 

@@ -12,8 +12,8 @@
 use twinkeep_core::id::NodeId;
 use zeroize::Zeroizing;
 
-use crate::certificate::SpkiSha256;
-use crate::input::without_bom;
+use twinkeep_files::input::without_bom;
+use twinkeep_pki::certificate::SpkiSha256;
 
 const SHARE_PREFIX: &str = "tkshare1";
 const PIN: &str = "node-key";

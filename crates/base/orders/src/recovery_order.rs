@@ -22,10 +22,10 @@ use serde::{Deserialize, Serialize};
 use toml::value::Datetime;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::recovery::{LastEntry, RecoveryOrder, Survivor};
+use twinkeep_files::text::from_toml;
+use twinkeep_pki::key::PublicKey;
 
-use crate::key::PublicKey;
 use crate::order::{OrderError, date_time, unix_ms, wrong};
-use crate::text::from_toml;
 
 /// An order with the public keys of those that go on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,9 +205,9 @@ impl fmt::Display for RecoveryOrderFile {
 #[cfg(test)]
 mod tests {
     use twinkeep_core::id::ClusterId;
+    use twinkeep_pki::key::PrivateKey;
 
     use super::*;
-    use crate::key::PrivateKey;
 
     fn file() -> RecoveryOrderFile {
         let keys = [(); 2].map(|()| PrivateKey::generate().unwrap().public_key());

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::acceptor::permit;
-use crate::net::Socket;
+use crate::transport::Socket;
 
 /// Time for a handshake and a first call, during which a connection keeps its slot.
 const GRACE: Duration = Duration::from_millis(500);
