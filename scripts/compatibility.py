@@ -21,6 +21,8 @@ from interfaces import REQUIRES, Skipped, agent, helm, json_api, python_client, 
 ROOT = Path(__file__).resolve().parent.parent
 # The protocol between a node and its HSM agent is not stored, and both ship together.
 NOT_STORED = ("pkcs11",)
+# The name under which releases recorded the types of a crate that was split off later.
+FORMER_CRATE = {"state": "core"}
 
 ALTERNATIVES = re.compile(rf"({REQUIRES}.*: )(--\S+) or (--\S+)")
 TYPE = re.compile(r"^\s*(?:pub(?:\(\w+\))? )?(?:struct|enum) (\w+)|^\s*(\w+), \"[^\"]+\", \{", re.M)
@@ -120,7 +122,7 @@ def stored_facts(source: Path) -> Iterator[str]:
             elif variant[0] == owner:
                 owner = ".".join(variant)
             number = match["number"] or match["value"]
-            yield f"stored {crate} {owner}.{field} = {number}"
+            yield f"stored {FORMER_CRATE.get(crate, crate)} {owner}.{field} = {number}"
 
 
 def interface(source: Path, programs: Path) -> set[str]:

@@ -9,12 +9,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use twinkeep_core::command::Command;
 use twinkeep_core::id::Revision;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_raft::codec::{encode_entry, encode_vote};
 use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload, Vote};
 use twinkeep_raft::{Contact, RaftRole};
+use twinkeep_state::command::Command;
 use twinkeep_storage::{Identity, LogDb};
 
 use crate::invariants::{Violation, check_on_every_node};

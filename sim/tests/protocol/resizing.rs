@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tokio::sync::oneshot::error::TryRecvError;
-use twinkeep_core::command::{Command, StandingChange};
 use twinkeep_core::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::topology::Standing;
 use twinkeep_raft::{ProposeError, Proposed};
+use twinkeep_state::command::{Command, StandingChange};
 
 use crate::faults::{self, Faults};
 use crate::invariants::{Violation, check_on_every_node};

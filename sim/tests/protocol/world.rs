@@ -15,15 +15,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use twinkeep_core::admission::Approval;
-use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::command::{
-    Batch, Command, Genesis, Proposal, Purpose, SignatureVerifier, SignedBatch, Signer,
-    StandingChange,
-};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Token};
+use twinkeep_core::signing::{Purpose, SignatureVerifier, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_raft::{
     CommandSigner, Config, Contact, Fatal, Node, NodeIdentity, Parts, Pin, ProposeError, Proposed,
@@ -32,6 +28,8 @@ use twinkeep_raft::{
 use twinkeep_sim::disk::Disk;
 use twinkeep_sim::event_log::EventLog;
 use twinkeep_sim::system;
+use twinkeep_state::apply::Trust;
+use twinkeep_state::command::{Batch, Command, Genesis, Proposal, SignedBatch, StandingChange};
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::records::{LEASE_MS, cluster_record, create_key, node_record};
 

@@ -48,12 +48,12 @@ impl AccessKey {
     }
 
     /// Counts a caller's AccessKeys that are not revoked.
-    pub(crate) fn active_count(state: &dyn Read, caller: &CallerName) -> Result<usize, Fault> {
+    pub fn active_count(state: &dyn Read, caller: &CallerName) -> Result<usize, Fault> {
         Ok(Self::matches(state, &active_term(caller), usize::MAX)?.len())
     }
 
     /// Reads the `limit` AccessKeys that were revoked first.
-    pub(crate) fn first_revoked(state: &dyn Read, limit: usize) -> Result<Vec<Self>, Fault> {
+    pub fn first_revoked(state: &dyn Read, limit: usize) -> Result<Vec<Self>, Fault> {
         Self::lookup(state, REVOKED, limit)
     }
 
@@ -111,7 +111,8 @@ pub enum AccessKeyChange {
 }
 
 impl AccessKeyChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Create(id, ..) => ("create an AccessKey", Some(id.to_string())),
             Self::Revoke(id) => ("revoke an AccessKey", Some(id.to_string())),

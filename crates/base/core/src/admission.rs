@@ -20,7 +20,7 @@
 //! | 87     | 1    | n, length of the zone's name                         |
 //! | 88     | n    | zone                                                 |
 //!
-//! The kind is signed, so its numbers are not reused. Golden bytes are in `tests/golden/`.
+//! The kind is signed, so its numbers are not reused. Golden bytes are in `state/tests/golden/`.
 
 pub use crate::approval::{Approval, InvalidApproval};
 use crate::clock::UnixMs;

@@ -326,7 +326,7 @@ pub enum AuditEdit {
 
 impl AuditEdit {
     /// Returns the scope whose destinations it changes.
-    pub(crate) fn scope(&self) -> Option<InstanceId> {
+    pub fn scope(&self) -> Option<InstanceId> {
         match self {
             Self::SetRetention(_) => None,
             Self::Enable(new, _) => Some(new.scope),
@@ -336,7 +336,8 @@ impl AuditEdit {
 }
 
 impl AuditChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Drained(id, _) => ("finish audit delivery", Some(id.to_string())),
             Self::Edit { edit, .. } | Self::EditScope { edit, .. } => match edit {

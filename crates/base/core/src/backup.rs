@@ -156,7 +156,7 @@ impl Backups {
     }
 
     /// Pauses the schedule of a restored cluster.
-    pub(crate) fn pause(state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn pause(state: &mut dyn Write) -> Result<(), Fault> {
         let mut backups = Self::current(state)?;
         if let Some(schedule) = &mut backups.schedule {
             schedule.is_paused = true;
@@ -215,7 +215,8 @@ pub enum BackupEdit {
 }
 
 impl BackupChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match &self.edit {
             BackupEdit::Set(..) => ("set the snapshot schedule", None),
             BackupEdit::Disable => ("disable the snapshot schedule", None),
@@ -293,7 +294,8 @@ impl LogBackup {
         self.complete_ms.abs_diff(now_ms) / 1000
     }
 
-    pub(crate) fn delete(state: &mut dyn Write) {
+    /// Deletes the record.
+    pub fn delete(state: &mut dyn Write) {
         state.delete(Self::TABLE, &Self::row(&()));
     }
 }
@@ -354,7 +356,7 @@ impl BackupLinks {
     }
 
     /// Adds a chain, or moves its end.
-    pub(crate) fn advance(&mut self, end: ChainEnd) {
+    pub fn advance(&mut self, end: ChainEnd) {
         let id = |end: &ChainEnd| (end.head.incarnation, end.head.start);
         self.chains.retain(|other| id(other) != id(&end));
         self.chains.push(end);

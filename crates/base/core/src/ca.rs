@@ -100,7 +100,8 @@ pub enum CaEdit {
 }
 
 impl CaChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match &self.edit {
             CaEdit::Start { set, .. } => ("trust new CAs", Some(set.generation.to_string())),
             CaEdit::Swap => ("switch the issuing CAs", None),

@@ -33,7 +33,8 @@ pub fn now_ms(state: &(impl Read + ?Sized)) -> Result<UnixMs, Fault> {
     Ok(u64::from_be_bytes(bytes))
 }
 
-pub(crate) const CLOCK_ROW: &[u8] = b"clock";
+/// The row that holds the replicated clock.
+pub const CLOCK_ROW: &[u8] = b"clock";
 
 /// Displays a time as RFC 3339 in UTC, such as `2030-01-31T09:00:00Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

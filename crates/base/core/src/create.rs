@@ -73,7 +73,7 @@ pub struct CreateKey {
 
 impl CreateKey {
     /// Returns the sealed material of all versions.
-    pub(crate) fn materials(&self) -> Vec<&SealedRecord> {
+    pub fn materials(&self) -> Vec<&SealedRecord> {
         let history = self.setup.iter().flat_map(|setup| &setup.history);
         let earlier = history.flat_map(|history| &history.earlier);
         earlier.map(|version| &version.sealed).chain([&self.sealed]).collect()

@@ -42,7 +42,7 @@ fn hex_to(out: &mut [u8], bytes: &[u8]) {
 }
 
 /// Appends bytes as lower-case hex digits.
-pub(crate) fn hex_into(out: &mut String, bytes: &[u8]) {
+pub fn hex_into(out: &mut String, bytes: &[u8]) {
     for byte in bytes {
         out.push(char::from(DIGITS[usize::from(byte >> 4)]));
         out.push(char::from(DIGITS[usize::from(byte & 15)]));

@@ -506,7 +506,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn limit(what: &str, max: u64) -> Self {
+    /// Refuses to create more than `max` of `what`.
+    pub fn limit(what: &str, max: u64) -> Self {
         Self::LimitReached { what: what.to_owned(), max }
     }
 }

@@ -63,7 +63,7 @@ pub fn marker(state: &(impl Read + ?Sized)) -> Result<u64, Fault> {
 }
 
 /// Moves the marker.
-pub(crate) fn set_usable_up_to(state: &mut dyn Write, index: u64) {
+pub fn set_usable_up_to(state: &mut dyn Write, index: u64) {
     state.put(Table::Cluster, MARKER_ROW, index.to_be_bytes().to_vec());
 }
 

@@ -114,7 +114,7 @@ pub fn is_enabled(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
 }
 
 /// Returns the instance of a grant, or [`InstanceId::CLUSTER`] if it has none.
-pub(crate) fn scope_of(state: &(impl Read + ?Sized), grant: Grant) -> Result<InstanceId, Fault> {
+pub fn scope_of(state: &(impl Read + ?Sized), grant: Grant) -> Result<InstanceId, Fault> {
     Ok(match grant.scope {
         Scope::Cluster => InstanceId::CLUSTER,
         Scope::Instance(instance) => instance,
@@ -124,18 +124,21 @@ pub(crate) fn scope_of(state: &(impl Read + ?Sized), grant: Grant) -> Result<Ins
     })
 }
 
-pub(crate) fn scopes_of<'a>(
+/// Returns the scope of each grant, as [`scope_of`] does.
+pub fn scopes_of<'a>(
     state: &(impl Read + ?Sized),
     grants: impl IntoIterator<Item = &'a Grant>,
 ) -> Result<BTreeSet<InstanceId>, Fault> {
     grants.into_iter().map(|grant| scope_of(state, *grant)).collect()
 }
 
-pub(crate) fn no_defaults_row(caller: &CallerName) -> Vec<u8> {
+/// Returns the row that marks a caller without default instances.
+pub fn no_defaults_row(caller: &CallerName) -> Vec<u8> {
     [NO_DEFAULTS_PREFIX, caller.as_str().as_bytes()].concat()
 }
 
-pub(crate) fn rule_defaults(state: &(impl Read + ?Sized)) -> Result<RuleDefaults, Fault> {
+/// Returns the default instances that the JWT issuers' rules assign.
+pub fn rule_defaults(state: &(impl Read + ?Sized)) -> Result<RuleDefaults, Fault> {
     Ok(JwtIssuers::load(state, &())?.map(|all| all.defaults()).unwrap_or_default())
 }
 
@@ -204,7 +207,7 @@ impl Binding {
 
     /// Tells whether the caller has no default instance, and has access to some instances but not
     /// to the keys or secrets of all.
-    pub(crate) fn lacks_defaults(&self) -> bool {
+    pub fn lacks_defaults(&self) -> bool {
         let covers_all = |grant: &Grant| {
             grant.scope == Scope::Cluster && !matches!(grant.role, Role::Operator | Role::Unsealer)
         };

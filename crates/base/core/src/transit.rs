@@ -110,7 +110,7 @@ impl Transit {
     }
 
     /// Raises the minimums to those of `later`, but not above `primary`.
-    pub(crate) fn at_least(self, later: Self, primary: KeyVersionNumber) -> Self {
+    pub fn at_least(self, later: Self, primary: KeyVersionNumber) -> Self {
         let min_decryption = self.min_decryption.max(later.min_decryption).min(primary);
         let min_encryption = self.min_encryption.max(later.min_encryption);
         let min_encryption = min_encryption.map(|number| number.clamp(min_decryption, primary));

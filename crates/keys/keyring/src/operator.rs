@@ -152,8 +152,8 @@ impl Identity {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::command::SignatureVerifier as _;
     use twinkeep_core::id::{ClusterId, Incarnation};
+    use twinkeep_core::signing::SignatureVerifier as _;
     use twinkeep_core::topology::NodeRole;
 
     use super::*;
@@ -164,7 +164,7 @@ mod tests {
         "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
     const RECIPIENT: &str = "age13aqvttdk3ujkyjh9kg2w5an6dmy5mq5a84a4uxk3hfhnugfc9p0sy5p2wh";
     const SIGNING: &str = "5957986b5ad25a973bbd4027270d0537ebb9d554428b2bd4e54a54cc3fb69d8e";
-    /// The signature of the order in `crates/base/core/tests/golden/admission-order.hex`.
+    /// The signature of the order in `crates/base/state/tests/golden/admission-order.hex`.
     const SIGNATURE: &str = "c0f668d8aa54a55875f966718ba1389010f4b231a6b576b664a118e42e9a6caf\
                              a1cf87585459cadbcb2f49bb695e4c01546f5072ff0a15a7db406f952b61f805";
 

@@ -1,11 +1,11 @@
 //! Known-answer tests that run before any key is loaded. A machine that fails one would produce
 //! ciphertexts that cannot be decrypted, or signatures that do not verify.
 
-use twinkeep_core::command::{Purpose, SignatureVerifier as _, Signer};
 use twinkeep_core::id::{
     ClusterId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
 };
 use twinkeep_core::record::{KeyVersionRecord, RecordKind, SealId, SealedBlob};
+use twinkeep_core::signing::{Purpose, SignatureVerifier as _, Signer};
 use twinkeep_envelope::record::{RecordBinding, Wrap, WrapLevel, open, seal};
 use twinkeep_envelope::{Context, OpenKey, ciphertext};
 

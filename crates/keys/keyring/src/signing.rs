@@ -6,12 +6,13 @@
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use ring::hmac;
-use twinkeep_core::command::{Batch, Purpose, SignatureVerifier, SignedBatch, Signer};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{CommandKey, Digest};
 use twinkeep_core::root::Handover;
+use twinkeep_core::signing::{Purpose, SignatureVerifier, Signer};
 use twinkeep_envelope::kdf::derive;
 use twinkeep_envelope::{ExposeKey, OpenKey};
+use twinkeep_state::command::{Batch, SignedBatch};
 
 use crate::keyring::Keyring;
 use crate::label;

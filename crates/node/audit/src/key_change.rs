@@ -5,8 +5,8 @@
 //! itself, so an auditor must compare them with keys that they already know.
 
 use ring::signature::{ED25519, UnparsedPublicKey};
-use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::root::{Group, RootRotationRecord};
+use twinkeep_core::signing::SignatureVerifier;
 
 /// Why a rotation does not authorize its audit key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

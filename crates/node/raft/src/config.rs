@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
-use twinkeep_core::command::Batch;
+use twinkeep_state::command::Batch;
 
 use crate::timing::Timing;
 

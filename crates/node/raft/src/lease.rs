@@ -25,10 +25,10 @@ use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::clock::{Clock, UnixMs};
-use twinkeep_core::command::Batch;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::ZoneName;
+use twinkeep_state::command::Batch;
 
 use crate::timing::{SYNC_LEASE, TRANSFER_WINDOW};
 

@@ -13,10 +13,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
 use twinkeep_core::clock::{Clock, UnixMs};
-use twinkeep_core::command::{Batch, Proposal};
 use twinkeep_core::id::Epoch;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::Durability;
+use twinkeep_state::command::{Batch, Proposal};
 
 use crate::metrics::ProposalMeter;
 use crate::node::{Node, ProposeError, Proposed};

@@ -7,7 +7,7 @@
 //! after a snapshot install: a state and a snapshot that end with the same entry, a log that is
 //! purged up to it, and a membership of one voter. Terms continue above those of the previous
 //! incarnation, so that none is reused. Indexes start in a range reserved for the new incarnation
-//! ([`recovery::first_index`]).
+//! ([`first_index`]).
 //!
 //! The previous incarnation's folders are not changed. A restore from a saved snapshot starts the
 //! next incarnation in the same way ([`open_saved`], [`RecoveredNode::restored`]).
@@ -18,15 +18,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use twinkeep_core::admission::Approval;
-use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::{Batch, Proposal, SignatureVerifier, SignedBatch};
 use twinkeep_core::id::Incarnation;
 use twinkeep_core::record::{ClusterVersion, CommandKey, NodeRecord};
-use twinkeep_core::recovery::{
-    self, FirstNode, InvalidOrder, LastEntry, RecoveryOrder, RestoreError,
-};
+use twinkeep_core::recovery::{InvalidOrder, LastEntry, RecoveryOrder, first_index};
+use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
+use twinkeep_state::apply::Trust;
+use twinkeep_state::command::{Batch, Proposal, SignedBatch};
+use twinkeep_state::recovery::{self, FirstNode, RestoreError};
 use twinkeep_storage::log::WriteError;
 use twinkeep_storage::snapshot::{self, Manifest, SnapshotError};
 use twinkeep_storage::state::{Applied as Marker, InstallError, Transaction};
@@ -318,7 +318,7 @@ impl RecoveredNode {
         let term = end.term.max(end.last.term) + 1;
         let leader = LeaderId { term, node_id: node.get() };
         let begins = order.begins().unwrap_or(order.ends);
-        let first = LogId::new(leader, recovery::first_index(end.last.index, begins));
+        let first = LogId::new(leader, first_index(end.last.index, begins));
         let mut transaction = state.begin();
         let verifier = &*previous.verifier;
         let index = first.index;
@@ -346,7 +346,7 @@ impl RecoveredNode {
         let node = recovery::fresh_node_id(&saved.latest())?;
         let state = saved.copy_to(root, Identity { cluster: trusted.0.cluster, node })?;
         let leader = LeaderId { term: last.leader_id.term + 1, node_id: node.get() };
-        let first = LogId::new(leader, recovery::first_index(last.index, begins));
+        let first = LogId::new(leader, first_index(last.index, begins));
         let mut transaction = state.begin();
         let record = recovery::restore(&mut transaction, first_node, begins, first.index, now_ms)??;
         Self::write_initial_state(state, transaction, record, first, trusted)

@@ -1,8 +1,8 @@
 //! Applies the log of a continuous backup to the state of a saved snapshot. Offline only.
 
-use twinkeep_core::apply::{Trust, signed_ms};
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::SignatureVerifier;
+use twinkeep_core::signing::SignatureVerifier;
+use twinkeep_state::apply::{Trust, signed_ms};
 use twinkeep_storage::StateDb;
 
 use crate::codec::Applied;
@@ -70,9 +70,9 @@ pub fn replay(
 mod tests {
     use tempfile::TempDir;
     use twinkeep_core::clock::now_ms;
-    use twinkeep_core::command::{Batch, Command, Proposal, SignedBatch};
     use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
     use twinkeep_core::record::Record as _;
+    use twinkeep_state::command::{Batch, Command, Proposal, SignedBatch};
     use twinkeep_storage::Identity;
     use twinkeep_testkit::records::{cluster_record, node_record};
 

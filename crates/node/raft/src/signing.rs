@@ -1,12 +1,13 @@
 //! Signatures over batches of commands and over snapshot manifests.
 
 use minicbor::{Decode, Encode};
-use twinkeep_core::command::{Batch, Purpose, SignatureVerifier, SignedBatch, Signer};
 use twinkeep_core::id::{Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, CommandKey, NodeRecord, Record};
 use twinkeep_core::root::{Handover, RootRotationRecord};
+use twinkeep_core::signing::{Purpose, SignatureVerifier, Signer};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::NodeRole;
+use twinkeep_state::command::{Batch, SignedBatch};
 
 use crate::transport::NodeIdentity;
 

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::record::{ClusterRecord, Record};
+use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
 use twinkeep_storage::snapshot::{Manifest, Receiver, Snapshot as Stored, SnapshotError};
 use twinkeep_storage::state::InstallError;

@@ -13,12 +13,12 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
-use twinkeep_core::apply::{Trust, apply_entry};
-use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::outcome::{self, Outcome};
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::replication::marker;
+use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Read, RowMark, Rows, Table, Write};
+use twinkeep_state::apply::{Trust, apply_entry};
 use twinkeep_storage::state::Applied as Marker;
 use twinkeep_storage::{LogDb, StateDb};
 

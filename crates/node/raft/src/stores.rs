@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use twinkeep_core::apply::Trust;
-use twinkeep_core::command::SignatureVerifier;
+use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
+use twinkeep_state::apply::Trust;
 use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 
 use crate::changes::Changes;

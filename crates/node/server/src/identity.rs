@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
-use twinkeep_core::apply::Trust;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, NodeRecord};
 use twinkeep_core::timing::TimingProfile;
@@ -21,6 +20,7 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_files::input;
 use twinkeep_files::text::from_toml;
 use twinkeep_raft::Pin;
+use twinkeep_state::apply::Trust;
 use twinkeep_sysmem::file::{create_dir_all, create_new, replace};
 use zeroize::Zeroizing;
 

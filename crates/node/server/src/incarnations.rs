@@ -291,9 +291,9 @@ pub(crate) fn check(data: &DataDir, identity: Option<&Identity>) -> anyhow::Resu
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::apply::Trust;
     use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
     use twinkeep_core::recovery::LastEntry;
+    use twinkeep_state::apply::Trust;
 
     use super::*;
 

@@ -1,6 +1,5 @@
 //! Records and commands as tests make them. They take what they are about from here and change it.
 
-use twinkeep_core::command::{Command, CreateInstance, CreateKey};
 use twinkeep_core::id::{
     ClusterId, Epoch, Incarnation, InstanceId, InstanceKeyVersion, KeyId, KeyVersionId,
     KeyVersionNumber, NodeId, Revision,
@@ -12,6 +11,7 @@ use twinkeep_core::record::{
     KeyVersionRecord, NodeRecord, Operator, RecordKind, Roots, SealedBlob, SealedRecord,
 };
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
+use twinkeep_state::command::{Command, CreateInstance, CreateKey};
 
 /// The instance that [`create_key`] makes keys for.
 pub const INSTANCE: InstanceId = InstanceId::from_bytes([0x20; 16]);

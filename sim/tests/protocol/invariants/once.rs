@@ -1,5 +1,5 @@
 //! A write with an idempotency token is applied once, however often it arrives
-//! (`twinkeep_core::idempotency::TokenRecord`; Ongaro and Ousterhout, 8).
+//! (`twinkeep_state::idempotency::TokenRecord`; Ongaro and Ousterhout, 8).
 //!
 //! [`super::history`] checks that a retry gets the same response as the first attempt.
 

@@ -296,7 +296,7 @@ impl Permission {
 
     /// Returns the cluster version from which an idempotency token may name the permission. An
     /// older node could not decode the batch that carries the token.
-    pub(crate) const fn min_version(self) -> ClusterVersion {
+    pub const fn min_version(self) -> ClusterVersion {
         self.row().2
     }
 

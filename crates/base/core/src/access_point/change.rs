@@ -41,7 +41,8 @@ pub enum AccessPointEdit {
 }
 
 impl AccessPointChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match &self.edit {
             AccessPointEdit::AccessPoint(name, _) => {
                 ("change an access point", Some(name.to_string()))

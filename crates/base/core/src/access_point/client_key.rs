@@ -73,7 +73,7 @@ impl ClientKey {
     pub const PREFIX: &[u8] = b"client-key/";
 
     /// Deletes the client key, and adds it to [`DeletedClientKeys`].
-    pub(crate) fn revoke(&self, state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn revoke(&self, state: &mut dyn Write) -> Result<(), Fault> {
         let cluster = ClusterRecord::load(state, &())?;
         if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES) {
             let mut deleted = DeletedClientKeys::load(state, &())?.unwrap_or_default();

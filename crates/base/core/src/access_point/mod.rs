@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::change::{AccessPointChange, AccessPointEdit, AccessPointRefusal, Kind};
 pub use self::client_key::{ClientKey, ClientKeyId, DeletedClientKeys};
-pub(crate) use self::quota::Quota;
-pub(crate) use self::rows::Row;
+pub use self::quota::Quota;
+pub use self::rows::Row;
 pub use self::rows::{Definition, DefinitionPage, DefinitionRow};
 use crate::closed_set::closed_set;
 use crate::id::{InstanceId, Revision};
@@ -134,9 +134,7 @@ impl Catalog {
     }
 
     /// Returns the caller, scope and name of every caller policy that the catalog defines.
-    pub(crate) fn attachments(
-        &self,
-    ) -> impl Iterator<Item = (&CallerName, InstanceId, &PolicyName)> {
+    pub fn attachments(&self) -> impl Iterator<Item = (&CallerName, InstanceId, &PolicyName)> {
         self.access_points.iter().flat_map(move |(caller, point)| {
             point
                 .policies
@@ -146,7 +144,7 @@ impl Catalog {
     }
 
     /// Translates a named policy into one Allow statement.
-    pub(crate) fn compile(&self, name: &PolicyName) -> Option<Policy> {
+    pub fn compile(&self, name: &PolicyName) -> Option<Policy> {
         let NamedPolicy { permissions, resources, network_rules, .. } = self.policies.get(name)?;
         let rules = network_rules.iter().filter_map(|name| self.network_rules.get(name));
         let test = Test::Source(rules.flat_map(|rule| &rule.sources).copied().collect());

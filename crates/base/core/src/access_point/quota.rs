@@ -27,11 +27,11 @@ impl Scope {
 
 /// The number of definitions of one kind in one scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Quota(Kind, Scope);
+pub struct Quota(Kind, Scope);
 
 impl Quota {
     /// Returns by how much each count changes when a part of the catalog is replaced.
-    pub(crate) fn changes(old: &Catalog, new: &Catalog) -> BTreeMap<Self, i64> {
+    pub fn changes(old: &Catalog, new: &Catalog) -> BTreeMap<Self, i64> {
         let mut changes = BTreeMap::<Self, i64>::new();
         for (catalog, sign) in [(old, -1), (new, 1)] {
             let mut count = |kind: Kind, scopes: BTreeSet<Scope>| {
@@ -55,7 +55,7 @@ impl Quota {
     }
 
     /// Returns the count's row of the cluster table.
-    pub(crate) fn row(&self) -> Vec<u8> {
+    pub fn row(&self) -> Vec<u8> {
         let scope = match &self.1 {
             Scope::Cluster => String::new(),
             Scope::Instance(instance) => format!("instance/{instance}"),
@@ -66,7 +66,7 @@ impl Quota {
 
     /// Returns the limit, and what it limits. A catalog of an earlier cluster version is within all
     /// limits.
-    pub(crate) fn limit(&self) -> (u64, String) {
+    pub fn limit(&self) -> (u64, String) {
         let (kind, max) = (self.0, Catalog::ENTRIES_MAX as u64);
         match &self.1 {
             Scope::Cluster => (CLUSTER_MAX, format!("{kind} definitions in a cluster")),

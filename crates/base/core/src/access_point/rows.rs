@@ -134,7 +134,8 @@ pub struct DefinitionRow<N, T> {
     pub changed_at: u64,
 }
 
-pub(crate) type Row<T> = DefinitionRow<<T as Definition>::Name, T>;
+/// The row that stores one definition.
+pub type Row<T> = DefinitionRow<<T as Definition>::Name, T>;
 
 impl<T: Definition> Record for DefinitionRow<T::Name, T> {
     const TABLE: Table = Table::Cluster;
@@ -160,7 +161,7 @@ impl<T: Definition> Indexed for DefinitionRow<T::Name, T> {
 impl Catalog {
     /// Reads the part that an edit concerns: the definition that it names, those that depend on that
     /// one, and all that these and the edit use.
-    pub(crate) fn around(state: &dyn Read, edit: &AccessPointEdit) -> Result<Self, Fault> {
+    pub fn around(state: &dyn Read, edit: &AccessPointEdit) -> Result<Self, Fault> {
         let mut points = BTreeSet::<CallerName>::new();
         let mut policies = BTreeSet::<PolicyName>::new();
         let mut rules = BTreeSet::<NetworkRuleName>::new();

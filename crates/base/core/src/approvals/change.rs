@@ -49,7 +49,8 @@ pub enum ApprovalChange {
 }
 
 impl ApprovalChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::PutRule(rule) => ("set an approval rule", Some(rule.scope.to_string())),
             Self::DeleteRule(scope) => ("delete an approval rule", Some(scope.to_string())),

@@ -51,7 +51,8 @@ impl Request {
     /// The number of pending requests from which only cluster-wide ones are accepted.
     pub const CLUSTER_MAX: usize = 1024;
 
-    pub(crate) fn of(statement: &Statement) -> Self {
+    /// Returns the stored request for a signed statement.
+    pub fn of(statement: &Statement) -> Self {
         let call = &statement.call;
         Self {
             id: statement.id,
@@ -79,7 +80,8 @@ impl Request {
         Ok(Self::valid_and_void(state, prefix, wall_ms)?.0)
     }
 
-    pub(crate) fn valid_and_void(
+    /// Returns the requests under a prefix: the valid ones, then the expired or outdated ones.
+    pub fn valid_and_void(
         state: &(impl Read + ?Sized),
         prefix: &[u8],
         wall_ms: UnixMs,

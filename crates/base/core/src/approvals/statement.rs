@@ -65,7 +65,8 @@ pub struct Generation {
 }
 
 impl Generation {
-    pub(crate) fn current(state: &(impl Read + ?Sized)) -> Result<Option<Self>, Fault> {
+    /// Returns the current generation, or `None` if no approval rule was ever set.
+    pub fn current(state: &(impl Read + ?Sized)) -> Result<Option<Self>, Fault> {
         let Some(index) = RuleIndex::load(state, &())? else { return Ok(None) };
         Ok(ClusterRecord::load(state, &())?.map(|cluster| Self {
             incarnation: cluster.incarnation,

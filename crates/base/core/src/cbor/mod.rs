@@ -4,7 +4,7 @@ pub(crate) mod omit_default;
 pub(crate) mod text;
 
 /// Decodes a value that the bytes hold and nothing else.
-pub(crate) fn decode_exact<T: for<'b> minicbor::Decode<'b, ()>>(
+pub fn decode_exact<T: for<'b> minicbor::Decode<'b, ()>>(
     bytes: &[u8],
 ) -> Result<T, minicbor::decode::Error> {
     let mut decoder = minicbor::Decoder::new(bytes);

@@ -68,11 +68,7 @@ impl Credential {
     }
 
     /// Tells whether a caller has fewer than [`Self::PER_CALLER_MAX`] valid credentials.
-    pub(crate) fn has_room(
-        state: &dyn Read,
-        caller: &CallerName,
-        now: UnixMs,
-    ) -> Result<bool, Fault> {
+    pub fn has_room(state: &dyn Read, caller: &CallerName, now: UnixMs) -> Result<bool, Fault> {
         let max = Self::PER_CALLER_MAX;
         // The count includes expired credentials, so it is an upper bound. It avoids a scan, in
         // which the store steps over each recently deleted row.
@@ -83,7 +79,7 @@ impl Credential {
     }
 
     /// Indexes the credentials from before cluster version 23.
-    pub(crate) fn build_index(state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn build_index(state: &mut dyn Write) -> Result<(), Fault> {
         let mut pages = Pages::new(Self::PREFIX);
         while let Some(page) = pages.read::<Self>(state)? {
             page.iter().try_for_each(|credential| credential.index(state))?;
@@ -92,7 +88,7 @@ impl Credential {
     }
 
     /// Writes the rows of a stored credential.
-    pub(crate) fn index(&self, state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn index(&self, state: &mut dyn Write) -> Result<(), Fault> {
         let Some((details, by_expiry)) = self.details.as_ref().zip(self.index_row()) else {
             return Ok(());
         };
@@ -103,7 +99,7 @@ impl Credential {
     }
 
     /// Removes the rows of a credential, if it has any.
-    pub(crate) fn unindex(&self, state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn unindex(&self, state: &mut dyn Write) -> Result<(), Fault> {
         if let Some(details) = &self.details {
             state.delete(Self::TABLE, &by_caller_row(&details.caller, self.id));
         }
@@ -111,7 +107,7 @@ impl Credential {
     }
 
     /// Adds or removes the `credential-live/` row, and updates the count if that is a change.
-    pub(crate) fn set_live(&self, state: &mut dyn Write, is_live: bool) -> Result<(), Fault> {
+    pub fn set_live(&self, state: &mut dyn Write, is_live: bool) -> Result<(), Fault> {
         let Some(Details { caller, expires_ms, .. }) = &self.details else { return Ok(()) };
         let id = self.id.to_string();
         let row =

@@ -77,7 +77,7 @@ pub struct JwtIssuer {
 
 impl JwtIssuer {
     /// Returns whose signatures it accepts.
-    pub(crate) fn signer(&self) -> (String, KeySource) {
+    pub fn signer(&self) -> (String, KeySource) {
         (self.issuer.clone(), self.keys.clone())
     }
 
@@ -139,13 +139,13 @@ impl RuleDefaults {
     }
 
     /// Tells whether a rule can name the caller, and every such rule has a default instance.
-    pub(crate) fn cover(&self, caller: &str) -> bool {
+    pub fn cover(&self, caller: &str) -> bool {
         let mut defaults = self.of(caller).peekable();
         defaults.peek().is_some() && defaults.all(|id| id.is_some())
     }
 
     /// Tells whether a rule that can name the caller has this default instance.
-    pub(crate) fn assign(&self, caller: &str, instance: InstanceId) -> bool {
+    pub fn assign(&self, caller: &str, instance: InstanceId) -> bool {
         self.of(caller).any(|id| id == Some(instance))
     }
 }

@@ -121,7 +121,7 @@ impl Credential {
     /// What all rows start with.
     pub const PREFIX: &[u8] = b"credential/";
     /// What all rows of the index by caller and expiry start with.
-    pub(crate) const INDEX_PREFIX: &[u8] = b"credential-of/";
+    pub const INDEX_PREFIX: &[u8] = b"credential-of/";
     /// A caller with this many valid credentials cannot renew a certificate or get a token.
     pub const PER_CALLER_MAX: usize = 1024;
     /// A caller with this many that are not past [`Self::EXPIRED_KEPT_MS`] cannot renew a
@@ -146,7 +146,8 @@ impl Credential {
         [Self::INDEX_PREFIX, caller.as_str().as_bytes(), b"/"].concat()
     }
 
-    pub(crate) fn index_row(&self) -> Option<Vec<u8>> {
+    /// Returns the row in the index by caller and expiry, if the credential's details are known.
+    pub fn index_row(&self) -> Option<Vec<u8>> {
         let details = self.details.as_ref()?;
         Some(
             [
@@ -256,7 +257,8 @@ pub enum CredentialChange {
 }
 
 impl CredentialChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Add(id, _) => ("record a credential", Some(id.to_string())),
             Self::Renew { new, .. } => ("renew a certificate", Some(new.0.to_string())),

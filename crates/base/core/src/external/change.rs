@@ -43,7 +43,8 @@ pub enum ExternalEdit {
 }
 
 impl ExternalChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::AddKey(new, _) => ("create a key", Some(new.id.to_string())),
             Self::Edit { instance, edit, .. } => {

@@ -47,7 +47,7 @@ impl Record for KeyLink {
 impl Connectivity {
     /// Checks that an endpoint service is in the instance's zones: those it is enabled in, or else
     /// those with data nodes.
-    pub(crate) fn check_zones(
+    pub fn check_zones(
         &self,
         instance: &InstanceRecord,
         members: &[NodeRecord],

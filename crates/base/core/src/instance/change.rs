@@ -71,7 +71,8 @@ pub enum InstanceEdit {
 }
 
 impl InstanceChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         let (instance, edit) = match self {
             Self::Create { new, .. } => return ("create an instance", Some(new.id.to_string())),
             Self::Edit { instance, edit, .. } => (instance, edit),

@@ -20,7 +20,8 @@ pub struct KeyCertificate {
 }
 
 impl KeyCertificate {
-    pub(crate) const PREFIX: &[u8] = b"key-certificate/";
+    /// The prefix of all rows of this kind.
+    pub const PREFIX: &[u8] = b"key-certificate/";
 }
 
 impl Record for KeyCertificate {

@@ -192,7 +192,8 @@ pub enum LifecycleEdit {
 }
 
 impl LifecycleChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Edit { key, edit, .. } => (edit.summary(), Some(key.to_string())),
             Self::BeginImport(import) => ("begin an import", Some(import.id.to_string())),

@@ -24,19 +24,19 @@ fn empty_prefix(instance: InstanceId) -> Vec<u8> {
 }
 
 /// Returns the row of [`Table::Cluster`] that lists a key while it has no material.
-pub(crate) fn empty_row(key: &KeyRecord) -> Vec<u8> {
+pub fn empty_row(key: &KeyRecord) -> Vec<u8> {
     [empty_prefix(key.instance).as_slice(), key.id.as_bytes()].concat()
 }
 
 /// Moves a destroyed key out of the rows that [`live_keys_of`] reads.
-pub(crate) fn separate_destroyed(state: &mut dyn Write, key: &KeyRecord) {
+pub fn separate_destroyed(state: &mut dyn Write, key: &KeyRecord) {
     state.delete(Table::Cluster, &empty_row(key));
     let row = [destroyed_prefix(key.instance).as_slice(), key.id.as_bytes()].concat();
     state.put(Table::Cluster, &row, Vec::new());
 }
 
 /// Moves the keys that were destroyed before cluster version 23, and tells whether there were any.
-pub(crate) fn separate_all_destroyed(state: &mut dyn Write) -> Result<bool, Fault> {
+pub fn separate_all_destroyed(state: &mut dyn Write) -> Result<bool, Fault> {
     let mut from = Vec::new();
     let mut has_moved = false;
     loop {

@@ -32,9 +32,11 @@ pub struct OpenImport {
 impl OpenImport {
     /// Most open imports of an instance.
     pub const MAX: usize = 64;
-    pub(crate) const PREFIX: &[u8] = b"import/";
+    /// The prefix of all rows of this kind.
+    pub const PREFIX: &[u8] = b"import/";
 
-    pub(crate) fn prefix(instance: InstanceId) -> Vec<u8> {
+    /// Returns the prefix of an instance's rows.
+    pub fn prefix(instance: InstanceId) -> Vec<u8> {
         [Self::PREFIX, instance.as_bytes()].concat()
     }
 }

@@ -7,7 +7,7 @@
 mod alias;
 mod certificate;
 mod change;
-pub(crate) mod index;
+pub mod index;
 mod material;
 mod schedule;
 

@@ -73,7 +73,7 @@ pub struct Due {
 
 impl Due {
     /// Returns the entries of a key.
-    pub(crate) fn of(key: &KeyRecord) -> Vec<Self> {
+    pub fn of(key: &KeyRecord) -> Vec<Self> {
         let entry = |&task: &Task| Some(Self { task, at_ms: task.due_ms(key)?, key: key.id });
         Task::ALL.iter().filter_map(entry).collect()
     }
@@ -154,14 +154,15 @@ pub struct Hold {
 
 impl Hold {
     /// Stores the hold if any destruction is scheduled.
-    pub(crate) fn place(self, state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn place(self, state: &mut dyn Write) -> Result<(), Fault> {
         if Self::is_needed(state)? {
             self.store(state);
         }
         Ok(())
     }
 
-    pub(crate) fn is_needed(state: &dyn Read) -> Result<bool, Fault> {
+    /// Tells whether any scheduled destruction exists that a hold would delay.
+    pub fn is_needed(state: &dyn Read) -> Result<bool, Fault> {
         for task in Task::HELD {
             if !Due::page(state, task, None, 1)?.is_empty() {
                 return Ok(true);

@@ -125,7 +125,8 @@ pub enum LoginChange {
 }
 
 impl LoginChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::CreateKey(_) => ("create the key of short-lived tokens", None),
             Self::PutRole { key, .. } => ("set a login role", Some(key.to_string())),
@@ -138,7 +139,8 @@ impl LoginChange {
         }
     }
 
-    pub(crate) const fn sealed(&self) -> Option<&SealedRecord> {
+    /// Returns the sealed key that the change carries, if any.
+    pub const fn sealed(&self) -> Option<&SealedRecord> {
         if let Self::CreateKey(key) = self { Some(key) } else { None }
     }
 }

@@ -266,20 +266,22 @@ impl LoginRole {
     }
 
     /// Returns the longest first validity period of a token from a secret id of this age.
-    pub(crate) fn longest_ttl_ms(&self, created_ms: UnixMs) -> u64 {
+    pub fn longest_ttl_ms(&self, created_ms: UnixMs) -> u64 {
         // Two nodes' clocks gave these times.
         let is_older = created_ms < self.ttl_lowered_ms.saturating_add(600_000);
         1000 * u64::from(if is_older { super::TTL_S_MAX } else { self.settings.ttl_s })
     }
 
-    pub(crate) fn selector(&self) -> Selector {
+    /// Returns the value by which a login finds this role.
+    pub fn selector(&self) -> Selector {
         match &self.settings.method {
             Method::AppRole(app) => Selector::Id(app.role_id.clone()),
             Method::Jwt(_) | Method::Callers(_) => Selector::Name(self.key.name.clone()),
         }
     }
 
-    pub(crate) fn index_rows(&self) -> impl Iterator<Item = Vec<u8>> {
+    /// Returns the role's rows in the selector index.
+    pub fn index_rows(&self) -> impl Iterator<Item = Vec<u8>> {
         let scopes = [Some(self.key.instance), self.is_default.then_some(InstanceId::CLUSTER)];
         scopes.into_iter().flatten().map(|scope| self.selector().row(scope, &self.key.mount))
     }

@@ -41,7 +41,8 @@ pub struct SecretId {
 }
 
 impl SecretId {
-    pub(crate) const PREFIX: &[u8] = b"login-secret/";
+    /// The prefix of all rows of this kind.
+    pub const PREFIX: &[u8] = b"login-secret/";
     /// Most records of an instance.
     pub const MAX: u64 = 65_536;
 
@@ -58,7 +59,7 @@ impl SecretId {
     }
 
     /// Returns the time after which the record may no longer be needed.
-    pub(crate) fn due_ms(&self) -> Option<UnixMs> {
+    pub fn due_ms(&self) -> Option<UnixMs> {
         self.expires_ms.map(|at_ms| at_ms.max(self.needed_ms))
     }
 }

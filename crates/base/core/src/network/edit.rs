@@ -71,11 +71,13 @@ pub enum NetworkRefusal {
 }
 
 impl NetworkRefusal {
-    pub(crate) fn no_vpc(name: &VpcName) -> Self {
+    /// Refuses an unknown VPC.
+    pub fn no_vpc(name: &VpcName) -> Self {
         Self::Missing(format!("VPC {name}"))
     }
 
-    pub(crate) fn no_service(name: &EndpointServiceName) -> Self {
+    /// Refuses an unknown endpoint service.
+    pub fn no_service(name: &EndpointServiceName) -> Self {
         Self::Missing(format!("endpoint service {name}"))
     }
 

@@ -97,7 +97,7 @@ impl Network {
     }
 
     /// Stores the vSwitches of new nodes, if the network is stored at all.
-    pub(crate) fn refresh(state: &mut dyn Write) -> Result<(), Fault> {
+    pub fn refresh(state: &mut dyn Write) -> Result<(), Fault> {
         if Self::load(state, &())?.is_some() {
             Self::current(state)?.store(state);
         }

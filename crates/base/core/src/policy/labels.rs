@@ -45,7 +45,7 @@ pub fn labels_decide_access(
 }
 
 /// Records the policy that a place has now; `None` if it has none.
-pub(crate) fn index_labels(
+pub fn index_labels(
     state: &mut dyn Write,
     place: &PolicyLocation,
     policy: Option<&Policy>,
@@ -62,7 +62,7 @@ pub(crate) fn index_labels(
 }
 
 /// Records all existing policies, when the cluster version is raised.
-pub(crate) fn index_all_labels(state: &mut dyn Write) -> Result<(), Fault> {
+pub fn index_all_labels(state: &mut dyn Write) -> Result<(), Fault> {
     for place in PolicyLocation::list(&*state, &PolicyLocation::prefix(None), &[], usize::MAX)? {
         let (policy, _) = place.stored(&*state)?;
         index_labels(state, &place, policy.as_ref())?;

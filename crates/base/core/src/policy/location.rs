@@ -27,7 +27,7 @@ pub enum Target {
 
 impl Target {
     /// Returns the callers that a policy on this target allows something.
-    pub(crate) fn allowed_callers(&self, policy: Option<&Policy>) -> BTreeSet<CallerName> {
+    pub fn allowed_callers(&self, policy: Option<&Policy>) -> BTreeSet<CallerName> {
         let Some(policy) = policy else { return BTreeSet::new() };
         match self {
             Self::Caller(caller, _) => {
@@ -148,7 +148,7 @@ impl Usage {
     pub const POLICY_BYTES_MAX: u64 = 32 << 20;
 
     /// Counts a change, given the policy's size before and after.
-    pub(crate) fn replace_policy(&mut self, before: Option<u64>, after: Option<u64>) {
+    pub fn replace_policy(&mut self, before: Option<u64>, after: Option<u64>) {
         self.policies =
             (self.policies + u64::from(after.is_some())).saturating_sub(before.is_some().into());
         self.policy_bytes =

@@ -15,7 +15,7 @@ mod vault;
 pub use self::change::{PolicyChange, PolicyRefusal};
 pub use self::decide::{Decision, Holder, Matched, Request, Subject};
 pub use self::labels::labels_decide_access;
-pub(crate) use self::labels::{index_all_labels, index_labels};
+pub use self::labels::{index_all_labels, index_labels};
 pub use self::location::{PolicyLocation, Target, Usage};
 pub use self::vault::{VaultRequest, VaultRoute};
 pub use crate::access::Class;

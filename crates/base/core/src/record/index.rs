@@ -14,7 +14,7 @@ use super::{ClusterRecord, ClusterVersion, Record, decode};
 use crate::state::{Fault, Read, Rows, Table, Write};
 
 /// A record that can be found by terms. Write it only with [`Self::save`] and [`Self::remove`].
-pub(crate) trait Indexed: Record {
+pub trait Indexed: Record {
     /// The start of the kind's row keys.
     const ROWS: &'static [u8];
     /// Names the kind in the index.
@@ -101,13 +101,13 @@ pub(crate) trait Indexed: Record {
 }
 
 /// Tells whether the cluster version keeps indexes.
-pub(crate) fn has_indexes(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
+pub fn has_indexes(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
     let cluster = ClusterRecord::load(state, &())?;
     Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING))
 }
 
 /// Tells whether the cluster version is at least [`ClusterVersion::BOUNDED_STATE`].
-pub(crate) fn has_bounded_state(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
+pub fn has_bounded_state(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
     let cluster = ClusterRecord::load(state, &())?;
     Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BOUNDED_STATE))
 }
@@ -118,14 +118,14 @@ pub(crate) fn name_term(name: impl std::fmt::Display) -> Vec<u8> {
 }
 
 /// Reads a number from the cluster table; an absent row is zero.
-pub(crate) fn load_number(state: &dyn Read, row: &[u8]) -> Result<u64, Fault> {
+pub fn load_number(state: &dyn Read, row: &[u8]) -> Result<u64, Fault> {
     let Some(value) = state.get(Table::Cluster, row)? else { return Ok(0) };
     let bytes = <[u8; 8]>::try_from(value).map_err(|_| Fault::new("a stored number is no u64"))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
 /// Writes a number for [`load_number`].
-pub(crate) fn store_number(state: &mut dyn Write, row: &[u8], number: u64) {
+pub fn store_number(state: &mut dyn Write, row: &[u8], number: u64) {
     match number {
         0 => state.delete(Table::Cluster, row),
         _ => state.put(Table::Cluster, row, number.to_be_bytes().to_vec()),
@@ -151,10 +151,7 @@ fn reindex<R: Indexed>(state: &mut dyn Write, row: &[u8], new: Option<&R>) -> Re
 }
 
 /// Reads a record by its row key.
-pub(crate) fn load_row<R: Record>(
-    state: &(impl Read + ?Sized),
-    row: &[u8],
-) -> Result<Option<R>, Fault> {
+pub fn load_row<R: Record>(state: &(impl Read + ?Sized), row: &[u8]) -> Result<Option<R>, Fault> {
     state.get(R::TABLE, row)?.map(|bytes| decode(R::TABLE, &bytes)).transpose()
 }
 

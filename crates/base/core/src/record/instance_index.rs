@@ -17,7 +17,8 @@ const ADDRESS_TAG_LEN: usize = 2;
 
 /// Something that an instance has.
 #[derive(Clone, Copy)]
-pub(crate) enum Holding<'a> {
+pub enum Holding<'a> {
+    /// Its name.
     Name(&'a InstanceName),
     /// A release that can still be cancelled.
     PendingRelease,
@@ -25,6 +26,7 @@ pub(crate) enum Holding<'a> {
     Vpc(&'a VpcName),
     /// A connection through an endpoint service.
     Service(&'a EndpointServiceName),
+    /// A reserved address.
     Address(IpAddr),
 }
 
@@ -66,7 +68,7 @@ impl Indexed for InstanceRecord {
 
 impl InstanceRecord {
     /// Reads the first `limit` instances that have something, ordered by id.
-    pub(crate) fn holding(
+    pub fn holding(
         state: &(impl Read + ?Sized),
         held: Holding<'_>,
         limit: usize,

@@ -83,7 +83,7 @@ pub struct KeyRecord {
 
 impl KeyRecord {
     /// Tells whether it is disabled, or was when it entered a state that refuses use anyway.
-    pub(crate) fn is_disabled(&self) -> bool {
+    pub fn is_disabled(&self) -> bool {
         self.state == KeyState::Disabled
             || (self.state != KeyState::Enabled && self.lifecycle.was_disabled)
     }

@@ -7,13 +7,13 @@
 mod binding;
 mod cluster;
 pub(crate) mod hsm;
-pub(crate) mod index;
+pub mod index;
 mod instance;
 mod instance_index;
 mod key;
 mod leadership;
-pub(crate) mod lifecycle;
-pub(crate) mod mount;
+pub mod lifecycle;
+pub mod mount;
 mod node;
 pub(crate) mod placement;
 pub(crate) mod policy;
@@ -26,8 +26,8 @@ mod seal;
 mod sealed;
 pub(crate) mod secret_settings;
 pub(crate) mod settings;
-pub(crate) mod shared_name;
-pub(crate) mod stamp;
+pub mod shared_name;
+pub mod stamp;
 mod token;
 mod usage;
 pub(crate) mod vault_acl;
@@ -35,7 +35,7 @@ pub(crate) mod vault_acl;
 pub use binding::{Attachments, Binding, CallerPolicy, Defaults};
 pub use cluster::{ClusterRecord, CommandKey, Operator, Roots};
 pub use instance::{InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus};
-pub(crate) use instance_index::Holding;
+pub use instance_index::Holding;
 pub use key::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 pub use leadership::{Leadership, LeadershipRecord};
 pub use node::{Admission, NodeRecord};
@@ -106,18 +106,19 @@ pub trait Record: Sized + minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()
 const PAGE_ROWS: usize = 1024;
 
 /// Reads all records with a prefix in pages, so that the state can be written between pages.
-pub(crate) struct Pages {
+pub struct Pages {
     prefix: &'static [u8],
     from: Vec<u8>,
 }
 
 impl Pages {
-    pub(crate) const fn new(prefix: &'static [u8]) -> Self {
+    /// Starts at the first row with the prefix.
+    pub const fn new(prefix: &'static [u8]) -> Self {
         Self { prefix, from: Vec::new() }
     }
 
     /// Returns the next page, or `None` at the end.
-    pub(crate) fn read<R: Record>(
+    pub fn read<R: Record>(
         &mut self,
         state: &(impl Read + ?Sized),
     ) -> Result<Option<Vec<R>>, Fault> {
@@ -129,7 +130,7 @@ impl Pages {
 }
 
 /// Encodes a value of ours; writing into memory cannot fail.
-pub(crate) fn to_bytes<T: minicbor::Encode<()>>(value: &T) -> Vec<u8> {
+pub fn to_bytes<T: minicbor::Encode<()>>(value: &T) -> Vec<u8> {
     minicbor::to_vec(value).expect("a Vec takes every byte that is written to it")
 }
 

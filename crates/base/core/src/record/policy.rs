@@ -154,7 +154,7 @@ impl Statement {
     }
 
     /// Tells whether it has an action that nodes before cluster version 22 would ignore.
-    pub(crate) fn names_narrow_action(&self) -> bool {
+    pub fn names_narrow_action(&self) -> bool {
         self.actions.iter().map(Glob::to_lowercase).any(|pattern| {
             let matches_any = |is_narrow: bool| {
                 Permission::ALL.iter().any(|one| {

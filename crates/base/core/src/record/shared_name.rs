@@ -13,7 +13,7 @@ use crate::state::{Fault, Read, Table, Write};
 pub const SHARED_NAME_LISTED_MAX: usize = 8;
 
 /// Sets or removes an instance's entry. The caller then stores `listed` in `row`.
-pub(crate) fn set_entry<T: minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()>>(
+pub fn set_entry<T: minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()>>(
     state: &mut dyn Write,
     (row, listed): (&[u8], &mut Vec<T>),
     (instance, entry): (InstanceId, Option<T>),

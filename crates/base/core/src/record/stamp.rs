@@ -11,7 +11,7 @@ use crate::state::{Fault, Read, Write};
 
 /// What a time is stored for. Row of the cluster table: `stamp/`, the number, `/`, an id or name.
 #[derive(Clone, Copy)]
-pub(crate) enum Stamp {
+pub enum Stamp {
     /// A key was disabled or enabled.
     KeyState = 1,
     /// A transit key's minimum decryption version changed.
@@ -28,22 +28,18 @@ pub(crate) enum Stamp {
 
 impl Stamp {
     /// Tells whether a state's cluster version stores these times.
-    pub(crate) fn is_kept(state: &dyn Read) -> Result<bool, Fault> {
+    pub fn is_kept(state: &dyn Read) -> Result<bool, Fault> {
         let cluster = ClusterRecord::load(state, &())?;
         Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BACKUP_HISTORY))
     }
 
-    pub(crate) fn get(self, state: &dyn Read, id: &dyn Display) -> Result<Option<UnixMs>, Fault> {
+    /// Returns when this setting of `id` last changed, if that was recorded.
+    pub fn get(self, state: &dyn Read, id: &dyn Display) -> Result<Option<UnixMs>, Fault> {
         Ok(Some(load_number(state, &self.row(id))?).filter(|at_ms| *at_ms != 0))
     }
 
     /// Records a change. The time always increases, even if a clock went back.
-    pub(crate) fn set(
-        self,
-        state: &mut dyn Write,
-        id: &dyn Display,
-        at_ms: UnixMs,
-    ) -> Result<(), Fault> {
+    pub fn set(self, state: &mut dyn Write, id: &dyn Display, at_ms: UnixMs) -> Result<(), Fault> {
         if Self::is_kept(state)? {
             let row = self.row(id);
             let earliest_ms = load_number(state, &row)?.saturating_add(1);

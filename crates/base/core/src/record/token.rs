@@ -1,4 +1,4 @@
-//! Idempotency tokens, as commands carry them. [`crate::idempotency`] stores their outcomes.
+//! Idempotency tokens, as commands carry them. `twinkeep-state` stores their outcomes.
 //!
 //! A token is bound to the principal, the operation and a keyed digest of the request, so a guessed
 //! or reused token does not reveal another caller's outcome.

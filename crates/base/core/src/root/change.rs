@@ -54,7 +54,8 @@ pub enum RootChange {
 }
 
 impl RootChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         let label = |key: &CommandKey| Some(RootLabel::of(key).to_string());
         match self {
             Self::Stage { staged, .. } => {

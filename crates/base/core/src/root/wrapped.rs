@@ -88,7 +88,7 @@ impl Wrapped {
 
     /// Replaces the sealed record of the stored row, if that is outdated and has the same location
     /// and revision. Tells whether it did.
-    pub(crate) fn replace(&self, state: &mut dyn Write, epoch: Epoch) -> Result<bool, Fault> {
+    pub fn replace(&self, state: &mut dyn Write, epoch: Epoch) -> Result<bool, Fault> {
         let new = self.sealed();
         let is_replaced = |stored: &Self| {
             let old = stored.sealed();

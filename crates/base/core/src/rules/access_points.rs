@@ -9,7 +9,7 @@ use crate::outcome::Refusal;
 impl Catalog {
     /// Returns the catalog after an edit, unless that breaks a reference or the limits of a catalog
     /// that `is_one_row`.
-    pub(crate) fn edited(&self, edit: &AccessPointEdit, is_one_row: bool) -> Result<Self, Refusal> {
+    pub fn edited(&self, edit: &AccessPointEdit, is_one_row: bool) -> Result<Self, Refusal> {
         let mut new = self.clone();
         match edit {
             AccessPointEdit::AccessPoint(name, point) => {

@@ -41,7 +41,7 @@ pub fn moved(
 }
 
 /// Refuses a node's addresses if an instance has reserved one of them.
-pub(crate) fn reserved(instances: &[InstanceRecord], node: &NodeRecord) -> Option<Refusal> {
+pub fn reserved(instances: &[InstanceRecord], node: &NodeRecord) -> Option<Refusal> {
     let wanted = [node.placement.client_address.ip(), node.placement.peer_address.ip()];
     instances.iter().find_map(|holder| {
         let address = holder.addresses().find(|held| wanted.contains(held))?;

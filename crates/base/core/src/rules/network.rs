@@ -11,7 +11,7 @@ use crate::state::{Fault, Read};
 
 impl Network {
     /// Reads the instances that could keep an edit from being made.
-    pub(crate) fn dependents(
+    pub fn dependents(
         &self,
         state: &dyn Read,
         edit: &NetworkEdit,
@@ -39,7 +39,7 @@ impl Network {
     }
 
     /// Returns the network after an edit, given its [dependents](Self::dependents).
-    pub(crate) fn edited(
+    pub fn edited(
         mut self,
         edit: NetworkEdit,
         nodes: &[NodeRecord],

@@ -16,7 +16,7 @@ const SECRET_VERSIONS_PER_INCARNATION: u64 = 1_000_000_000;
 /// to read.
 const ENTRIES_PER_INCARNATION: u64 = 1_000_000_000_000;
 /// The highest incarnation whose log indexes still fit.
-pub(crate) const INCARNATION_MAX: u64 = 1_000_000;
+pub const INCARNATION_MAX: u64 = 1_000_000;
 
 /// Returns the first log index of an incarnation, given the `last` entry that is kept.
 #[must_use]
@@ -32,7 +32,7 @@ pub fn reserved_key_versions(cluster: &ClusterRecord) -> u64 {
 }
 
 /// Returns the highest secret version number that is reserved for earlier incarnations.
-pub(crate) fn reserved_secret_versions(cluster: &ClusterRecord) -> u64 {
+pub fn reserved_secret_versions(cluster: &ClusterRecord) -> u64 {
     reserved(cluster, SECRET_VERSIONS_PER_INCARNATION)
 }
 

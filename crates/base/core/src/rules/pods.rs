@@ -26,7 +26,7 @@ pub fn blocking_instances<'a>(
 }
 
 /// Returns the vSwitches in which a node runs as a pod.
-pub(crate) fn pod_ranges(state: &(impl Read + ?Sized)) -> Result<Vec<VswitchName>, Fault> {
+pub fn pod_ranges(state: &(impl Read + ?Sized)) -> Result<Vec<VswitchName>, Fault> {
     if !has_pod_ranges(state)? {
         return Ok(Vec::new());
     }

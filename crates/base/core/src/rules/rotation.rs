@@ -13,7 +13,7 @@ use crate::secret::{
 
 impl Secret {
     /// Refuses an edit that would make the secret and its database disagree.
-    pub(crate) fn check_rotation_allows(&self, edit: &SecretEdit) -> Result<(), RotationRefusal> {
+    pub fn check_rotation_allows(&self, edit: &SecretEdit) -> Result<(), RotationRefusal> {
         if self.rotation.is_none() {
             return Ok(());
         }
@@ -36,7 +36,7 @@ impl Secret {
 
     /// Refuses to stop a rotation that is changing the database. Between failed attempts it can be
     /// stopped, because its database may never return; the pending version keeps the new password.
-    pub(crate) fn check_not_setting(&self) -> Result<(), RotationRefusal> {
+    pub fn check_not_setting(&self) -> Result<(), RotationRefusal> {
         match self.rotation.as_deref() {
             Some(rotation @ SecretRotation { phase: Phase::Setting, is_paused: false, .. })
                 if rotation.retry_ms() == 0 =>
@@ -47,7 +47,8 @@ impl Secret {
         }
     }
 
-    pub(crate) fn set_up_rotation(
+    /// Turns on rotation, if the tested value is still the current one.
+    pub fn set_up_rotation(
         &mut self,
         RotationSetup { connection, accounts, intervals, tested }: RotationSetup,
         index: u64,
@@ -93,7 +94,8 @@ impl Secret {
         Ok(())
     }
 
-    pub(crate) fn schedule_rotation(&mut self, new: Intervals, now: UnixMs) -> Result<(), Refusal> {
+    /// Changes the rotation intervals. Without a new interval, resumes a paused rotation.
+    pub fn schedule_rotation(&mut self, new: Intervals, now: UnixMs) -> Result<(), Refusal> {
         let rotation = self.end_backoff(now)?;
         // A tool that applies its settings to a restored copy must not resume rotation there.
         if new == Intervals::default() {
@@ -107,11 +109,7 @@ impl Secret {
 
     /// Requests a rotation. A request joins the rotation in progress, unless it names another
     /// version.
-    pub(crate) fn request_rotation(
-        &mut self,
-        new: RotationRequest,
-        now: UnixMs,
-    ) -> Result<(), Refusal> {
+    pub fn request_rotation(&mut self, new: RotationRequest, now: UnixMs) -> Result<(), Refusal> {
         let pending = self.pending().map(|version| version.id.clone());
         let requested = self.rotation_mut()?.request.clone().unwrap_or_default();
         let planned = pending.or(requested.version);
@@ -144,7 +142,7 @@ impl Secret {
     }
 
     /// Adds the pending version. Returns the values of the versions that had to make room.
-    pub(crate) fn add_pending(
+    pub fn add_pending(
         &mut self,
         key: KeyId,
         value: &Value,
@@ -162,7 +160,7 @@ impl Secret {
 
     /// Makes the pending version the current one. The version before it then starts to expire, if
     /// the secret's settings say so.
-    pub(crate) fn finish_rotation(&mut self, context: VersionContext) -> Result<(), Refusal> {
+    pub fn finish_rotation(&mut self, context: VersionContext) -> Result<(), Refusal> {
         let replaced = self.current()?.value;
         let settings = self.metadata.settings.with(context.defaults);
         self.set_expiry(replaced, settings.deletion_ms(context.wall_ms));
@@ -178,7 +176,7 @@ impl Secret {
     }
 
     /// Tells whether an edit deletes the current version, or makes a deleted version current.
-    pub(crate) fn loses_current_value(&self, edit: &SecretEdit, now: UnixMs) -> bool {
+    pub fn loses_current_value(&self, edit: &SecretEdit, now: UnixMs) -> bool {
         match edit {
             SecretEdit::SetState(selection, state) => {
                 *state != VersionState::Active
@@ -205,7 +203,7 @@ impl Secret {
 
     /// Keeps the current version from expiring after an edit. If the edit replaced the version
     /// `before`, that version starts to expire instead.
-    pub(crate) fn keep_current(&mut self, before: Option<&VersionId>, context: VersionContext) {
+    pub fn keep_current(&mut self, before: Option<&VersionId>, context: VersionContext) {
         let current = self.stages.get(&Stage::current());
         let (now, settings) = (context.wall_ms, self.metadata.settings.with(context.defaults));
         for version in
@@ -219,7 +217,8 @@ impl Secret {
         }
     }
 
-    pub(crate) fn rotation_mut(&mut self) -> Result<&mut SecretRotation, RotationRefusal> {
+    /// Returns the rotation state, or refuses a secret that does not rotate.
+    pub fn rotation_mut(&mut self) -> Result<&mut SecretRotation, RotationRefusal> {
         self.rotation.as_deref_mut().ok_or_else(|| RotationRefusal::NotRotating(self.name.clone()))
     }
 

@@ -12,20 +12,20 @@ use crate::secret::{
 
 /// What a change of a secret's versions depends on, besides the secret.
 #[derive(Clone, Copy)]
-pub(crate) struct VersionContext {
+pub struct VersionContext {
     /// The replicated clock.
-    pub(crate) now_ms: UnixMs,
+    pub now_ms: UnixMs,
     /// The later of that and the leader's clock. Readers compare deletion times with their own.
-    pub(crate) wall_ms: UnixMs,
+    pub wall_ms: UnixMs,
     /// The default settings of the secret's mount.
-    pub(crate) defaults: SecretSettings,
+    pub defaults: SecretSettings,
     /// Whether the cluster version stores the numbers of versions.
-    pub(crate) stores_numbers: bool,
+    pub stores_numbers: bool,
 }
 
 impl Secret {
     /// Adds a version. Returns the values of those that had to make room.
-    pub(crate) fn add_version(
+    pub fn add_version(
         &mut self,
         new: &NewVersion,
         stages: Vec<Stage>,
@@ -106,7 +106,7 @@ impl Secret {
     }
 
     /// Adds a current version from another system, and removes none.
-    pub(crate) fn import_version(
+    pub fn import_version(
         &mut self,
         History { number, created_ms, deletion_ms }: History,
         new: Option<&NewVersion>,
@@ -142,7 +142,7 @@ impl Secret {
     }
 
     /// Changes the state of versions that are not destroyed. Returns the values to erase.
-    pub(crate) fn set_state(
+    pub fn set_state(
         &mut self,
         selection: &Selection,
         state: VersionState,
@@ -166,7 +166,8 @@ impl Secret {
         Ok(erased)
     }
 
-    pub(crate) fn change_metadata(&mut self, change: MetadataChange) -> Result<(), Refusal> {
+    /// Changes the secret's settings and custom metadata.
+    pub fn change_metadata(&mut self, change: MetadataChange) -> Result<(), Refusal> {
         let metadata = &mut self.metadata;
         metadata.settings = metadata.settings.changed(change.settings);
         if change.clear_custom {
@@ -183,11 +184,8 @@ impl Secret {
         Ok(())
     }
 
-    pub(crate) fn set_stage(
-        &mut self,
-        stage: Stage,
-        version: Option<VersionId>,
-    ) -> Result<(), Refusal> {
+    /// Moves a stage to a version, or removes the stage.
+    pub fn set_stage(&mut self, stage: Stage, version: Option<VersionId>) -> Result<(), Refusal> {
         let Some(version) = version else {
             if stage.is_current() {
                 return Err(SecretRefusal::NeedsCurrent.into());

@@ -282,7 +282,8 @@ impl SecretEdit {
 }
 
 impl SecretChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Create(Create { instance, name, .. })
             | Self::CreateWith(NewSecret { instance, name, .. }, _)

@@ -144,7 +144,8 @@ pub struct SecretDue {
 impl SecretDue {
     const PREFIX: &[u8] = b"secret-due/";
 
-    pub(crate) fn of(secret: &Secret) -> Option<Self> {
+    /// Returns the index entry for a secret's deletion, if one is scheduled.
+    pub fn of(secret: &Secret) -> Option<Self> {
         Some(Self {
             at_ms: secret.deletion_ms?,
             instance: secret.instance,

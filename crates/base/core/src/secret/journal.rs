@@ -56,7 +56,8 @@ impl JournalEntry {
         (after..=last).skip(1).take(limit).map(name).collect()
     }
 
-    pub(crate) fn append(
+    /// Records that a secret changed, if the cluster version has the journal.
+    pub fn append(
         state: &mut dyn Write,
         instance: InstanceId,
         name: &SecretName,
@@ -70,7 +71,7 @@ impl JournalEntry {
     }
 
     /// Deletes the journal of a released instance.
-    pub(crate) fn clear(state: &mut dyn Write, instance: InstanceId) -> Result<(), Fault> {
+    pub fn clear(state: &mut dyn Write, instance: InstanceId) -> Result<(), Fault> {
         for (row, _) in state.scan(Self::TABLE, &Self::prefix(instance), &[], usize::MAX)? {
             state.delete(Self::TABLE, &row);
         }

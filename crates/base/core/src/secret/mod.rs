@@ -101,7 +101,7 @@ impl SecretName {
     pub const LEN_MAX: usize = 192;
 
     /// Tells whether the name has a character that needs cluster version 24.
-    pub(crate) fn is_extended(&self) -> bool {
+    pub fn is_extended(&self) -> bool {
         !is_word(&self.0, Self::LEN_MAX, "_/+=.@-")
     }
 
@@ -146,11 +146,13 @@ impl Stage {
         Self("ACSPending".to_owned())
     }
 
-    pub(crate) fn is_current(&self) -> bool {
+    /// Tells whether this is the current stage.
+    pub fn is_current(&self) -> bool {
         self.0 == Self::CURRENT
     }
 
-    pub(crate) fn is_custom(&self) -> bool {
+    /// Tells whether this is neither the current nor the previous stage.
+    pub fn is_custom(&self) -> bool {
         !self.is_current() && self.0 != Self::PREVIOUS
     }
 }

@@ -203,7 +203,7 @@ impl SecretRotation {
     }
 
     /// Records a failure. The wait starts at one second and doubles.
-    pub(crate) fn fail(&mut self, message: String, now: UnixMs) {
+    pub fn fail(&mut self, message: String, now: UnixMs) {
         let earlier = self.failure.as_ref().map_or(0, |failure| failure.count);
         let is_urgent = self.phase == Phase::Setting && self.accounts.len() == 1 && !self.is_paused;
         let max_ms = if is_urgent { URGENT_BACKOFF_MS_MAX } else { BACKOFF_MS_MAX };
@@ -213,7 +213,7 @@ impl SecretRotation {
     }
 
     /// Notes that applications may have the other account's password, if there are two.
-    pub(crate) fn mark_previous_served(&mut self) {
+    pub fn mark_previous_served(&mut self) {
         if self.accounts.len() > 1 {
             self.previous = Previous::Served;
         }

@@ -42,7 +42,8 @@ pub enum RotationChange {
 }
 
 impl RotationChange {
-    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+    /// Describes the change and its target for people, with ids and names only.
+    pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Connection { instance, name, .. } => {
                 ("change a database connection", Some(format!("{instance}/{name}")))

@@ -1,10 +1,11 @@
 //! Transfer of the root key to a joining data node.
 
-use twinkeep_core::command::{Batch, Purpose, SignatureVerifier as _, Signer};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, Revision};
 use twinkeep_core::name::{VpcName, VswitchName, ZoneName};
 use twinkeep_core::record::NodeRecord;
+use twinkeep_core::signing::{Purpose, SignatureVerifier as _, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
+use twinkeep_state::command::Batch;
 
 use super::{CLUSTER, Cluster, arena, node_id};
 use crate::join::{DataNode, Exporter, Joiner, TransferError};

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_core::access::{Grant, Permission, Resource, Role, Scope};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -23,6 +22,7 @@ use twinkeep_pipeline::state::page;
 use twinkeep_pipeline::state::page::Row;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use crate::handlers::convert;
 

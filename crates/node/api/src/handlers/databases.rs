@@ -3,7 +3,6 @@
 use prost::Message as _;
 use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::address::HostPort;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -27,6 +26,7 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::convert::durability;
 use super::crypto::Crypto;

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::credential::{Credential, CredentialId};
 use twinkeep_core::id::{KeyId, TokenId};
 use twinkeep_core::lifecycle::live_keys_of;
@@ -13,6 +12,7 @@ use twinkeep_core::secret::{JournalEntry, Secret};
 use twinkeep_core::state::{Table, Write as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeyState;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::tier::sized;
 
 use crate::lifecycle::key_in_state;

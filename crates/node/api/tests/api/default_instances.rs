@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::policy::Usage;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec};
+use twinkeep_state::command::Command;
 
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, START_MS, caller, on_instance};

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::DAY_MS;
-use twinkeep_core::command::Command;
+use twinkeep_core::clock::{DAY_MS, now_ms};
 use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::lifecycle::{
     Hold, ImportedMaterial, LifecycleChange, LifecycleEdit, OpenImport,
@@ -19,6 +17,7 @@ use twinkeep_core::root::RootState;
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
 use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, base64, on_instance};
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::command::Command;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{DAY_MS, Hold, LifecycleChange, LifecycleEdit};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec, KeyState};
+use twinkeep_state::command::Command;
 
 use crate::node::TestNode;
 

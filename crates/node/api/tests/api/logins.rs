@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::command::Command;
 use twinkeep_core::login::LoginUsage;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::ports::{ControlPlane as _, Freshness};
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, START_MS, on_instance};

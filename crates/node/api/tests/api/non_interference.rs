@@ -11,11 +11,11 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_gateway::json::descriptor;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::method::{self, Method};
+use twinkeep_state::command::Command;
 use twinkeep_testkit::tier::sized;
 
 use crate::jwt::{Signer, with_keys};

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::{Grant, Role, Scope};
-use twinkeep_core::command::Command;
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target, Usage};
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_pipeline::parse::policy_document::{Kind, parse};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, OTHER, START_MS, on_instance};
 

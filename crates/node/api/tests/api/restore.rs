@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionId, KeyVersionNumber, NodeId};
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin, Record as _, Reservation,
@@ -15,6 +14,7 @@ use twinkeep_core::state::{Table, Write as _};
 use twinkeep_pipeline::limits::KEY_VERSIONS_MAX;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::memory::Memory;
 
 use crate::node::{CLUSTER, Json, MAIN, OTHER, on_instance};

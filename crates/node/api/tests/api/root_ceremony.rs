@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use twinkeep_audit::call::{PrincipalKind, Resource};
 use twinkeep_core::audit::Destination;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{DestinationId, Epoch, InstanceId, KeyId, NodeId};
 use twinkeep_core::lifecycle::Fingerprint;
 use twinkeep_core::outcome::{Outcome, Refusal};
@@ -22,6 +21,7 @@ use twinkeep_envelope::SecretBytes;
 use twinkeep_orders::{RootOrderFile, handout, root_order};
 use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
 use crate::node::{FORGED, Json, MAIN, OPERATORS, TestVault, base64, caller};
 

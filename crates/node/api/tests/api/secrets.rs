@@ -1,13 +1,13 @@
 //! Secrets: values, versions, stages, deletion, keys and quotas.
 
 use serde_json::{Value, json};
-use twinkeep_core::command::Command;
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::{self, Secret, SecretChange, SecretEdit};
 use twinkeep_pipeline::ports::{ControlPlane as _, Freshness};
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, OTHER, ROLES, START_MS, base64};
 

@@ -3,11 +3,11 @@
 use aws_lc_rs::signature::{self, RsaPssSaltLength, UnparsedPublicKey, VerificationAlgorithm};
 use base64::Engine as _;
 use serde_json::{Value, json};
-use twinkeep_core::command::Command;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record as _};
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
 use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::memory::Memory;
 
 use crate::node::{Json, base64};

@@ -11,12 +11,12 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{InstanceId, KeyId, Revision};
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::Peer;
 use twinkeep_pipeline::ports::Freshness;
+use twinkeep_state::command::Command;
 
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, TestNode, on_instance, principal};

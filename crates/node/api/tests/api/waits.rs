@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{InstanceId, NodeId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target};
@@ -13,6 +12,7 @@ use twinkeep_core::state::Table;
 use twinkeep_pipeline::parse::policy_document::{Kind, parse};
 use twinkeep_pipeline::ports::{ControlPlane as _, Laggard};
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, START_MS, base64, caller, on_instance};
 

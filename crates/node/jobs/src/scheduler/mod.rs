@@ -26,8 +26,7 @@ use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
 use twinkeep_api::Operations;
 use twinkeep_api::maintenance::{EncryptionCounter, held_by_secrets, propose};
-use twinkeep_core::apply::{has_backlog, now_ms};
-use twinkeep_core::command::Command;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
 use twinkeep_core::outcome::Refusal;
@@ -39,6 +38,8 @@ use twinkeep_pipeline::metrics::{
 };
 use twinkeep_pipeline::ports::{Freshness, Ports};
 use twinkeep_pipeline::state::Caches;
+use twinkeep_state::apply::has_backlog;
+use twinkeep_state::command::Command;
 
 use crate::supervisor::isolated;
 

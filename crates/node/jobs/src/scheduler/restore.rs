@@ -2,11 +2,11 @@
 
 use tokio::time::sleep;
 use twinkeep_api::maintenance::{propose, random_id};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::record::RestoreRecord;
 use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::CallError;
+use twinkeep_state::command::Command;
 
 use super::{INTERVAL, Scheduler};
 

@@ -8,7 +8,6 @@ use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
 use twinkeep_api::maintenance::{random_id, rotate_exposed_secret_keys};
 use twinkeep_audit::call::ATTEMPTED;
-use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{Epoch, RequestId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
@@ -19,6 +18,7 @@ use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{
     REWRAP_PENDING_RECORDS, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL,
 };
+use twinkeep_state::command::Proposal;
 
 use super::{INTERVAL, PAGE, RETRY_AFTER, Scheduler};
 

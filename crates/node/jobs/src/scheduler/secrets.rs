@@ -5,7 +5,7 @@ use metrics::counter;
 use tokio::time::sleep;
 use twinkeep_api::maintenance::{propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
-use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::lifecycle::Hold;
 use twinkeep_core::secret::{Precondition, SecretChange, SecretDue, SecretEdit};

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use twinkeep_api::maintenance::{ObjectFactory, WORK_MAX, prepare_rotation, propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
-use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, RequestId};
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit, LifecycleRefusal, Task};
 use twinkeep_core::outcome::Applied;

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Fault, Read, RowMark};
+use twinkeep_state::command::Proposal;
 
 use crate::error::ControlError;
 

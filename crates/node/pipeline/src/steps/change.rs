@@ -7,14 +7,14 @@ use tokio::time::sleep;
 use twinkeep_core::access::Permission;
 use twinkeep_core::approvals::ApprovalRefusal;
 use twinkeep_core::clock::Clock;
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Epoch;
-use twinkeep_core::idempotency::TokenRecord;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
 use twinkeep_core::root::RootState;
 use twinkeep_proto::v1::PendingZone;
+use twinkeep_state::command::{Command, Proposal};
+use twinkeep_state::idempotency::TokenRecord;
 
 use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;

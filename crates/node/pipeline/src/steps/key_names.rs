@@ -1,12 +1,12 @@
 //! Authorizes the names that keys get, so that a Deny holds before a key has the name.
 
 use twinkeep_core::access::Permission;
-use twinkeep_core::command::KeySetup;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{AliasName, AliasTimes};
 use twinkeep_core::policy::{Effect, Holder, Request, Subject};
 use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin};
+use twinkeep_state::command::KeySetup;
 
 use super::{AdmittedCall, Authorized};
 use crate::error::CallError;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use twinkeep_core::access::{Permission, Role, Scope};
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::Command;
 use twinkeep_core::credential::{CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::login::{
@@ -15,6 +14,7 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{Binding, ClusterVersion, Record as _};
 use twinkeep_core::tenancy::BindingEdit;
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::audit::PendingRecord;
 use super::authenticate::{Authenticated, Proof};

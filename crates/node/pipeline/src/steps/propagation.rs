@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use twinkeep_core::apply;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::freshness::{LEASE_MAX, WhenStale};
 use twinkeep_core::id::{InstanceId, NodeId};
@@ -12,6 +11,7 @@ use twinkeep_core::policy::labels_decide_access;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record as _};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_proto::v1::PendingZone;
+use twinkeep_state::apply;
 
 use super::AdmittedCall;
 use super::change::{Changes, Effect};

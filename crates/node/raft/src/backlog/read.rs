@@ -2,7 +2,7 @@
 
 use std::io;
 
-use twinkeep_core::command::{Batch, SignedBatch};
+use twinkeep_state::command::{Batch, SignedBatch};
 use twinkeep_storage::{LogDb, StateDb};
 
 use super::Backlog;

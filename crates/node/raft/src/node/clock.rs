@@ -16,12 +16,11 @@ use futures::TryStreamExt;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::WriteResponse;
 use tokio::time::Instant;
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::{Batch, Command, Proposal};
+use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_state::command::{Batch, Command, Proposal};
 
 use super::Shared;
 use crate::observe::observe;

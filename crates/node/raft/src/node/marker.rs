@@ -12,7 +12,7 @@ use bytes::Bytes;
 use openraft::raft::WriteResponse;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use twinkeep_core::command::Command;
+use twinkeep_state::command::Command;
 
 use super::Shared;
 use super::clock::WriteError;

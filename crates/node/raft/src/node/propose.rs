@@ -12,13 +12,13 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
-use twinkeep_core::command::SignedBatch;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_core::replication::Durability;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_proto::peer::v1 as pb;
+use twinkeep_state::command::SignedBatch;
 
 use super::clock::WriteError;
 use super::{GateError, Reached, Shared};

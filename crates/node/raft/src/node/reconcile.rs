@@ -8,8 +8,8 @@ use std::time::Duration;
 use openraft::errors::{InitializeError as RaftInitializeError, RaftError};
 use openraft::{Instant as _, Precondition};
 use tokio::time::{Instant, sleep, sleep_until};
-use twinkeep_core::command::Command;
 use twinkeep_core::membership::{MembershipApproval, Target};
+use twinkeep_state::command::Command;
 
 use super::{Node, Shared};
 use crate::membership::{Rule, Step, next_step, target_of, toward};

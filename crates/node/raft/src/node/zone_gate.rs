@@ -21,12 +21,12 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use twinkeep_core::command::{Batch, Command, Proposal};
 use twinkeep_core::id::Revision;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_proto::peer::v1 as pb;
+use twinkeep_state::command::{Batch, Command, Proposal};
 use twinkeep_storage::Note;
 
 use super::Shared;

@@ -2,9 +2,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twinkeep_core::command::{Command, Purpose, SignedBatch};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::signing::Purpose;
+use twinkeep_state::command::{Command, SignedBatch};
 use twinkeep_testkit::clock::ManualClock;
 
 use super::*;

@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Status, Streaming};
-use twinkeep_core::command::{Batch, Command, SignedBatch};
 use twinkeep_proto::peer::v1 as pb;
+use twinkeep_state::command::{Batch, Command, SignedBatch};
 
 use super::admission::{self, malformed};
 use super::boot_checks::StartsGeneration;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{KeyId, Revision, ValueId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::SealedBlob;
 use twinkeep_core::secret::{Create, NewVersion, SecretChange, SecretEdit, Value};
 use twinkeep_raft::Config;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::records::{INSTANCE, create_instance, create_key};
 
 use crate::support::{Cluster, KEY, config, signed_as, soon};

@@ -6,7 +6,7 @@ use tokio::time::{Instant, timeout};
 use twinkeep_raft::{ProposeError, RaftRole, ReadError, StillLeader};
 
 use crate::support::{Cluster, KEY, config, signed, soon};
-use twinkeep_core::command::Command;
+use twinkeep_state::command::Command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_through_any_data_node_reaches_every_node() {

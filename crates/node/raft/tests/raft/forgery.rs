@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 use tonic::Code;
-use twinkeep_core::command::Command;
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::topology::Standing;
 use twinkeep_proto::peer::v1 as pb;
 use twinkeep_raft::codec::encode_entry;
 use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload, SignedBytes};
 use twinkeep_raft::{Contact, ProposeError};
+use twinkeep_state::command::Command;
 
 use crate::support::{CLUSTER, Cluster, KEY, UNKNOWN_KEY, config, signed, soon};
 
@@ -145,7 +145,7 @@ async fn a_false_leader_changes_no_record() {
     let to = follower(&cluster);
     let records = cluster.node(to).roster().records();
     let removal = Command::SetStandings {
-        changes: vec![twinkeep_core::command::StandingChange {
+        changes: vec![twinkeep_state::command::StandingChange {
             node: crate::support::id(1),
             to: Standing::Removed,
             expected: records[&1].revision,
@@ -254,7 +254,7 @@ async fn a_replayed_batch_changes_nothing() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", twinkeep_core::topology::NodeRole::Data).await;
     let revision = cluster.node(1).roster().records()[&6].revision;
-    let promote = |to| twinkeep_core::command::StandingChange {
+    let promote = |to| twinkeep_state::command::StandingChange {
         node: crate::support::id(6),
         to,
         expected: revision,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use twinkeep_core::command::Command;
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{LeadershipRecord, Record};
 use twinkeep_core::replication::Mode;
 use twinkeep_raft::{Config, ProposeError};
+use twinkeep_state::command::Command;
 
 use crate::support::{Cluster, config, soon};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use twinkeep_core::command::{Command, StandingChange};
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_raft::{Contact, InitializeError};
+use twinkeep_state::command::{Command, StandingChange};
 
 use crate::support::{Cluster, KEY, config, id, signed, soon};
 

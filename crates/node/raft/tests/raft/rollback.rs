@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use twinkeep_core::command::Command;
 use twinkeep_raft::{Fatal, Node};
+use twinkeep_state::command::Command;
 
 use crate::support::{Cluster, KEY, config, signed, soon};
 

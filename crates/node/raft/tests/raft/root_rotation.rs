@@ -3,7 +3,6 @@
 use ring::signature::Ed25519KeyPair;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{Epoch, Incarnation, InstanceId, Revision};
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::record::{
@@ -15,6 +14,7 @@ use twinkeep_core::root::{
 };
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_raft::CommandSigner as _;
+use twinkeep_state::command::Command;
 
 use crate::support::{
     CLUSTER, Cluster, KEY, NEXT_KEY, OPERATOR, UNKNOWN_KEY, config, public, signed, soon,

@@ -18,16 +18,13 @@ use tokio::time::{Instant, sleep};
 use tonic::Extensions;
 use tonic::transport::{Endpoint, Server};
 use twinkeep_core::admission::Approval;
-use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock;
-use twinkeep_core::command::{
-    Batch, Command, Genesis, Proposal, Purpose, SignedBatch, Signer, StandingChange,
-};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, KeyId, KeyVersionNumber, NodeId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{
     Binding, ClusterRecord, CommandKey, KeyVersionRecord, NodeRecord, Record as _,
 };
+use twinkeep_core::signing::{Purpose, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_net::{Connector, Limits, incoming};
@@ -39,6 +36,8 @@ use twinkeep_raft::{
     CommandSigner, Config, Contact, Node, NodeIdentity, OpenError, Parts, Pin, ProposeError,
     Proposed, Roster, Stores, TlsTransport, Transport,
 };
+use twinkeep_state::apply::Trust;
+use twinkeep_state::command::{Batch, Command, Genesis, Proposal, SignedBatch, StandingChange};
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::records::cluster_record;
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_raft::{ProposeError, Proposed};
+use twinkeep_state::command::Command;
 use twinkeep_testkit::records::{INSTANCE, create_instance, create_key};
 
 use crate::support::{Cluster, KEY, config, signed_as, soon};

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, ZoneName};
@@ -14,6 +13,7 @@ use twinkeep_pipeline::ports::{
     ClusterError, Committed, ControlError, ControlPlane, LeadershipChange, LeadershipStatus,
     Reached,
 };
+use twinkeep_state::command::{Command, Proposal};
 
 use crate::ports::cluster::Cluster;
 

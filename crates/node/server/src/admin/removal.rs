@@ -90,13 +90,13 @@ mod tests {
     use tokio::runtime::Runtime;
     use tokio::time::timeout;
     use tonic::Extensions;
-    use twinkeep_core::apply::Trust;
     use twinkeep_core::id::{ClusterId, Incarnation};
     use twinkeep_core::record::{NodeRecord, Record as _};
     use twinkeep_core::topology::NodeRole;
     use twinkeep_keyring::CommandVerifier;
     use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
     use twinkeep_raft::{Config, Contact, NodeIdentity, Parts, Roster, Stores, Transport};
+    use twinkeep_state::apply::Trust;
     use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
     use twinkeep_testkit::memory::Memory;
     use twinkeep_testkit::records::node_record;

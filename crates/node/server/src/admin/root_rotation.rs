@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use twinkeep_core::admission::Approval;
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::{Clock, UnixMs};
+use twinkeep_core::clock::{Clock, UnixMs, now_ms};
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use twinkeep_core::command::Command;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::topology::Standing;
 use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, RaisedVersion};
 use twinkeep_raft::PeerStatus;
+use twinkeep_state::command::Command;
 
 use crate::ports::cluster::Cluster;
 

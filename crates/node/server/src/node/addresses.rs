@@ -10,7 +10,6 @@ use anyhow::{bail, ensure};
 use futures::future::join_all;
 use tokio::time::sleep;
 use twinkeep_core::address::{Addresses, Move};
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::network::members;
 use twinkeep_core::outcome::Outcome;
@@ -22,6 +21,7 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_raft::AddressBook;
+use twinkeep_state::command::{Command, Proposal};
 use twinkeep_storage::StateDb;
 
 use super::assembly::Assembly;

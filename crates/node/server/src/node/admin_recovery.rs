@@ -11,7 +11,6 @@ use twinkeep_audit::call::{
 use twinkeep_audit::{Text, Wait};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::credential::{CredentialChange, CredentialId};
 use twinkeep_core::id::{Epoch, InstanceId, RequestId};
 use twinkeep_core::name::CallerName;
@@ -22,6 +21,7 @@ use twinkeep_orders::AdminOrderFile;
 use twinkeep_pipeline::ports::{CallerIssuer as _, ControlPlane as _};
 use twinkeep_pki::Facts;
 use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
+use twinkeep_state::command::{Command, Proposal};
 
 use super::assembly::Assembly;
 

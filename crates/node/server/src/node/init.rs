@@ -15,9 +15,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 use twinkeep_core::access::{Grant, Role, Scope};
-use twinkeep_core::apply::Trust;
 use twinkeep_core::ca;
-use twinkeep_core::command::{Batch, Command, Genesis, Proposal};
 use twinkeep_core::credential::Credential;
 use twinkeep_core::freshness::{LEASE_MAX, LEASE_MIN};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
@@ -38,6 +36,8 @@ use twinkeep_proto::local::v1::{
     init_request,
 };
 use twinkeep_raft::Contact;
+use twinkeep_state::apply::Trust;
+use twinkeep_state::command::{Batch, Command, Genesis, Proposal};
 use twinkeep_sysmem::Arena;
 
 use super::assembly::{Assembly, assemble};

@@ -8,7 +8,6 @@ use ring::digest::{SHA256, digest};
 use tonic::{Request, Response, Status};
 use twinkeep_core::access::Permission;
 use twinkeep_core::address::HostName;
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
@@ -24,6 +23,7 @@ use twinkeep_proto::peer::v1::{
     RenewCertificateRequest, RenewCertificateResponse,
 };
 use twinkeep_raft::NodeIdentity;
+use twinkeep_state::command::{Command, Proposal};
 use twinkeep_storage::StateDb;
 
 use super::assembly::Assembly;

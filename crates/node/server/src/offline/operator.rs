@@ -164,8 +164,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use twinkeep_core::admission::AdmissionOrder;
-    use twinkeep_core::command::SignatureVerifier;
     use twinkeep_core::id::{ClusterId, Incarnation};
+    use twinkeep_core::signing::SignatureVerifier;
     use twinkeep_core::topology::NodeRole;
     use twinkeep_keyring::CommandVerifier;
     use twinkeep_pki::{PrivateKey, pem};

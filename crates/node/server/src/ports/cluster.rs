@@ -8,9 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::admission::Approval;
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::Clock;
-use twinkeep_core::command::{Command, StandingChange};
+use twinkeep_core::clock::{Clock, now_ms};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
@@ -26,6 +24,7 @@ use twinkeep_pipeline::ports::{
 };
 use twinkeep_pki::{Nodes, pem, trusted_roots};
 use twinkeep_raft::Node;
+use twinkeep_state::command::{Command, StandingChange};
 use twinkeep_storage::StateDb;
 
 use super::control::Control;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
@@ -16,6 +15,7 @@ use twinkeep_pipeline::ports::{
     ReplicationStatus,
 };
 use twinkeep_raft::{CommandResult, Node, ProposalQueue, ProposeError, QueueError, WAITING_MAX};
+use twinkeep_state::command::{Command, Proposal};
 use twinkeep_storage::StateDb;
 
 /// The control plane of a data node.

@@ -12,7 +12,6 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
-use twinkeep_core::command::Proposal;
 use twinkeep_core::hsm::{Access, Findings, HsmChange};
 use twinkeep_core::id::{InstanceId, NodeId, Revision};
 use twinkeep_core::name::{EndpointName, ZoneName};
@@ -29,6 +28,7 @@ use twinkeep_pipeline::ports::{
     ControlPlane as _, Freshness, Hsms, InstanceTable, KeyCustody as _,
 };
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
+use twinkeep_state::command::Proposal;
 
 use super::control::Control;
 use super::vault::{NodeVault, vault_error};

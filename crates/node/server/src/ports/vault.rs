@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::access_key::AccessKeyId;
-use twinkeep_core::command::Purpose;
 use twinkeep_core::id::{
     DestinationId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
 };
 use twinkeep_core::record::{CommandKey, Digest, InstanceRecord, Record as _, SealedRecord};
+use twinkeep_core::signing::Purpose;
 use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};

@@ -5,7 +5,6 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::approvals::{
     ApprovalChange, ApprovalId, ApprovalRefusal, Quorums, Request, Rule, Statement,
 };
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::Subject;
@@ -16,6 +15,7 @@ use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::{Approvals, instance_id};
 use crate::handlers::convert::durability;

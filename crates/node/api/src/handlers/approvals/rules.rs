@@ -2,7 +2,6 @@
 
 use twinkeep_core::access::Resource;
 use twinkeep_core::approvals::{ApprovalChange, ApprovalRefusal, Approver, Rule};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterVersion, Record as _};
@@ -11,6 +10,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::{Approvals, instance_id};
 use crate::handlers::convert::durability;

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use twinkeep_audit::signed::{PublicKey, Signer};
-use twinkeep_core::apply;
 use twinkeep_core::audit::{self, AuditChange, Destination};
-use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{DestinationId, NodeId};
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, NodeRecord, Record as _, RestoreRecord,
@@ -17,6 +15,8 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
 use twinkeep_pipeline::ports::{ControlPlane, Freshness, KeyCustody, Ports};
 use twinkeep_pipeline::state::records::Stamped;
+use twinkeep_state::apply;
+use twinkeep_state::command::Proposal;
 
 use crate::handlers::bucket;
 

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::Utc;
-use twinkeep_core::command::Command;
+use twinkeep_core::clock::{Utc, now_ms};
 use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::Diagnosis;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::Cluster;
 use crate::handlers::convert;

@@ -103,7 +103,7 @@ impl Handle<op::Diagnose> for Cluster {
                     problem,
                 })
                 .collect(),
-            cluster_time_unix_ms: twinkeep_core::apply::now_ms(&*control.view())?,
+            cluster_time_unix_ms: twinkeep_core::clock::now_ms(&*control.view())?,
             audit_problem: audit.outage.map(|outage| outage.to_string()).unwrap_or_default(),
             audit_segments_lost: audit.segments_lost,
             audit_destinations: Destination::stored(&*control.view())?

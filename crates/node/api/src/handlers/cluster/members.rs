@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use twinkeep_audit::call::Resource;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::name::NodeName;
 use twinkeep_core::outcome::Outcome;
@@ -18,6 +17,7 @@ use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::ports::{Admit, Committed, PeerHealth, Reached};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::Cluster;
 use crate::handlers::convert;

@@ -1,12 +1,12 @@
 //! SetRateLimits.
 
-use twinkeep_core::command::Command;
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::Cluster;
 use crate::handlers::convert;

@@ -1,7 +1,6 @@
 //! DescribeRoot, StageRoot, SwitchRoot and CancelRoot: the steps of a root key ceremony (ADR 63).
 
 use twinkeep_core::admission::Approval;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
@@ -20,6 +19,7 @@ use twinkeep_pipeline::ports::Stage;
 use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::Cluster;
 use super::expiry::root_created_ms;

@@ -1,6 +1,6 @@
 //! GetStatus.
 
-use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _, RecoveryRecord};
 use twinkeep_core::topology::is_single_zone;
 use twinkeep_pipeline::error::CallError;

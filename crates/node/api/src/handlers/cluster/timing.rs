@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use twinkeep_core::command::Command;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_core::timing::TimingProfile;
@@ -10,6 +9,7 @@ use twinkeep_pipeline::change::Done;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::Cluster;
 use crate::handlers::convert;

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use metrics::gauge;
-use twinkeep_core::apply;
 use twinkeep_core::hsm::HsmChange;
 use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
 use twinkeep_core::record::{
@@ -19,6 +18,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::apply;
 
 use super::{Hardware, on_hardware};
 use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};

@@ -11,7 +11,6 @@ mod warnings;
 use std::sync::Arc;
 
 use twinkeep_core::arn::Region;
-use twinkeep_core::command::{Command, CreateInstance};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::{InstanceChange, InstanceEdit, Terms};
@@ -28,6 +27,7 @@ use twinkeep_pipeline::ports::{Ports, Reached};
 use twinkeep_pipeline::state::Caches;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::{Command, CreateInstance};
 
 pub use self::health::exchange_reports;
 pub use self::terms::renewed;

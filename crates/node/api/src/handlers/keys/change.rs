@@ -1,6 +1,5 @@
 //! EnableKey, DisableKey, UpdateKeyDescription.
 
-use twinkeep_core::command::Command;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::key::KeyEvent;
@@ -13,6 +12,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::{Keys, shown};
 use crate::handlers::convert;

@@ -3,7 +3,6 @@
 //! ([`crate::handlers::objects`]).
 
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::{Command, CreateKey, KeySetup};
 use twinkeep_core::external::{ExternalChange, ExternalKeyId, ExternalRefusal};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::HsmChange;
@@ -25,6 +24,7 @@ use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::{Command, CreateKey, KeySetup};
 use twinkeep_xks::XksBackend;
 
 use super::{Keys, setup, shown};

@@ -2,7 +2,6 @@
 
 use tokio::task::coop::consume_budget;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::{ImportedVersion, KeyHistory};
 use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::KeySpec;
 use twinkeep_core::lifecycle::LifecycleRefusal;
@@ -16,6 +15,7 @@ use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_proto::v1;
+use twinkeep_state::command::{ImportedVersion, KeyHistory};
 
 use super::import::{Instance, not_unwrapped};
 use super::setup::invalid;

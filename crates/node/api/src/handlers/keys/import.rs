@@ -1,8 +1,7 @@
 //! BeginImport and ImportKey for software instances. The node unwraps the material, checks it and
 //! seals it.
 
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::{UnixMs, Utc};
+use twinkeep_core::clock::{UnixMs, Utc, now_ms};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId};
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::{

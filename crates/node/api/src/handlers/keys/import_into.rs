@@ -2,7 +2,6 @@
 //! its next version.
 
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{
@@ -20,6 +19,7 @@ use twinkeep_pipeline::state::open_keys::template;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::import::Unwrapped;
 use super::{Keys, create};

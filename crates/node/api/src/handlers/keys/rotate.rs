@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{KeyId, KeyVersionId, Revision};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{Fingerprint, LifecycleRefusal};
@@ -23,6 +22,7 @@ use twinkeep_pipeline::state::open_keys::template;
 use twinkeep_pipeline::state::records::Records;
 use twinkeep_pipeline::{Actor, AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::{Keys, create, shown};
 use crate::handlers::convert;

@@ -1,6 +1,6 @@
 //! The secrets that depend on a key.
 
-use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::lifecycle::{DAY_MS, Due, Task};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};

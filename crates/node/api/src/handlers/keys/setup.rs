@@ -1,7 +1,6 @@
 //! The `setup` of CreateKey and ImportKey.
 
 use twinkeep_core::access::Permission;
-use twinkeep_core::command::KeySetup;
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::ROTATION_DAYS;
 use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord};
@@ -13,6 +12,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_proto::v1;
+use twinkeep_state::command::KeySetup;
 
 use super::{Keys, NewKey};
 

@@ -2,7 +2,6 @@
 
 mod endpoint_services;
 
-use twinkeep_core::command::Command;
 use twinkeep_core::network::{self, CIDRS_MAX, Network, NetworkEdit, Vswitch};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_pipeline::change::{Changes, Effect};
@@ -12,6 +11,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::{Ports, Reached};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::convert::durability;
 

@@ -6,11 +6,11 @@ mod factory;
 
 use std::time::Instant;
 
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::ports::Ports;
+use twinkeep_state::command::{Command, Proposal};
 
 pub use self::counter::EncryptionCounter;
 pub(crate) use self::counter::{may_exist_elsewhere, next_version};

@@ -1,7 +1,6 @@
 //! ReEncryptSecret. Every version gets a new data key, and one command replaces as many values as
 //! fit into it.
 
-use twinkeep_core::command::Batch;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Precondition, SecretEdit, VALUE_BYTES_MAX, VERSIONS_DEFAULT, Value};
@@ -11,6 +10,7 @@ use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::propagation::Propagation;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Batch;
 
 use super::write::{Write, check_reader, chosen_key};
 use super::{Named, Secrets, shown};

@@ -3,7 +3,6 @@
 use std::future::ready;
 
 use twinkeep_core::access::Permission;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Applied;
@@ -23,6 +22,7 @@ use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation, Wait};
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
+use twinkeep_state::command::Command;
 
 use super::{Named, Secrets, shown};
 use crate::handlers::convert::durability;

@@ -1,8 +1,8 @@
 //! What a cluster lists and refuses before its version is raised.
 
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_state::command::Command;
 
 use super::*;
 use crate::node::{MAIN, OTHER, on_instance};

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use twinkeep_core::command::Command;
 use twinkeep_core::state::{Rows, Table};
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 use twinkeep_proto::v1::method::{self, ApprovalMode};
+use twinkeep_state::command::Command;
 
 use super::*;
 use crate::node::START_MS;

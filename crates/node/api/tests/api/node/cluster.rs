@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::CallerName;
@@ -25,6 +24,7 @@ use twinkeep_pipeline::ports::{
     PeerDiagnosis, PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology,
     TopologyEndpoint, UnsealProgress, UnsealSecret,
 };
+use twinkeep_state::command::Command;
 
 use super::{CLUSTER, MemoryControl, START_MS, TestClock, TestVault};
 

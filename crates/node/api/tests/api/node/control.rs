@@ -9,10 +9,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use twinkeep_core::access::{Grant, Role, Scope};
-use twinkeep_core::apply::{Trust, apply_entry};
-use twinkeep_core::command::{
-    Batch, Command, CreateInstance, Genesis, Proposal, SignatureVerifier, SignedBatch,
-};
 use twinkeep_core::id::{Epoch, Incarnation, InstanceId, KeyId, NodeId, Revision};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::name::InstanceName;
@@ -22,12 +18,15 @@ use twinkeep_core::record::{
     NodeRecord, Operator, Record as _, ReplicationRecord, Roots, SealedRecord,
 };
 use twinkeep_core::replication::{Durability, Mode};
+use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Read, RowMark};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_pipeline::ports::{
     Committed, ControlError, ControlPlane, Freshness, KeyCustody as _, Laggard, Leader, Reached,
     ReplicationStatus,
 };
+use twinkeep_state::apply::{Trust, apply_entry};
+use twinkeep_state::command::{Batch, Command, CreateInstance, Genesis, Proposal, SignedBatch};
 use twinkeep_testkit::memory::Memory;
 
 use super::{CLUSTER, START_MS, TestVault, caller};
@@ -274,7 +273,7 @@ impl MemoryControl {
         if !proposal.command.is_routine() {
             self.last_change.store(index, Ordering::Relaxed);
         }
-        let not_after_ms = twinkeep_core::apply::now_ms(&**state).unwrap() + Batch::TTL_MS;
+        let not_after_ms = twinkeep_core::clock::now_ms(&**state).unwrap() + Batch::TTL_MS;
         let batch = Batch { not_after_ms, commands: vec![proposal] }.to_bytes();
         let cluster = ClusterRecord::load(&**state, &()).unwrap();
         let (incarnation, epoch) = cluster.map_or((Incarnation::FIRST, Epoch::FIRST), |cluster| {

@@ -2,7 +2,6 @@
 //! their checks are real.
 
 use twinkeep_core::admission::Approval;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::{Epoch, InstanceId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
@@ -16,6 +15,7 @@ use twinkeep_core::root::{
 };
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::ports::{ClusterError, Committed, ControlPlane as _, Reached, Stage};
+use twinkeep_state::command::Command;
 
 use super::{FakeCluster, OPERATORS, caller};
 
@@ -39,7 +39,7 @@ impl FakeCluster {
             holders: Some(group),
             hsm_seal: false,
             members: members.collect(),
-            expires_ms: twinkeep_core::apply::now_ms(&*view).unwrap() + 3_600_000,
+            expires_ms: twinkeep_core::clock::now_ms(&*view).unwrap() + 3_600_000,
             compromised: None,
         }
     }

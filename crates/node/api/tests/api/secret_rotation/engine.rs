@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use twinkeep_core::apply::pause_rotations;
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::outcome::Outcome;
@@ -14,6 +13,7 @@ use twinkeep_core::secret::{
     Phase, Previous, RotationChange, RotationEdit, RotationStep, Secret, SecretChange, SecretEdit,
 };
 use twinkeep_pipeline::ports::Laggard;
+use twinkeep_state::apply::pause_rotations;
 
 use super::{
     FIRST_PASSWORD, PUT, UPDATE, advance, connection, db, logs_in, new_secret, read, rotate,

@@ -12,11 +12,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::command::Command;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::{Secret, SecretRotation};
 use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, MemoryControl, base64};
 

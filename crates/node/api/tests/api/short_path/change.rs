@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_core::access::Role;
-use twinkeep_core::command::Command;
 use twinkeep_core::credential::{CredentialChange, CredentialId};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_pipeline::ports::Freshness;
+use twinkeep_state::command::Command;
 
 use crate::node::{MAIN, TestNode, on_instance};
 

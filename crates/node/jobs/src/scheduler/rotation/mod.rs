@@ -14,8 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use twinkeep_api::maintenance::rotations_until;
-use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::UnixMs;
+use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::secret::{RotationDue, SecretName};
 

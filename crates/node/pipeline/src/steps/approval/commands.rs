@@ -7,7 +7,6 @@ use twinkeep_core::access_point::{
 };
 use twinkeep_core::audit::AuditChange;
 use twinkeep_core::backup::Backups;
-use twinkeep_core::command::Command;
 use twinkeep_core::credential::CredentialChange;
 use twinkeep_core::external::ExternalChange;
 use twinkeep_core::hsm::HsmChange;
@@ -19,6 +18,7 @@ use twinkeep_core::policy::{Effect, Policy, PolicyChange};
 use twinkeep_core::record::{InstanceRecord, Origin, Record as _};
 use twinkeep_core::secret::{DatabaseConnection, RotationChange, Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_state::command::Command;
 
 use crate::steps::AdmittedCall;
 use crate::steps::bearer::sha256;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use twinkeep_core::access::Resource;
 use twinkeep_core::approvals::{ApprovalChange, GatedCall};
-use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::record::Digest;
 use twinkeep_proto::v1::method::ApprovalMode;
+use twinkeep_state::command::Command;
 use zeroize::Zeroizing;
 
 use super::commands::{Revised, may_redirect_callers, revised};

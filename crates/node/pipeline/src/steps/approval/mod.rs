@@ -11,10 +11,10 @@ use bytes::Bytes;
 use twinkeep_core::access::Resource;
 use twinkeep_core::approvals::{ApprovalChange, GatedCall, Guard, Request, RuleIndex};
 use twinkeep_core::clock::Utc;
-use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, Token};
 use twinkeep_proto::v1::method::{ApprovalMode, CREATE_KEY};
+use twinkeep_state::command::{Command, Proposal};
 use zeroize::Zeroizing;
 
 use self::commands::Revised;

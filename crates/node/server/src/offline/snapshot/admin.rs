@@ -10,11 +10,11 @@ use anyhow::Context as _;
 use twinkeep_core::clock::Utc;
 use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::recovery::add_admin;
 use twinkeep_core::state::{Fault, Write};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pipeline::ports::{CallerIssuer as _, Issued};
 use twinkeep_pki::{PrivateKey, pem};
+use twinkeep_state::recovery::add_admin;
 
 use super::point::Point;
 use crate::clock::SystemClock;

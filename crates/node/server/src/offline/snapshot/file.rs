@@ -5,11 +5,10 @@ use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use twinkeep_core::apply::Trust;
-use twinkeep_core::command::SignatureVerifier as _;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::root::{RootLabel, RootRotationRecord};
+use twinkeep_core::signing::SignatureVerifier as _;
 use twinkeep_envelope::OpenKey;
 use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
@@ -17,6 +16,7 @@ use twinkeep_keyring::saved::{SavedFile, SavedReader, SnapshotInfo};
 use twinkeep_keyring::{Bundle, CommandVerifier, Keyring};
 use twinkeep_raft::NodeIdentity;
 use twinkeep_raft::recovery::{check_saved, open_saved};
+use twinkeep_state::apply::Trust;
 use twinkeep_storage::StateDb;
 use twinkeep_sysmem::Arena;
 

@@ -1,5 +1,5 @@
 //! Turns a restored state into the first node of a new incarnation. The state is rewritten
-//! ([`twinkeep_core::recovery::restore`]) in `next/`, and moved into place once it is complete.
+//! ([`twinkeep_state::recovery::restore`]) in `next/`, and moved into place once it is complete.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::{Access, access};
-use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::record::{NodeRecord, Record as _};
-use twinkeep_core::recovery::{FirstNode, RestorePoint};
 use twinkeep_core::topology::{Placement, Standing};
 use twinkeep_files::socket_path::SocketPath;
 use twinkeep_keyring::{CommandVerifier, Keyring, NewSeal, Quorum, Resealed, reseal};
 use twinkeep_raft::recovery::RecoveredNode;
+use twinkeep_state::apply::Trust;
+use twinkeep_state::recovery::{FirstNode, RestorePoint};
 use twinkeep_storage::{SnapshotStore, StateDb};
 
 use super::Scratch;

@@ -4,12 +4,12 @@ use anyhow::Context as _;
 use twinkeep_core::clock::{Clock as _, UnixMs, now_ms};
 use twinkeep_core::id::Incarnation;
 use twinkeep_core::record::{BranchEnd, Record as _, RestoreHistory, RestoreRecord};
-use twinkeep_core::recovery::{CarriedOver, carry_over};
 use twinkeep_core::root::RootRotationRecord;
 use twinkeep_core::state::Read;
 use twinkeep_delivery::snapshots::Name;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_keyring::saved::SnapshotInfo;
+use twinkeep_state::recovery::{CarriedOver, carry_over};
 use twinkeep_storage::StateDb;
 use twinkeep_storage::state::Applied;
 

@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use twinkeep_core::backup::Backups;
 use twinkeep_core::clock::{Clock as _, UnixMs};
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_core::recovery::{CarriedOver, Item};
 use twinkeep_files::text::plain;
+use twinkeep_state::recovery::{CarriedOver, Item};
 
 use super::file::cluster;
 use super::point::{Origin, Point};

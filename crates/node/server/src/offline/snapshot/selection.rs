@@ -4,8 +4,8 @@
 use anyhow::{bail, ensure};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{ClusterId, Incarnation};
-use twinkeep_core::recovery::trust_changes;
 use twinkeep_raft::recovery::Until;
+use twinkeep_state::recovery::trust_changes;
 
 use super::branches::Branches;
 use super::catalog::{Catalog, SEE_LIST, epoch, is_after};

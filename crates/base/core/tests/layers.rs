@@ -1,0 +1,69 @@
+//! The layers that the crate's documentation states.
+
+use twinkeep_testkit::layers::assert_layered;
+
+#[test]
+fn imports_point_to_lower_layers() {
+    let ids_and_names = [
+        "access",
+        "approval",
+        "arn",
+        "cbor",
+        "checked_text",
+        "cidr",
+        "clock",
+        "closed_set",
+        "control",
+        "freshness",
+        "id",
+        "key",
+        "machine",
+        "name",
+        "pattern",
+        "signing",
+        "state",
+        "tag",
+        "timing",
+        "logging",
+        "transit",
+        "version",
+        "xks",
+    ];
+    let records = ["record"];
+    let features = [
+        "access_key",
+        "access_point",
+        "address",
+        "admission",
+        "approvals",
+        "audit",
+        "backup",
+        "ca",
+        "create",
+        "credential",
+        "external",
+        "hsm",
+        "instance",
+        "leadership",
+        "lifecycle",
+        "list",
+        "key_name",
+        "login",
+        "membership",
+        "mount",
+        "network",
+        "policy",
+        "rate_limit",
+        "replication",
+        "root",
+        "secret",
+        "tenancy",
+        "topology",
+    ];
+    let outcomes = ["outcome"];
+    let rules = ["admin_recovery", "recovery", "rules"];
+    assert_layered(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
+        &[&ids_and_names, &records, &features, &outcomes, &rules],
+    );
+}

@@ -1,0 +1,106 @@
+//! Infers callers' default instances from what cluster admins do, and at the upgrade.
+
+use std::collections::BTreeSet;
+
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{Binding, InstanceRecord, Record};
+use twinkeep_core::state::{Fault, Table};
+use twinkeep_core::tenancy::{self, no_defaults_row};
+
+use super::Apply;
+
+/// Bindings that the upgrade reads at a time.
+const UPGRADE_ROWS: usize = 256;
+
+impl Apply<'_> {
+    /// Follows a cluster admin's change of a caller's access: adds the instances that it `granted`,
+    /// and removes those without access. The last ones stay, or another tenant's grant would take
+    /// over the caller's names between a revocation and the next grant.
+    pub(super) fn follow_access(
+        &mut self,
+        caller: &CallerName,
+        granted: &BTreeSet<InstanceId>,
+    ) -> Result<(), Fault> {
+        self.infer_defaults(caller, |binding, accessible| {
+            let defaults = &binding.attached.defaults.instances;
+            accessible.retain(|id| granted.contains(id) || defaults.contains(id));
+        })
+    }
+
+    /// Gives the holder of a new credential its only instance as the default.
+    pub(super) fn follow_credential(&mut self, caller: &CallerName) -> Result<(), Fault> {
+        self.infer_defaults(caller, |binding, accessible| {
+            if !binding.lacks_defaults() || accessible.len() > 1 || binding.attached.homes.len() > 1
+            {
+                accessible.clear();
+            }
+        })
+    }
+
+    /// Makes each caller's instances its defaults, so that its names resolve as before.
+    pub(super) fn upgrade_bindings(&mut self) -> Result<(), Fault> {
+        self.for_each_binding(|this, mut binding| {
+            let instances = this.accessible(&binding)?;
+            binding.attached.revisions =
+                instances.iter().map(|id| (*id, binding.revision)).collect();
+            binding.attached.defaults.instances = instances;
+            this.store_binding(&binding);
+            Ok(())
+        })
+    }
+
+    pub(super) fn for_each_binding(
+        &mut self,
+        visit: impl Fn(&mut Self, Binding) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let mut from = Vec::new();
+        loop {
+            let page = Binding::list(self.state, &[], &from, UPGRADE_ROWS)?;
+            let Some(last) = page.last() else { return Ok(()) };
+            from = [last.own_row(), vec![0]].concat();
+            page.into_iter().try_for_each(|binding| visit(self, binding))?;
+        }
+    }
+
+    /// Stores a binding from cluster version 15 on, with its row in the index.
+    pub(super) fn store_binding(&mut self, binding: &Binding) {
+        let row = no_defaults_row(&binding.caller);
+        if binding.lacks_defaults() {
+            self.state.put(Table::Cluster, &row, binding.own_row());
+        } else {
+            self.state.delete(Table::Cluster, &row);
+        }
+        binding.store(self.state);
+    }
+
+    /// Replaces defaults that are not pinned by the accessible instances that `select` keeps, if it
+    /// keeps any.
+    fn infer_defaults(
+        &mut self,
+        caller: &CallerName,
+        select: impl FnOnce(&Binding, &mut Vec<InstanceId>),
+    ) -> Result<(), Fault> {
+        let Some(mut binding) = Binding::load(self.state, caller)? else { return Ok(()) };
+        if binding.attached.defaults.pinned || !tenancy::is_enabled(self.state)? {
+            return Ok(());
+        }
+        let mut instances = self.accessible(&binding)?;
+        select(&binding, &mut instances);
+        if !instances.is_empty() && instances != binding.attached.defaults.instances {
+            binding.attached.defaults.instances = instances;
+            binding.attached.homes.clear();
+            self.store_binding(&binding);
+        }
+        Ok(())
+    }
+
+    pub(super) fn accessible(&self, binding: &Binding) -> Result<Vec<InstanceId>, Fault> {
+        let mut accessible = Vec::new();
+        for id in binding.instances(self.state)? {
+            let instance = InstanceRecord::load(self.state, &id)?;
+            accessible.extend(instance.filter(|instance| !instance.is_released()).map(|_| id));
+        }
+        Ok(accessible)
+    }
+}

@@ -1,0 +1,270 @@
+//! Attaches policies to callers, keys and secrets.
+
+use std::collections::BTreeSet;
+
+use twinkeep_core::id::{InstanceId, Revision};
+use twinkeep_core::key::KeyState;
+use twinkeep_core::lifecycle::LifecycleRefusal;
+use twinkeep_core::name::{CallerName, PolicyName};
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::policy::{
+    CallerPolicy, Policy, PolicyChange, PolicyLocation, PolicyRefusal, Subject, Target, Usage,
+    index_labels,
+};
+use twinkeep_core::record::{
+    Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record,
+};
+use twinkeep_core::secret::{Secret, SecretRefusal};
+use twinkeep_core::state::Fault;
+
+use super::{Apply, Stop, needs_version, next_revision, now_ms};
+
+pub(super) fn size(policy: &Policy) -> u64 {
+    twinkeep_core::record::to_bytes(policy).len() as u64
+}
+
+impl Apply<'_> {
+    pub(super) fn set_policy(
+        &mut self,
+        change: PolicyChange,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::SECRETS)?;
+        let PolicyChange { place, policy, expected, origin } = change;
+        self.check_unmanaged(&place)?;
+        let check = |found| {
+            if found == expected {
+                Ok(())
+            } else {
+                Err(Refusal::RevisionMismatch { expected, found })
+            }
+        };
+        match (PolicyLocation::load(self.state, &place)?, &policy) {
+            (None, None) => {
+                return Err(Refusal::from(PolicyRefusal::Missing(place.target)).into());
+            }
+            (None, Some(_))
+                if Usage::of(self.state, place.scope)?.policies >= Usage::POLICIES_MAX =>
+            {
+                return Err(Refusal::limit("policies in one instance", Usage::POLICIES_MAX).into());
+            }
+            (None, Some(_)) if place.scope != InstanceId::CLUSTER => {
+                InstanceRecord::load(self.state, &place.scope)?
+                    .ok_or(Refusal::NoInstance(place.scope))?
+                    .check_not_released()?;
+            }
+            _ => {}
+        }
+        let stored = place.stored(self.state)?.0;
+        let (before, after) = (stored.as_ref().map(size), policy.as_ref().map(size));
+        let [allowed_before, allowed] =
+            [&stored, &policy].map(|policy| place.target.allowed_callers(policy.as_ref()));
+        if after > before
+            && Usage::of(self.state, place.scope)?.policy_bytes + after.unwrap_or(0)
+                > Usage::POLICY_BYTES_MAX + before.unwrap_or(0)
+        {
+            return Err(Refusal::limit(
+                "bytes of policies in one instance",
+                Usage::POLICY_BYTES_MAX,
+            )
+            .into());
+        }
+        let is_sponsored = self.is_sponsored(actor.as_ref())?;
+        let sponsor =
+            Some(place.scope).filter(|scope| is_sponsored && *scope != InstanceId::CLUSTER);
+        if let Some(instance) = sponsor {
+            for caller in allowed.difference(&allowed_before) {
+                self.check_home(caller, &[instance].into())?;
+            }
+        }
+        match &place.target {
+            Target::Caller(caller, name) => {
+                let binding = Binding::load(self.state, caller)?;
+                check(place.revision(self.state)?)?;
+                self.set_caller_policy((caller, binding), (place.scope, name), policy, sponsor)?;
+            }
+            Target::Key(id) => {
+                let mut key = KeyRecord::load(self.state, id)?
+                    .filter(|key| key.instance == place.scope)
+                    .ok_or(Refusal::NoKey(*id))?;
+                check(Some(key.revision))?;
+                if key.state == KeyState::Destroyed {
+                    return Err(LifecycleRefusal::State(*id, key.state).into());
+                }
+                self.share(place.scope, key.lifecycle.policy.as_deref(), policy.as_ref(), sponsor)?;
+                key.lifecycle.policy = policy.map(Box::new);
+                self.touch(&mut key)?;
+                self.save_key(&key)?;
+            }
+            Target::Secret(name) => {
+                let secret = Secret::load(self.state, &(place.scope, name.clone()))?
+                    .ok_or_else(|| SecretRefusal::Missing(name.clone()))?;
+                check(Some(secret.revision).filter(|_| origin == Some(secret.origin)))?;
+                self.share(place.scope, secret.policy.as_deref(), policy.as_ref(), sponsor)?;
+                let (revision, updated_ms) = (next_revision(secret.revision)?, now_ms(self.state)?);
+                Secret { policy: policy.map(Box::new), revision, updated_ms, ..secret }
+                    .store(self.state);
+            }
+        }
+        self.index_policy(&place, before, after)?;
+        if !is_sponsored {
+            for caller in allowed_before.symmetric_difference(&allowed) {
+                let granted = allowed.contains(caller).then_some(place.scope);
+                self.follow_access(caller, &granted.into_iter().collect())?;
+            }
+        }
+        Ok(Applied::Cluster)
+    }
+
+    fn set_caller_policy(
+        &mut self,
+        (caller, old): (&CallerName, Option<Binding>),
+        (scope, name): (InstanceId, &PolicyName),
+        policy: Option<Policy>,
+        sponsor: Option<InstanceId>,
+    ) -> Result<(), Stop> {
+        let mut binding = old.clone().unwrap_or_else(|| Binding::empty(caller.clone()));
+        binding.set_policy(scope, name, policy);
+        if binding.attached.policies.iter().filter(|attached| attached.scope == scope).count()
+            > CallerPolicy::MAX
+        {
+            return Err(Refusal::limit(
+                "policies of one caller in one scope; combine some",
+                CallerPolicy::MAX as u64,
+            )
+            .into());
+        }
+        if self.locks_out(old.as_ref(), &binding)? {
+            return Err(Refusal::from(PolicyRefusal::Lockout).into());
+        }
+        if old.is_none() {
+            self.make_room(1, sponsor, &BTreeSet::new())?;
+        }
+        self.count_change(&mut binding, &[scope].into())?;
+        Ok(self.save_binding(&mut binding, old.map(|old| old.revision), sponsor)?)
+    }
+
+    /// Notes in their bindings which callers a key's or secret's policy allows something, so that
+    /// their calls are let in.
+    fn share(
+        &mut self,
+        instance: InstanceId,
+        before: Option<&Policy>,
+        after: Option<&Policy>,
+        sponsor: Option<InstanceId>,
+    ) -> Result<(), Stop> {
+        let [before, after] = [before, after]
+            .map(|policy| policy.into_iter().flat_map(Policy::grantees).collect::<BTreeSet<_>>());
+        let mut new = 0;
+        for caller in after.difference(&before) {
+            new += u64::from(Binding::load(self.state, caller)?.is_none());
+        }
+        self.make_room(new, sponsor, &after)?;
+        for caller in before.symmetric_difference(&after) {
+            self.count_share(
+                caller,
+                instance,
+                if after.contains(caller) { 1 } else { -1 },
+                sponsor,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn count_share(
+        &mut self,
+        caller: &CallerName,
+        instance: InstanceId,
+        change: i32,
+        sponsor: Option<InstanceId>,
+    ) -> Result<(), Fault> {
+        let old = Binding::load(self.state, caller)?;
+        let found: Option<Revision> = old.as_ref().map(|old| old.revision);
+        let mut binding = old.unwrap_or_else(|| Binding::empty(caller.clone()));
+        let count = binding.attached.shared.entry(instance).or_default();
+        *count = count.saturating_add_signed(change);
+        binding.attached.shared.retain(|_, count| *count > 0);
+        self.save_binding(&mut binding, found, sponsor)
+    }
+
+    /// Forgets the policy of a key or secret that is deleted.
+    pub(super) fn drop_policy(
+        &mut self,
+        place: &PolicyLocation,
+        policy: Option<&Policy>,
+    ) -> Result<(), Fault> {
+        let Some(policy) = policy else { return Ok(()) };
+        for caller in policy.grantees().collect::<BTreeSet<_>>() {
+            self.count_share(&caller, place.scope, -1, None)?;
+        }
+        self.index_policy(place, Some(size(policy)), None)
+    }
+
+    /// Deletes up to `limit` caller policies of an instance that is released, and tells whether
+    /// there were any.
+    pub(super) fn drop_caller_policies(
+        &mut self,
+        instance: InstanceId,
+        limit: usize,
+    ) -> Result<bool, Fault> {
+        let places = PolicyLocation::list(
+            self.state,
+            &[PolicyLocation::prefix(Some(instance)), b"caller/".to_vec()].concat(),
+            &[],
+            limit,
+        )?;
+        for place in &places {
+            let before = place.stored(self.state)?.0.as_ref().map(size);
+            if let Target::Caller(caller, name) = &place.target
+                && let Some(mut binding) = Binding::load(self.state, caller)?
+            {
+                let found = Some(binding.revision);
+                binding.set_policy(instance, name, None);
+                self.save_binding(&mut binding, found, None)?;
+            }
+            self.index_policy(place, before, None)?;
+        }
+        Ok(!places.is_empty())
+    }
+
+    /// Refuses new tags or aliases that would widen the actor's own access.
+    pub(super) fn check_no_gain(
+        &self,
+        actor: Option<&CallerName>,
+        before: Subject<'_>,
+        after: Subject<'_>,
+    ) -> Result<(), Stop> {
+        let version = ClusterRecord::load(self.state, &())?.ok_or(Refusal::Unsigned)?.version;
+        match actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten() {
+            Some(binding) if binding.would_gain(before, after, version) => {
+                Err(Refusal::from(PolicyRefusal::OwnGain).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Updates the indexes and the usage, given the policy's size before and after. A new policy
+    /// must be stored first.
+    pub(super) fn index_policy(
+        &mut self,
+        place: &PolicyLocation,
+        before: Option<u64>,
+        after: Option<u64>,
+    ) -> Result<(), Fault> {
+        let mut usage = Usage::of(self.state, place.scope)?;
+        usage.replace_policy(before, after);
+        usage.store(self.state);
+        if after.is_some() {
+            place.store(self.state);
+        } else {
+            self.state.delete(PolicyLocation::TABLE, &place.own_row());
+        }
+        let cluster = ClusterRecord::load(self.state, &())?;
+        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING) {
+            let policy = if after.is_some() { place.stored(self.state)?.0 } else { None };
+            index_labels(self.state, place, policy.as_ref())?;
+        }
+        Ok(())
+    }
+}
