@@ -39,17 +39,16 @@ const PUBLIC_FILES: &[&str] = &[
     "policy",
     "secret",
 ];
-const PEER_FILES: &[&str] = &["twinkeep/peer/v1/peer.proto"];
 const LOCAL_FILES: &[&str] = &["twinkeep/local/v1/local.proto"];
 /// Messages of the local service that carry secrets and may not be printed.
 const LOCAL_SECRETS: &[&str] = &["InitRequest", "Passphrase", "InitResponse"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed={ROOT}");
+    println!("cargo:rerun-if-changed={ROOT}/twinkeep/v1");
+    println!("cargo:rerun-if-changed={ROOT}/twinkeep/local");
     println!("cargo:rerun-if-changed=build");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     public(&out)?;
-    generate(&compile(PEER_FILES)?, Vec::new())?;
     let secrets = LOCAL_SECRETS.iter().map(|name| format!(".twinkeep.local.v1.{name}"));
     generate(&compile(LOCAL_FILES)?, secrets.collect())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::address::{Addresses, HostName};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 /// The addresses that nodes have announced or were found at. Kept in memory only.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! The protocol's decisions that need no I/O, exported for the model checker in `model/`.
 
-pub use twinkeep_proto::peer::v1::LeaseTicket;
+pub use twinkeep_peer_proto::v1::LeaseTicket;
 
 pub use crate::boot::{
     Acknowledged, DiskState, Floor, PeerConfirmation, Start, Verdict, compute_floor,

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::watch;
-use twinkeep_proto::peer::v1::LeaseTicket;
+use twinkeep_peer_proto::v1::LeaseTicket;
 
 /// The nodes that have returned their lease, in the newest term that this node leads or may lead.
 pub(crate) struct ReturnedLeases(watch::Sender<ReturnList>);

@@ -12,7 +12,7 @@ use tonic::Code;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::{NodeRole, Standing};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::disk_state::{Acknowledged, DiskState, Start};
 use super::floor::{Verdict, compute_floor};

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
 use crate::blocking::blocking;

@@ -49,7 +49,7 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::replication::Durability;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 use twinkeep_state::apply::Trust;
 use twinkeep_storage::snapshot::{Snapshot, SnapshotError};
 use twinkeep_storage::{LogDb, StateDb};

@@ -17,7 +17,7 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_core::replication::Durability;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 use twinkeep_state::command::SignedBatch;
 
 use super::clock::WriteError;

@@ -9,7 +9,7 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
 use crate::observe::observe;

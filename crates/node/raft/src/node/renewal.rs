@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Code;
-use twinkeep_proto::peer::v1 as pb;
-use twinkeep_proto::peer::v1::return_lease_response::Result as Reply;
+use twinkeep_peer_proto::v1 as pb;
+use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
 
 use super::{Reader, Round, Shared};
 use crate::freshness::{Freshness, Moment, ROUNDS};

@@ -13,7 +13,7 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::replication::Mode;
 use twinkeep_core::topology::{NodeRole, Standing};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
 use crate::transport::Purpose;

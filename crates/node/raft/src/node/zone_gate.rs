@@ -25,7 +25,7 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::topology::{NodeRole, Standing};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 use twinkeep_state::command::{Batch, Command, Proposal};
 use twinkeep_storage::Note;
 

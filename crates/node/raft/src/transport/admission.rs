@@ -9,7 +9,7 @@ use std::sync::Arc;
 use openraft::LogIdOptionExt;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tonic::{Extensions, Status};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::{NodeIdentity, Transport};
 use crate::roster::Roster;

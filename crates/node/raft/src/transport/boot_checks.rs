@@ -6,7 +6,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tonic::{Code, Status};
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::admission::malformed;
 use super::server::PeerServer;

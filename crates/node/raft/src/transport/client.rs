@@ -19,7 +19,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::ballot::Ballot;
 use super::cancellation::{CancelGuard, Cancellable};

@@ -19,8 +19,8 @@ use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::timing::TimingProfile;
-use twinkeep_proto::peer::v1 as pb;
-use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
+use twinkeep_peer_proto::v1 as pb;
+use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 
 use super::ballot::Ballot;
 use super::coalesce::Wakeup;

@@ -28,7 +28,7 @@ mod wire;
 
 use bytes::Bytes;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 pub(crate) use client::Network;
 pub use links::{CallError, Channel, InvalidAddress, KeepAlive, PeerInfo, Transport};

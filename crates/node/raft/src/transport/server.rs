@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_proto::peer::v1 as pb;
-use twinkeep_proto::peer::v1::peer_service_server::{PeerService, PeerServiceServer};
+use twinkeep_peer_proto::v1 as pb;
+use twinkeep_peer_proto::v1::peer_service_server::{PeerService, PeerServiceServer};
 
 use super::admission::{self, Admission, malformed};
 use super::append::{stopped, stopping};

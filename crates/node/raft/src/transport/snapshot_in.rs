@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use tonic::{Extensions, Status, Streaming};
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 use twinkeep_storage::snapshot::Snapshot;
 
 use super::admission::{self, malformed};

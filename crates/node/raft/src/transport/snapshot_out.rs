@@ -8,8 +8,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use twinkeep_proto::peer::v1 as pb;
-use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
+use twinkeep_peer_proto::v1 as pb;
+use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 use twinkeep_storage::snapshot::{Manifest, Signed, Snapshot};
 
 use super::{Channel, wire};

@@ -15,7 +15,7 @@ use prost::Message as _;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::machine::Machine;
 use twinkeep_core::replication::Durability;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 
 use crate::boot::{Acknowledged, DiskState, NODES_MAX, Start};
 use crate::codec::{

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tonic::Code;
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::topology::Standing;
-use twinkeep_proto::peer::v1 as pb;
+use twinkeep_peer_proto::v1 as pb;
 use twinkeep_raft::codec::encode_entry;
 use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload, SignedBytes};
 use twinkeep_raft::{Contact, ProposeError};

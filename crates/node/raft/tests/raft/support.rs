@@ -28,9 +28,9 @@ use twinkeep_core::signing::{Purpose, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_net::{Connector, Limits, incoming};
+use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{Authority, Credential, Nodes, PeerTrust, PrivateKey, Validity};
-use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
 use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
 use twinkeep_raft::{
     CommandSigner, Config, Contact, Node, NodeIdentity, OpenError, Parts, Pin, ProposeError,

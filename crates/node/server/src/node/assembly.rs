@@ -14,12 +14,12 @@ use twinkeep_grpc::Server;
 use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_net::{Limits, incoming};
+use twinkeep_peer_proto::v1::fence_service_server::FenceServiceServer;
+use twinkeep_peer_proto::v1::join_service_server::JoinServiceServer;
+use twinkeep_peer_proto::v1::unseal_service_server::UnsealServiceServer;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{Credential, PeerTrust, pem};
-use twinkeep_proto::peer::v1::fence_service_server::FenceServiceServer;
-use twinkeep_proto::peer::v1::join_service_server::JoinServiceServer;
-use twinkeep_proto::peer::v1::unseal_service_server::UnsealServiceServer;
 use twinkeep_raft::{
     Node, NodeIdentity, Parts, ProposalQueue, Roster, Stores, Timing, TlsTransport,
 };

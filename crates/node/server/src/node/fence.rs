@@ -28,12 +28,12 @@ use twinkeep_core::signing::{Purpose, SignatureVerifier as _, Signer};
 use twinkeep_core::topology::Standing;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_net::Connector;
+use twinkeep_peer_proto::v1::fence_request::Proof;
+use twinkeep_peer_proto::v1::fence_service_client::FenceServiceClient;
+use twinkeep_peer_proto::v1::fence_service_server::FenceService;
+use twinkeep_peer_proto::v1::{FenceRequest, FenceResponse, Removal};
 use twinkeep_pki::certificate::{Facts, SpkiSha256};
 use twinkeep_pki::{Identity, PeerTrust};
-use twinkeep_proto::peer::v1::fence_request::Proof;
-use twinkeep_proto::peer::v1::fence_service_client::FenceServiceClient;
-use twinkeep_proto::peer::v1::fence_service_server::FenceService;
-use twinkeep_proto::peer::v1::{FenceRequest, FenceResponse, Removal};
 use twinkeep_raft::{CommandSigner as _, NodeIdentity, Roster};
 use twinkeep_storage::StateDb;
 

@@ -10,9 +10,9 @@ use twinkeep_core::record::Admission;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::join::{Exporter, Joiner};
+use twinkeep_peer_proto::v1::{JoinRequest, JoinResponse};
 use twinkeep_pki::pem;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_proto::peer::v1::{JoinRequest, JoinResponse};
 use twinkeep_raft::Roster;
 
 use super::peer_connection::PeerConnection;

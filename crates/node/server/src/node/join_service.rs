@@ -15,13 +15,13 @@ use twinkeep_core::record::{ClusterRecord, Digest, NodeRecord, Record, Token};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::join::DataNode;
 use twinkeep_net::ConnectInfo;
-use twinkeep_pipeline::ports::{Committed, ControlError, ControlPlane};
-use twinkeep_pki::{Facts, Identity};
-use twinkeep_proto::peer::v1::join_service_server::JoinService;
-use twinkeep_proto::peer::v1::{
+use twinkeep_peer_proto::v1::join_service_server::JoinService;
+use twinkeep_peer_proto::v1::{
     JoinRequest, JoinResponse, ProvePossessionRequest, ProvePossessionResponse,
     RenewCertificateRequest, RenewCertificateResponse,
 };
+use twinkeep_pipeline::ports::{Committed, ControlError, ControlPlane};
+use twinkeep_pki::{Facts, Identity};
 use twinkeep_raft::NodeIdentity;
 use twinkeep_state::command::{Command, Proposal};
 use twinkeep_storage::StateDb;

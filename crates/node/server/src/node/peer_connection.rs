@@ -11,8 +11,8 @@ use tonic::transport::{Channel, Endpoint};
 use twinkeep_core::id::NodeId;
 use twinkeep_keyring::join::Exporter;
 use twinkeep_net::Connector;
+use twinkeep_peer_proto::v1::join_service_client::JoinServiceClient;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_proto::peer::v1::join_service_client::JoinServiceClient;
 
 /// A connection to a member's peer port.
 pub(crate) struct PeerConnection {

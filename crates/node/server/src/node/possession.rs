@@ -10,9 +10,9 @@ use std::time::Duration;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::join::Exporter;
+use twinkeep_peer_proto::v1::{Header, ProvePossessionRequest};
 use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_proto::peer::v1::{Header, ProvePossessionRequest};
 use twinkeep_raft::NodeIdentity;
 
 use super::peer_connection::PeerConnection;

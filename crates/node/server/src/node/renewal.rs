@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_files::input;
+use twinkeep_peer_proto::v1::RenewCertificateRequest;
 use twinkeep_pki::{Credential, Facts, Validity, pem};
-use twinkeep_proto::peer::v1::RenewCertificateRequest;
 
 use super::assembly::Assembly;
 use super::peer_connection::PeerConnection;

@@ -11,8 +11,8 @@ use twinkeep_core::record::NodeRecord;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::auto_unseal::{Holder, Ticket};
 use twinkeep_keyring::join::{DataNode, Exporter, Joiner};
-use twinkeep_proto::peer::v1::ReleaseRootKeyRequest;
-use twinkeep_proto::peer::v1::unseal_service_client::UnsealServiceClient;
+use twinkeep_peer_proto::v1::ReleaseRootKeyRequest;
+use twinkeep_peer_proto::v1::unseal_service_client::UnsealServiceClient;
 use twinkeep_raft::NodeIdentity;
 
 use crate::node::assembly::Assembly;

@@ -19,15 +19,15 @@ use twinkeep_keyring::Keyring;
 use twinkeep_keyring::auto_unseal::Holder;
 use twinkeep_keyring::join::{DataNode, Exporter};
 use twinkeep_net::ConnectInfo;
+use twinkeep_peer_proto::v1::unseal_service_client::UnsealServiceClient;
+use twinkeep_peer_proto::v1::unseal_service_server::UnsealService;
+use twinkeep_peer_proto::v1::{
+    ConfirmUnsealRequest, ConfirmUnsealResponse, ReleaseRootKeyRequest, ReleaseRootKeyResponse,
+};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pki::Identity;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_proto::peer::v1::unseal_service_client::UnsealServiceClient;
-use twinkeep_proto::peer::v1::unseal_service_server::UnsealService;
-use twinkeep_proto::peer::v1::{
-    ConfirmUnsealRequest, ConfirmUnsealResponse, ReleaseRootKeyRequest, ReleaseRootKeyResponse,
-};
 use twinkeep_raft::NodeIdentity;
 
 use super::{PendingRequest, audit};
