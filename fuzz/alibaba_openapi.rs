@@ -1,4 +1,5 @@
-//! Alibaba OpenAPI requests: an `Authorization` header, a date and a form body, separated by line breaks.
+//! Alibaba OpenAPI requests: an `Authorization` header, a date and a form body, separated by line
+//! breaks.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Bucket URLs, snapshot names, allow-list rules, public keys, pruning markers, head files and compressed segments.
+//! Bucket URLs, snapshot names, allow-list rules, public keys, pruning markers, head files and
+//! compressed segments.
 
 #![no_main]
 

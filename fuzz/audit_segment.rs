@@ -1,4 +1,5 @@
-//! Plain and compressed audit segments (docs/reference/formats.md, section 15). Checksums are repaired, so that mutations reach the records.
+//! Plain and compressed audit segments (docs/reference/formats.md, section 15). Checksums are
+//! repaired, so that mutations reach the records.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Ciphertexts of every suite, and messages under a data key: as arbitrary bytes, and as modified valid ones.
+//! Ciphertexts of every suite, and messages under a data key: as arbitrary bytes, and as modified
+//! valid ones.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Encrypted files: arbitrary bytes, and valid files of up to three chunks that are modified, truncated or extended.
+//! Encrypted files: arbitrary bytes, and valid files of up to three chunks that are modified,
+//! truncated or extended.
 
 #![no_main]
 

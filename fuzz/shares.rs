@@ -1,4 +1,5 @@
-//! Unseal shares and recovery bundles: as arbitrary text, and as arbitrary payloads with a valid checksum.
+//! Unseal shares and recovery bundles: as arbitrary text, and as arbitrary payloads with a valid
+//! checksum.
 
 #![no_main]
 

@@ -13,7 +13,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 
-/// The input is the recovered sequence number, a distance from the end of the first block, and pieces of kind, length and payload.
+/// The input is the recovered sequence number, a distance from the end of the first block, and
+/// pieces of kind, length and payload.
 fn check(bytes: &[u8]) {
     let [recovered, distance, pieces @ ..] = bytes else { return };
     let (recovered, mut pieces) = (u64::from(*recovered), pieces);

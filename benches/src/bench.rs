@@ -82,7 +82,8 @@ impl Bench {
         (cell.run)(self).await
     }
 
-    /// Starts a cluster for the current cell. Like those of the first cluster, its nodes do not count as other processes.
+    /// Starts a cluster for the current cell. Like those of the first cluster, its nodes do not
+    /// count as other processes.
     pub(crate) fn start_second_cluster(&mut self) -> anyhow::Result<Nodes> {
         let nodes = self.nodes.start_second()?;
         self.second_cluster.extend(nodes.processes()?);

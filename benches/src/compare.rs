@@ -130,7 +130,8 @@ impl Bench {
         Ok(sample)
     }
 
-    /// Measures a subject. A noisy measurement is repeated; if all are noisy, the least noisy counts.
+    /// Measures a subject. A noisy measurement is repeated; if all are noisy, the least noisy
+    /// counts.
     pub(crate) async fn measure(
         &self,
         subject: &Subject,

@@ -1,7 +1,8 @@
-//! The file of finished runs, so that a measurement can be interrupted at any time and goes on where it stopped.
+//! The file of finished runs, so that a measurement can be interrupted at any time and goes on
+//! where it stopped.
 //!
-//! Each line says what it rests on: programs, machine and parameters. Lines that rest on something else
-//! are kept and not looked at.
+//! Each line says what it rests on: programs, machine and parameters. Lines that rest on something
+//! else are kept and not looked at.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -17,8 +18,8 @@ use twinkeep_report::Report;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Basis {
-    /// CRC-32C of the node's program and this one, which has the client library in it. What a commit changes besides, the
-    /// documentation for one, makes no other runs.
+    /// CRC-32C of the node's program and this one, which has the client library in it. What a
+    /// commit changes besides, the documentation for one, makes no other runs.
     pub(crate) programs: String,
     /// The processor and the number of its cores.
     pub(crate) machine: String,

@@ -2,10 +2,11 @@
 //! minute.
 //!
 //! Absolute rates vary between machines and over time, so every figure with a target is a ratio of
-//! interleaved measurements, A B A B, given as a median with its range. [`system`] pins processes to cores and reads kernel
-//! counters, [`load`] sends and times calls, [`servers`] starts the measured processes, and
-//! [`cells`] defines the comparisons. [`failover`] (zone loss) and [`learners`] (adding nodes) are
-//! separate programs. `docs/internals/benchmarks.md` explains the results.
+//! interleaved measurements, A B A B, given as a median with its range. [`system`] pins processes
+//! to cores and reads kernel counters, [`load`] sends and times calls, [`servers`] starts the
+//! measured processes, and [`cells`] defines the comparisons. [`failover`] (zone loss) and
+//! [`learners`] (adding nodes) are separate programs. `docs/internals/benchmarks.md` explains the
+//! results.
 
 mod bench;
 mod cells;

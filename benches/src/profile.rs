@@ -1,7 +1,8 @@
 //! Profiles of a server under load, by `perf`.
 //!
-//! The processor's clock is what is sampled: virtual machines often show no hardware counters. Call stacks are
-//! unwound by the tables that exceptions use, since release builds keep no frame pointers.
+//! The processor's clock is what is sampled: virtual machines often show no hardware counters. Call
+//! stacks are unwound by the tables that exceptions use, since release builds keep no frame
+//! pointers.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

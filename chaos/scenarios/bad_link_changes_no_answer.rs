@@ -1,4 +1,5 @@
-//! A zone's packets, including those of clients, are delayed, lost, reordered, duplicated or rate-limited.
+//! A zone's packets, including those of clients, are delayed, lost, reordered, duplicated or
+//! rate-limited.
 //!
 //! Guarantee: calls may be slow or fail, but none gets a wrong response or is applied twice.
 

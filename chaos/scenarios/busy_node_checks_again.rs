@@ -1,5 +1,6 @@
-//! A key is disabled while a zone is partitioned. The zone rejoins while hundreds of Sign calls for the key are queued
-//! for its workers. Those calls saw an enabled key when they started, and see a valid lease when they finish.
+//! A key is disabled while a zone is partitioned. The zone rejoins while hundreds of Sign calls for
+//! the key are queued for its workers. Those calls saw an enabled key when they started, and see a
+//! valid lease when they finish.
 //!
 //! Guarantee: none of them returns a signature, because the node rechecks the key's revision.
 
@@ -66,7 +67,8 @@ fn verify(results: &[CallResult]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a client in the other zone, a client for each node of this zone, and a key that those nodes have used.
+/// Returns a client in the other zone, a client for each node of this zone, and a key that those
+/// nodes have used.
 async fn prepare(runner: &Runner<'_>, zone: Zone) -> anyhow::Result<(Client, Vec<Client>, String)> {
     let other = if zone == Zone::A { Zone::B } else { Zone::A };
     let admin = with_all_nodes(caller("app"), runner.plan())

@@ -1,5 +1,5 @@
-//! Zones a and b are cut from each other while both reach the witness, and the leader's zone loses a node. The other zone and
-//! the witness are the only majority.
+//! Zones a and b are cut from each other while both reach the witness, and the leader's zone loses
+//! a node. The other zone and the witness are the only majority.
 //!
 //! Guarantee: that majority accepts a write while the faults are still in force.
 

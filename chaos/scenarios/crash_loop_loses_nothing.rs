@@ -1,4 +1,5 @@
-//! A node loses power repeatedly: while it opens its databases, runs the boot handshake, or installs a snapshot.
+//! A node loses power repeatedly: while it opens its databases, runs the boot handshake, or
+//! installs a snapshot.
 //!
 //! Guarantee: the node restarts from any of these points, and no acknowledged write is lost.
 

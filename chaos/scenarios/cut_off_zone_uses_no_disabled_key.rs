@@ -1,7 +1,7 @@
 //! A zone is partitioned from the other nodes, but not from clients.
 //!
-//! Guarantee: once a disable is acknowledged as effective everywhere, the zone refuses the key, although it has not
-//! received the change.
+//! Guarantee: once a disable is acknowledged as effective everywhere, the zone refuses the key,
+//! although it has not received the change.
 
 use crate::plan::Place;
 use crate::router::{Effect, Link};

@@ -1,6 +1,8 @@
-//! A zone loses power: its nodes stop, their disks lose unsynced writes, and their addresses stop responding.
+//! A zone loses power: its nodes stop, their disks lose unsynced writes, and their addresses stop
+//! responding.
 //!
-//! Guarantee: without other faults, no call through the client library fails. No acknowledged write is lost.
+//! Guarantee: without other faults, no call through the client library fails. No acknowledged write
+//! is lost.
 
 use crate::machine::MachineFault;
 use crate::router::Effect;

@@ -1,6 +1,8 @@
-//! A node is stopped with SIGTERM and restarted several times, whether or not another node can take over leadership.
+//! A node is stopped with SIGTERM and restarted several times, whether or not another node can take
+//! over leadership.
 //!
-//! Guarantee: the node exits with code 0, and the writes that it acknowledged during shutdown are durable.
+//! Guarantee: the node exits with code 0, and the writes that it acknowledged during shutdown are
+//! durable.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,6 +1,7 @@
 //! A caller's certificate expires while its connections and streams to all data nodes are open.
 //!
-//! Guarantee: no node serves a call that is sent more than a second after the expiry, even if the node lags.
+//! Guarantee: no node serves a call that is sent more than a second after the expiry, even if the
+//! node lags.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Every sync of a node fails. Then its machine restarts, and unsynced writes are lost or torn.
 //!
-//! Guarantee: the node exits within 15 s of its first sync, and does not retry the sync (Rebello et al., "Can
-//! Applications Recover from fsync Failures?", 2020).
+//! Guarantee: the node exits within 15 s of its first sync, and does not retry the sync (Rebello et
+//! al., "Can Applications Recover from fsync Failures?", 2020).
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,4 +1,5 @@
-//! A zone's links to the other nodes flap, with a period close to the election timeout and the lease.
+//! A zone's links to the other nodes flap, with a period close to the election timeout and the
+//! lease.
 //!
 //! Guarantee: no write is lost when the leader or the replication mode changes.
 

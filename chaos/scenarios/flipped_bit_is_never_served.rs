@@ -1,7 +1,9 @@
-//! Bits flip in a node's table files, write-ahead log, vote or snapshots, and the node restarts on those files.
+//! Bits flip in a node's table files, write-ahead log, vote or snapshots, and the node restarts on
+//! those files.
 //!
-//! Guarantee: the node exits before it serves a call and suggests `twinkeep heal`, which replaces it. A snapshot with a
-//! damaged manifest is ignored, and the node keeps running if its log still covers that snapshot.
+//! Guarantee: the node exits before it serves a call and suggests `twinkeep heal`, which replaces
+//! it. A snapshot with a damaged manifest is ignored, and the node keeps running if its log still
+//! covers that snapshot.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! A zone loses its HSM, and then its power, while an application in that zone creates and uses keys of a hardware
-//! instance.
+//! A zone loses its HSM, and then its power, while an application in that zone creates and uses
+//! keys of a hardware instance.
 //!
-//! Guarantee: no crypto call fails, and afterwards every node decrypts a ciphertext of each acknowledged key.
+//! Guarantee: no crypto call fails, and afterwards every node decrypts a ciphertext of each
+//! acknowledged key.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::run::Runner;
 use crate::testbed::{FaultSpec, caller, until};
 use crate::wire::shell;
 
-/// Creates the token and the instance on first use, and prints the instance's id. All containers share the volume.
+/// Creates the token and the instance on first use, and prints the instance's id. All containers
+/// share the volume.
 const PREPARE: &str = include_str!("lost_hsm.sh");
 const PLAINTEXT: &str = "kept in hardware";
 /// Uses of each new key, and the pause between them.

@@ -1,5 +1,6 @@
-//! A zone's key proxy stops responding, and then the rest of the zone loses power, while applications in that zone use
-//! an external key. The proxy is the first node of each zone, so the second node has to fail over.
+//! A zone's key proxy stops responding, and then the rest of the zone loses power, while
+//! applications in that zone use an external key. The proxy is the first node of each zone, so the
+//! second node has to fail over.
 //!
 //! Guarantee: no crypto call fails, and afterwards every node decrypts again.
 

@@ -1,7 +1,8 @@
-//! A node is removed and another is admitted and promoted, while zones a and b are partitioned and then one of them is
-//! lost.
+//! A node is removed and another is admitted and promoted, while zones a and b are partitioned and
+//! then one of them is lost.
 //!
-//! Guarantee: there are never two majorities, and rerunning `twinkeep heal` resumes where it was interrupted.
+//! Guarantee: there are never two majorities, and rerunning `twinkeep heal` resumes where it was
+//! interrupted.
 
 use std::time::Duration;
 

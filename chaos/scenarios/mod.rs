@@ -1,7 +1,7 @@
 //! The fault scenarios: one per file, named after its guarantee.
 //!
-//! All run under the same [load](crate::load), and every [check](crate::checks) applies to each, so most scenarios only
-//! describe their fault. Afterwards the cluster has 30 s to become healthy.
+//! All run under the same [load](crate::load), and every [check](crate::checks) applies to each, so
+//! most scenarios only describe their fault. Afterwards the cluster has 30 s to become healthy.
 
 mod bad_link_changes_no_answer;
 mod busy_node_checks_again;
@@ -52,11 +52,11 @@ pub(crate) enum Class {
     ZoneLoss,
     /// Has no lasting effect, and can overlap any scenario.
     Passing,
-    /// Runs only as the first scenario of a round: two damaged disks and a lost zone exceed the guarantees, and a
-    /// certificate's expiry cannot be checked with skewed clocks.
+    /// Runs only as the first scenario of a round: two damaged disks and a lost zone exceed the
+    /// guarantees, and a certificate's expiry cannot be checked with skewed clocks.
     Leading,
-    /// Removes a zone itself. A second zone loss would hide that zone from its clients, or remove the majority that
-    /// disables keys.
+    /// Removes a zone itself. A second zone loss would hide that zone from its clients, or remove
+    /// the majority that disables keys.
     Solo,
 }
 

@@ -1,8 +1,9 @@
-//! A node's disk is rolled back after the node has acknowledged newer writes, as when a VM snapshot is restored. Half
-//! of the time, only clients can then reach the node, so no peer can detect the rollback.
+//! A node's disk is rolled back after the node has acknowledged newer writes, as when a VM snapshot
+//! is restored. Half of the time, only clients can then reach the node, so no peer can detect the
+//! rollback.
 //!
-//! Guarantee: the node serves no call, exits within 15 s of reaching its peers and suggests `twinkeep heal`, which
-//! replaces it. Nothing is lost.
+//! Guarantee: the node serves no call, exits within 15 s of reaching its peers and suggests
+//! `twinkeep heal`, which replaces it. Nothing is lost.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::router::{Effect, Link};
 use crate::run::Runner;
 use crate::testbed::{self, FaultSpec};
 
-/// How long the node stays without peers after the round's other faults, which may have kept clients from reaching it.
+/// How long the node stays without peers after the round's other faults, which may have kept
+/// clients from reaching it.
 const EXPOSED: Duration = Duration::from_secs(3);
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
@@ -51,7 +53,8 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Partitions a node from the other zones, and pauses its zone's other node, which it reaches without the router.
+/// Partitions a node from the other zones, and pauses its zone's other node, which it reaches
+/// without the router.
 fn without_peers(node: Node) -> impl Iterator<Item = FaultSpec> {
     let cut = Link::between(Place::Node(node), node.zone().others(), Effect::Drop);
     let neighbours = node.zone().nodes().filter(move |one| *one != node);

@@ -1,8 +1,8 @@
-//! Zones a and b are partitioned from each other, and both reach the witness and the clients, so either could form a
-//! majority.
+//! Zones a and b are partitioned from each other, and both reach the witness and the clients, so
+//! either could form a majority.
 //!
-//! Guarantee: writes are linearizable and none is lost, even if only the witness has the newest when the leader's zone
-//! is lost.
+//! Guarantee: writes are linearizable and none is lost, even if only the witness has the newest
+//! when the leader's zone is lost.
 
 use crate::plan::{Place, Zone};
 use crate::router::{Effect, Link};

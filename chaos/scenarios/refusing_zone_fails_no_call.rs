@@ -1,4 +1,5 @@
-//! A zone keeps running, but every connection to or from it is reset, so calls fail fast and retries are frequent.
+//! A zone keeps running, but every connection to or from it is reset, so calls fail fast and
+//! retries are frequent.
 //!
 //! Guarantee: without other faults, no call through the client library fails.
 

@@ -1,5 +1,5 @@
-//! Each node in turn is restarted with another build, and then with this build again. Without another build
-//! (`make chaos OTHER=…`) the nodes are only restarted, which the history records.
+//! Each node in turn is restarted with another build, and then with this build again. Without
+//! another build (`make chaos OTHER=…`) the nodes are only restarted, which the history records.
 //!
 //! Guarantee: the two builds understand each other's messages and files.
 

@@ -1,8 +1,8 @@
 //! The root key is rotated. The round's faults meet the order, the staging, or the switch and the
 //! re-wrap. Meanwhile the starter does not wait for nodes that lack the new key.
 //!
-//! Guarantee: the ceremony completes after the faults, and every data node uses the new key. That includes a node that
-//! is then replaced and restarted, with only the new shares available.
+//! Guarantee: the ceremony completes after the faults, and every data node uses the new key. That
+//! includes a node that is then replaced and restarted, with only the new shares available.
 
 use std::path::Path;
 use std::time::Duration;
@@ -75,7 +75,8 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Repeats the starter's command, which may fail, and tells whether it has reported the switch in time.
+/// Repeats the starter's command, which may fail, and tells whether it has reported the switch in
+/// time.
 fn advance_during_faults(
     runner: &Runner<'_>,
     ceremony: &RootCeremony,

@@ -1,6 +1,7 @@
 //! A zone keeps running, but every packet to or from it is dropped.
 //!
-//! Guarantee: without other faults, no call through the client library fails. The zone alone acknowledges no write.
+//! Guarantee: without other faults, no call through the client library fails. The zone alone
+//! acknowledges no write.
 
 use crate::router::Effect;
 use crate::run::Runner;

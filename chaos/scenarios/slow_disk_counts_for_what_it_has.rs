@@ -1,6 +1,7 @@
 //! Each sync of a node takes up to two seconds, and then the node loses power during a sync.
 //!
-//! Guarantee: the node acknowledged only synced entries, so nothing is lost and its peers let it rejoin.
+//! Guarantee: the node acknowledged only synced entries, so nothing is lost and its peers let it
+//! rejoin.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,7 +1,8 @@
-//! A node or a zone is paused at an arbitrary point, for less or more time than its leases last, and resumed.
+//! A node or a zone is paused at an arbitrary point, for less or more time than its leases last,
+//! and resumed.
 //!
-//! Guarantee: it uses no key that was disabled meanwhile, and a resumed leader acknowledges no write that its successor
-//! lacks.
+//! Guarantee: it uses no key that was disabled meanwhile, and a resumed leader acknowledges no
+//! write that its successor lacks.
 
 use rand::RngExt;
 

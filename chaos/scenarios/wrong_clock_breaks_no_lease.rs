@@ -1,5 +1,5 @@
-//! A node's wall clock jumps by up to a minute in either direction, or drifts by up to 5 % in steps of a second. Then
-//! it is corrected.
+//! A node's wall clock jumps by up to a minute in either direction, or drifts by up to 5 % in steps
+//! of a second. Then it is corrected.
 //!
 //! Guarantee: no lease is extended, and no write is lost or applied late.
 

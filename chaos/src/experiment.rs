@@ -32,12 +32,13 @@ pub struct Summary {
 }
 
 impl Experiment {
-    /// Waits until the cluster is healthy, and starts the workload on this runtime. `callers` is a directory with
-    /// `endpoint-root.pem`, and with `app.pem` and `app.key` of a caller that may create and use keys and read the
-    /// status.
+    /// Waits until the cluster is healthy, and starts the workload on this runtime. `callers` is a
+    /// directory with `endpoint-root.pem`, and with `app.pem` and `app.key` of a caller that may
+    /// create and use keys and read the status.
     ///
     /// # Errors
-    /// When the history cannot be written, the cluster does not become healthy, or the first key cannot be created.
+    /// When the history cannot be written, the cluster does not become healthy, or the first key
+    /// cannot be created.
     pub async fn begin(
         plan: Plan,
         callers: &Path,
@@ -81,10 +82,12 @@ impl Experiment {
         self.history.add(&Event::Promise(Promise { at: self.now(), what, broken }));
     }
 
-    /// Ends a round whose faults are over: waits until the cluster is healthy, and returns how long that took.
+    /// Ends a round whose faults are over: waits until the cluster is healthy, and returns how long
+    /// that took.
     ///
     /// # Errors
-    /// What was still unhealthy at the deadline. The caller should then abort the run without [`Self::close`].
+    /// What was still unhealthy at the deadline. The caller should then abort the run without
+    /// [`Self::close`].
     pub async fn end_round(
         &self,
         began: Micros,
@@ -102,7 +105,8 @@ impl Experiment {
         self.load.stop().await;
     }
 
-    /// Records each node's final keys, and whether every ciphertext decrypts. Call it after [`Self::stop`].
+    /// Records each node's final keys, and whether every ciphertext decrypts. Call it after
+    /// [`Self::stop`].
     pub async fn close(&self) {
         let read = load::close(&self.app, &self.load.shared).await;
         self.note_promise("every node responds at the end".to_owned(), &read);

@@ -98,7 +98,8 @@ pub(crate) enum CallKind {
     Create {
         token: String,
     },
-    /// Disables a key that is at an odd revision, and enables one at an even one. Nothing else changes keys.
+    /// Disables a key that is at an odd revision, and enables one at an even one. Nothing else
+    /// changes keys.
     Flip {
         key: String,
         expected: u64,
@@ -132,8 +133,8 @@ pub(crate) enum Outcome {
     Changed,
     /// The key is disabled, not usable yet, or not known to the node.
     Unusable,
-    /// An error that no fault explains: a key that the caller has seen is missing, or a valid ciphertext does not
-    /// decrypt.
+    /// An error that no fault explains: a key that the caller has seen is missing, or a valid
+    /// ciphertext does not decrypt.
     Wrong(String),
     /// The call failed, and was not applied.
     Failed(String),
@@ -241,7 +242,8 @@ pub(crate) struct Captured {
     /// The host's external interfaces.
     pub(crate) interfaces: Vec<String>,
     pub(crate) outside: u64,
-    /// The count on a bridge of the testbed, up to a thousand; `None` if capturing was not possible.
+    /// The count on a bridge of the testbed, up to a thousand; `None` if capturing was not
+    /// possible.
     pub(crate) inside: Option<u64>,
 }
 
@@ -398,7 +400,8 @@ impl History {
         }
     }
 
-    /// Tells whether the run was aborted because the cluster did not become healthy. It has no final reads then.
+    /// Tells whether the run was aborted because the cluster did not become healthy. It has no
+    /// final reads then.
     pub(crate) fn is_aborted(&self) -> bool {
         self.rounds.iter().any(|round| round.whole.is_err())
     }
@@ -460,14 +463,16 @@ impl Recorder {
         Ok(Self { began: Instant::now(), told: Mutex::new(0), file: Mutex::new(file) })
     }
 
-    /// Never returns the same time twice, so that events within one tick of a simulated clock are ordered too.
+    /// Never returns the same time twice, so that events within one tick of a simulated clock are
+    /// ordered too.
     pub(crate) fn now(&self) -> Micros {
         let mut told = self.told.lock();
         *told = self.began.elapsed().as_micros().try_into().unwrap_or(Micros::MAX).max(*told + 1);
         *told
     }
 
-    /// Writes each line with one system call, so that an interrupted run leaves only complete lines.
+    /// Writes each line with one system call, so that an interrupted run leaves only complete
+    /// lines.
     pub(crate) fn add(&self, event: &Event) {
         let line = serde_json::to_string(event).expect("events are plain data") + "\n";
         if let Err(error) = self.file.lock().write_all(line.as_bytes()) {

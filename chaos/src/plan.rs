@@ -7,7 +7,8 @@
 //! | zone b | 10.66.2.0/24 | b1 .11, b2 .12 |
 //! | the witness | 10.66.3.0/24 | w .11 |
 //!
-//! The router is .254 in each. Each further slot uses the next four ranges, so that several testbeds can run at once.
+//! The router is .254 in each. Each further slot uses the next four ranges, so that several
+//! testbeds can run at once.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};

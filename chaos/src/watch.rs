@@ -14,7 +14,8 @@ use crate::plan::Node;
 
 /// Time for the cluster to become healthy after the faults end.
 const HEALTHY_MAX: Duration = Duration::from_secs(30);
-/// Deadline for polling a node that must be up. It is long, so that a busy machine does not look unhealthy.
+/// Deadline for polling a node that must be up. It is long, so that a busy machine does not look
+/// unhealthy.
 const SLOW_POLL_MAX: Duration = Duration::from_secs(2);
 /// Deadline for polling a node that may be down, and the poll interval.
 const POLL_MAX: Duration = Duration::from_millis(400);
@@ -41,8 +42,9 @@ impl Watch {
         *self.leader.lock()
     }
 
-    /// Waits until five voters follow one leader in sync mode and have caught up, and the data nodes are unsealed and
-    /// fresh. Returns the log index that they have reached, or the last unmet condition.
+    /// Waits until five voters follow one leader in sync mode and have caught up, and the data
+    /// nodes are unsealed and fresh. Returns the log index that they have reached, or the last
+    /// unmet condition.
     pub(crate) async fn until_healthy(&self) -> Result<u64, String> {
         let (began, mut mark) = (Instant::now(), None);
         loop {
@@ -57,7 +59,8 @@ impl Watch {
         }
     }
 
-    /// A node may have caught up and still be waiting for a lease renewal whose response a fault dropped.
+    /// A node may have caught up and still be waiting for a lease renewal whose response a fault
+    /// dropped.
     async fn are_fresh(&self) -> Result<(), String> {
         for (node, client) in &self.clients {
             let client = client.with_deadline(SLOW_POLL_MAX);
@@ -95,7 +98,8 @@ impl Watch {
     }
 }
 
-/// Returns why the cluster is not healthy. The mark is the last log index at the first poll that found a leader.
+/// Returns why the cluster is not healthy. The mark is the last log index at the first poll that
+/// found a leader.
 fn check_healthy(polls: Vec<PollResult>, mark: &mut Option<u64>) -> Result<u64, String> {
     let polls = polls.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (_, leader) = leader_among(&polls).ok_or("no data node leads")?;

@@ -57,7 +57,8 @@ impl<'a> Backup<'a> {
         Self::in_folder(cluster, LOCAL_FOLDER)
     }
 
-    /// Turns continuous backup on, and waits for its snapshot and chain. No periodic snapshot follows.
+    /// Turns continuous backup on, and waits for its snapshot and chain. No periodic snapshot
+    /// follows.
     pub fn enable(&self) -> anyhow::Result<Verified> {
         let set = format!("schedule set {} --interval 30d --continuous", self.bucket);
         eventually(|| self.cluster.succeeds(&format!("twinkeep cluster snapshot {set}")))?;

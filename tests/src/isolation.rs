@@ -29,7 +29,8 @@ pub fn is_in_private_network() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Replaces this process with the same command in its own namespaces. Returns if it is there already, or is not root, or cannot create them.
+/// Replaces this process with the same command in its own namespaces. Returns if it is there
+/// already, or is not root, or cannot create them.
 pub fn restart_in_private_network() -> anyhow::Result<()> {
     let is_possible = || unshare().arg("true").output().is_ok_and(|output| output.status.success());
     if is_in_private_network() || !rustix::process::geteuid().is_root() || !is_possible() {
@@ -39,8 +40,9 @@ pub fn restart_in_private_network() -> anyhow::Result<()> {
     Err(unshare().arg(program).args(std::env::args_os().skip(1)).env(INSIDE, "1").exec().into())
 }
 
-/// Runs the calling test again in its own network and mount namespaces, where this returns `true` and it goes on. Outside, this
-/// returns `false` once that run has passed, or has been skipped for lack of namespaces or `tools`.
+/// Runs the calling test again in its own network and mount namespaces, where this returns `true`
+/// and it goes on. Outside, this returns `false` once that run has passed, or has been skipped for
+/// lack of namespaces or `tools`.
 pub fn in_private_network(tools: &[&str]) -> anyhow::Result<bool> {
     if is_in_private_network() {
         return Ok(true);

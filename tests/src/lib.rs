@@ -1,5 +1,5 @@
-//! Clusters of real processes, started as a user starts them: `twinkeep dev up` in a temporary directory, on free
-//! ports. Several test runs can share a machine.
+//! Clusters of real processes, started as a user starts them: `twinkeep dev up` in a temporary
+//! directory, on free ports. Several test runs can share a machine.
 
 pub mod agent;
 pub mod backup;
@@ -45,7 +45,8 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// The directory of another build, whose `twinkeep` is run instead of this one's.
     programs: Option<PathBuf>,
-    /// Reserves the cluster's ports while its nodes are down; see `crates/apps/dev/src/layout/mod.rs`.
+    /// Reserves the cluster's ports while its nodes are down; see
+    /// `crates/apps/dev/src/layout/mod.rs`.
     held: Vec<TcpListener>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -93,7 +94,8 @@ pub fn rounds(default_rounds: usize) -> usize {
     asked.unwrap_or(default_rounds)
 }
 
-/// Returns the seed of a randomized test: `TWINKEEP_TEST_SEED`, or a random one. The test should print it.
+/// Returns the seed of a randomized test: `TWINKEEP_TEST_SEED`, or a random one. The test should
+/// print it.
 #[must_use]
 pub fn seed() -> u64 {
     let asked = std::env::var("TWINKEEP_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -122,7 +124,8 @@ pub async fn create_fail_closed(
     Ok(created.key.context("the response has no key")?.key_id)
 }
 
-/// Under `cargo test`, the tests of one binary run one cluster at a time. Nextest uses the groups in `.config/nextest.toml`.
+/// Under `cargo test`, the tests of one binary run one cluster at a time. Nextest uses the groups
+/// in `.config/nextest.toml`.
 static ONE_CLUSTER: std::sync::LazyLock<Arc<Semaphore>> =
     std::sync::LazyLock::new(|| Arc::new(Semaphore::new(1)));
 
@@ -155,7 +158,8 @@ impl Cluster {
         Self::launch(programs.map(Path::to_owned), arguments, Some(permit))
     }
 
-    /// Starts a second cluster while this one runs. [`Cluster::start`] would wait for this one to stop.
+    /// Starts a second cluster while this one runs. [`Cluster::start`] would wait for this one to
+    /// stop.
     pub fn start_beside(&self) -> anyhow::Result<Self> {
         Self::launch(self.programs.clone(), &[], None)
     }
@@ -205,7 +209,8 @@ impl Cluster {
         let Some(node) = self.nodes.first() else { return };
         let addresses = [node.client_address, node.peer_address, node.metrics_address];
         let addresses = addresses.into_iter().chain(node.https_address).chain(node.dns_address);
-        // In a private network namespace this address may not exist, and no other cluster competes for the ports.
+        // In a private network namespace this address may not exist, and no other cluster competes
+        // for the ports.
         let hold = |address: SocketAddr| TcpListener::bind((HOLD, address.port())).ok();
         self.held = addresses.filter_map(hold).collect();
     }
@@ -315,7 +320,8 @@ impl Cluster {
         Ok(leader.get_status(v1::GetStatusRequest::default()).await?)
     }
 
-    /// Waits until a data node leads and the replication mode is the wanted one; returns the leader.
+    /// Waits until a data node leads and the replication mode is the wanted one; returns the
+    /// leader.
     pub async fn until_mode(&self, wanted: v1::ReplicationMode) -> anyhow::Result<&Node> {
         let began = Instant::now();
         loop {
@@ -332,7 +338,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node, including the witness, has the leader's log, and every data node has applied it.
+    /// Waits until every node, including the witness, has the leader's log, and every data node has
+    /// applied it.
     pub async fn until_caught_up(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -457,8 +464,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Tells whether a process is running; a zombie is not. The main thread of a killed process may exit while other
-/// threads still hold its files.
+/// Tells whether a process is running; a zombie is not. The main thread of a killed process may
+/// exit while other threads still hold its files.
 fn is_alive(pid: Pid) -> bool {
     let process = format!("/proc/{}", pid.as_raw_nonzero());
     let stat = std::fs::read_to_string(format!("{process}/stat"));

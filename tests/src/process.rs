@@ -1,4 +1,5 @@
-//! Nodes that a test starts itself, because they may never serve: `twinkeep dev` would wait for that.
+//! Nodes that a test starts itself, because they may never serve: `twinkeep dev` would wait for
+//! that.
 
 use std::fs::File;
 use std::process::{Child, Command, ExitStatus};
@@ -15,9 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Process(pub(crate) Child);
 
 impl Cluster {
-    /// Starts a node without waiting for it to serve. Its output is appended to its [`Cluster::messages`].
+    /// Starts a node without waiting for it to serve. Its output is appended to its
+    /// [`Cluster::messages`].
     ///
-    /// For clusters on loopback. Neither [`Cluster::kill`] nor [`Cluster::start_all`] knows of this process.
+    /// For clusters on loopback. Neither [`Cluster::kill`] nor [`Cluster::start_all`] knows of this
+    /// process.
     pub fn spawn(&self, node: &Node) -> anyhow::Result<Process> {
         self.spawn_in(None, node)
     }

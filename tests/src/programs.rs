@@ -18,8 +18,9 @@ const PACKAGES: [&str; 6] = [
 
 /// Returns the path of one of our programs.
 ///
-/// `TWINKEEP_TEST_PROGRAMS` names a directory of programs that are built already. Otherwise they are next to this executable,
-/// and under cargo they are brought up to date first: `cargo test -p X` does not build the binaries of other packages.
+/// `TWINKEEP_TEST_PROGRAMS` names a directory of programs that are built already. Otherwise they
+/// are next to this executable, and under cargo they are brought up to date first:
+/// `cargo test -p X` does not build the binaries of other packages.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let folder = match std::env::var_os("TWINKEEP_TEST_PROGRAMS") {
         Some(folder) => PathBuf::from(folder),
@@ -50,7 +51,8 @@ fn build(folder: &Path) -> anyhow::Result<()> {
     if folder.ends_with("release") {
         command.arg("--release");
     }
-    // Cargo sets these for the test. Build scripts watch them, so passing them on would recompile dependencies.
+    // Cargo sets these for the test. Build scripts watch them, so passing them on would recompile
+    // dependencies.
     for (name, _) in std::env::vars_os() {
         let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
         if prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {

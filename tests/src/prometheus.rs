@@ -15,8 +15,8 @@ const RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for Prometheus to start.
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// Finds one of Prometheus' programs in `PATH`, or where scripts/setup unpacked it. Prints a notice and returns `None`
-/// if it is missing.
+/// Finds one of Prometheus' programs in `PATH`, or where scripts/setup unpacked it. Prints a notice
+/// and returns `None` if it is missing.
 pub fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();

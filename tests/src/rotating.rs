@@ -28,7 +28,8 @@ impl Rotating {
         Ok(Self { client })
     }
 
-    /// Creates a connection that lists these accounts and their clones. `engine` is `postgresql` or `mariadb`.
+    /// Creates a connection that lists these accounts and their clones. `engine` is `postgresql` or
+    /// `mariadb`.
     pub async fn connect(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! Shell command lines against a cluster, as a user types them, and nodes that start under limits or with another clock.
+//! Shell command lines against a cluster, as a user types them, and nodes that start under limits
+//! or with another clock.
 
 use std::fs::OpenOptions;
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ pub struct Ran {
 }
 
 impl Cluster {
-    /// Runs a bash script with `set -e -o pipefail` in the cluster's folder. `$KEY` is the first key.
+    /// Runs a bash script with `set -e -o pipefail` in the cluster's folder. `$KEY` is the first
+    /// key.
     pub fn shell(&self, script: &str) -> anyhow::Result<Ran> {
         let output = self.bash(script)?.output()?;
         let code = output.status.code().with_context(|| format!("`{script}` was killed"))?;
@@ -61,7 +63,8 @@ impl Cluster {
         Ok(Process(self.bash(&format!("exec {command}"))?.stdin(Stdio::null()).spawn()?))
     }
 
-    /// Kills a node and starts it again after a bash script, which may set limits and variables. Does not wait for it.
+    /// Kills a node and starts it again after a bash script, which may set limits and variables.
+    /// Does not wait for it.
     pub fn restart_after(&self, node: &Node, script: &str) -> anyhow::Result<()> {
         self.kill([node])?;
         let folder = self.path(&node.name);

@@ -40,7 +40,8 @@ pub enum WriteKind {
     CreateAlias,
     /// Creates a token. The client does not retry or hedge this call.
     CreateToken,
-    /// The revocation: disables a fail-closed key, and succeeds only if that is effective everywhere.
+    /// The revocation: disables a fail-closed key, and succeeds only if that is effective
+    /// everywhere.
     DisableKey,
 }
 

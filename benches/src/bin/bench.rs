@@ -19,7 +19,8 @@ struct Arguments {
 enum Command {
     /// Measures keys in SoftHSM beside the token's own rate; writes reports/bench-hsm.json.
     Hsm(HsmOptions),
-    /// Measures write rates, costs in a large cluster and a busy neighbor; writes reports/bench-scale.json.
+    /// Measures write rates, costs in a large cluster and a busy neighbor; writes
+    /// reports/bench-scale.json.
     Scale(ScaleOptions),
     /// Runs the empty service that unary calls are compared with; ends with its standard input.
     #[command(hide = true)]

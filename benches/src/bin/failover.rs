@@ -9,8 +9,8 @@ use twinkeep_benches::{FailoverOptions, NoNamespaces};
 const SKIPPED: u8 = 77;
 
 /// Loses zones of a cluster under load, again and again, and measures what callers notice; writes
-/// reports/bench-failover.json. It can be interrupted: the same command goes on where it stopped. Ends with 77 where
-/// network namespaces cannot be made, which takes root.
+/// reports/bench-failover.json. It can be interrupted: the same command goes on where it stopped.
+/// Ends with 77 where network namespaces cannot be made, which takes root.
 #[derive(Debug, Parser)]
 #[command(name = "twinkeep-failover", version)]
 struct Arguments {

@@ -8,9 +8,10 @@ use twinkeep_benches::{LearnersOptions, NoQuotas};
 /// What automake takes for "skipped".
 const SKIPPED: u8 = 77;
 
-/// Measures a cluster with 0, 2 and 4 serving learners, each node with a small share of the processor of its own; writes
-/// reports/bench-learners.json. It can be interrupted: the same command goes on where it stopped. Ends with 77 where
-/// processes cannot be given a share, which takes root.
+/// Measures a cluster with 0, 2 and 4 serving learners, each node with a small share of the
+/// processor of its own; writes reports/bench-learners.json. It can be interrupted: the same
+/// command goes on where it stopped. Ends with 77 where processes cannot be given a share, which
+/// takes root.
 #[derive(Debug, Parser)]
 #[command(name = "twinkeep-learners", version)]
 struct Arguments {

@@ -1,4 +1,5 @@
-//! Encrypt over Alibaba's OpenAPI, compared with unary gRPC. Each request has its own nonce and ACS3 signature.
+//! Encrypt over Alibaba's OpenAPI, compared with unary gRPC. Each request has its own nonce and
+//! ACS3 signature.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ impl Heads for Signer {
     }
 }
 
-/// Returns a call that `app` signs with a new AccessKey. The query must be sorted and percent-encoded.
+/// Returns a call that `app` signs with a new AccessKey. The query must be sorted and
+/// percent-encoded.
 pub(crate) async fn signed(
     cluster: &Cluster,
     address: SocketAddr,

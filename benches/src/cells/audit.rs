@@ -1,4 +1,5 @@
-//! What audit delivery costs under full load, how large stored records are, and how fast a search is.
+//! What audit delivery costs under full load, how large stored records are, and how fast a search
+//! is.
 
 use std::path::Path;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Encrypt over the AWS KMS API, compared with unary gRPC. Each request has its own invocation id and signature.
+//! Encrypt over the AWS KMS API, compared with unary gRPC. Each request has its own invocation id
+//! and signature.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +25,8 @@ use crate::subject::{Load, Subject};
 
 const SIGNED: &str = "amz-sdk-invocation-id;content-type;host;x-amz-date;x-amz-target";
 
-/// Signs with one time, which is valid for longer than the cell runs. That keeps the load generator faster than the node.
+/// Signs with one time, which is valid for longer than the cell runs. That keeps the load generator
+/// faster than the node.
 #[derive(Debug)]
 struct Signer {
     uri: Uri,

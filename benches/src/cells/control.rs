@@ -1,6 +1,7 @@
 //! CreateKey, replicated to five nodes and synced, beside etcd's put to three on the same disk.
 //!
-//! Five nodes, or three of etcd, and the load share both cores: what replication costs all of them counts.
+//! Five nodes, or three of etcd, and the load share both cores: what replication costs all of them
+//! counts.
 
 use twinkeep_client::v1;
 use twinkeep_report::Target;

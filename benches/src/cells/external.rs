@@ -1,4 +1,5 @@
-//! Encrypt with an external key, beside direct requests to its proxy. The proxy only waits 5 ms and inverts the bytes.
+//! Encrypt with an external key, beside direct requests to its proxy. The proxy only waits 5 ms and
+//! inverts the bytes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,14 +1,16 @@
-//! Encrypt at half of the capacity, with and without another caller who signs with RSA-4096 as fast as it can.
+//! Encrypt at half of the capacity, with and without another caller who signs with RSA-4096 as fast
+//! as it can.
 //!
-//! Neither may starve. The callers who encrypt hardly notice, and the signer gets the processor that is left, as much
-//! as the server's core is idle without it.
+//! Neither may starve. The callers who encrypt hardly notice, and the signer gets the processor
+//! that is left, as much as the server's core is idle without it.
 //!
-//! A percentile of one long window says what the hypervisor did: one pause of a few milliseconds in it is the 99th
-//! percentile. So it is taken of many short windows in turns, those in which the hypervisor and other programs took
-//! next to nothing, and the median of them counts. A pause, which a nested virtual machine does not always admit to,
-//! spoils the window that it falls into and no other. The quartiles beside it tell how far windows differ. The load
-//! generator goes ahead of the nodes on its core, whose heartbeats would otherwise be half of every percentile, and
-//! the echo at the same rate tells what is left of that.
+//! A percentile of one long window says what the hypervisor did: one pause of a few milliseconds in
+//! it is the 99th percentile. So it is taken of many short windows in turns, those in which the
+//! hypervisor and other programs took next to nothing, and the median of them counts. A pause,
+//! which a nested virtual machine does not always admit to, spoils the window that it falls into
+//! and no other. The quartiles beside it tell how far windows differ. The load generator goes ahead
+//! of the nodes on its core, whose heartbeats would otherwise be half of every percentile, and the
+//! echo at the same rate tells what is left of that.
 
 use std::fmt;
 use std::time::Duration;
@@ -35,7 +37,8 @@ use crate::system::priority::HighPriority;
 const CONNECTIONS: usize = 4;
 /// Signatures in flight.
 const SIGNS_IN_FLIGHT: usize = 16;
-/// Windows with the signer, and as many without. Of twelve longer ones the same server got ratios of 0.8 to 1.9.
+/// Windows with the signer, and as many without. Of twelve longer ones the same server got ratios
+/// of 0.8 to 1.9.
 const ROUNDS: usize = 40;
 /// How long one is: time for thousands of calls and dozens of signatures.
 const TIMING: Timing =

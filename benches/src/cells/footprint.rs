@@ -1,5 +1,5 @@
-//! How soon a node serves after its start, and how much memory it takes: idle, for each open connection and for
-//! each open crypto stream.
+//! How soon a node serves after its start, and how much memory it takes: idle, for each open
+//! connection and for each open crypto stream.
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
@@ -30,7 +30,8 @@ const REST: Duration = Duration::from_millis(500);
 const CONNECTIONS: usize = 500;
 /// Longest wait for an answer on one.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
-/// Bytes of the plaintext that is encrypted over each stream, so that what a stream in use keeps is there.
+/// Bytes of the plaintext that is encrypted over each stream, so that what a stream in use keeps is
+/// there.
 const PLAINTEXT_BYTES: usize = 1024;
 
 /// Restarts a follower a few times; the last one's memory is read.
@@ -83,8 +84,8 @@ async fn open_streams(
     Ok(streams)
 }
 
-/// Kills a node, starts it on the server's core and asks it to encrypt until it does. `wrapper` is a
-/// command that runs the node, or empty.
+/// Kills a node, starts it on the server's core and asks it to encrypt until it does. `wrapper` is
+/// a command that runs the node, or empty.
 pub(super) async fn restart(
     nodes: &Nodes,
     node: &Node,

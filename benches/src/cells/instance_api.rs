@@ -1,6 +1,8 @@
-//! Encrypt over Alibaba Cloud's instance API, compared with an empty HTTPS call plus one RSA verification.
+//! Encrypt over Alibaba Cloud's instance API, compared with an empty HTTPS call plus one RSA
+//! verification.
 //!
-//! The protocol has no nonce, so one signed request is sent repeatedly. The node verifies it every time.
+//! The protocol has no nonce, so one signed request is sent repeatedly. The node verifies it every
+//! time.
 
 use std::sync::Arc;
 

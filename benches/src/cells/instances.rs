@@ -1,4 +1,5 @@
-//! Instances: the time to enable one, the cost of many, the QPS quota, and how fast DNS drops a dead zone.
+//! Instances: the time to enable one, the cost of many, the QPS quota, and how fast DNS drops a
+//! dead zone.
 
 use std::time::{Duration, Instant};
 
@@ -182,7 +183,8 @@ async fn neighbor(bench: &mut Bench, quiet: &Subject, noisy: &Subject) -> anyhow
     let stage = OnServerCore::set(bench, quiet)?;
     let mut p99_us = [Vec::new(), Vec::new()];
     for round in 0..8 * bench.rounds(Effort::Gate) {
-        // A window ends by cancelling its open calls, and the server closes a connection that resets many streams.
+        // A window ends by cancelling its open calls, and the server closes a connection that
+        // resets many streams.
         let (own, theirs) = (quiet.server.connect(4).await?, noisy.server.connect(4).await?);
         let window = Window::new();
         let (tally, other) = (Tally::new(&window), Tally::new(&window));

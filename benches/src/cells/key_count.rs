@@ -1,4 +1,5 @@
-//! Encrypt spread over many keys beside few, and a node's memory and restart time with a million keys.
+//! Encrypt spread over many keys beside few, and a node's memory and restart time with a million
+//! keys.
 
 use std::time::{Duration, Instant};
 
@@ -108,7 +109,8 @@ pub(crate) async fn create(nodes: &Nodes, count: usize) -> anyhow::Result<Vec<St
 async fn use_each(server: &Server, keys: &[String]) -> anyhow::Result<()> {
     cores::pin(server.process, &[cores::SERVER])?;
     let encrypt = server.connect(1).await?[0].prepare(ENCRYPT)?;
-    // Sorted, the keys are not in the order of the measured calls, and neither are their cache entries in memory.
+    // Sorted, the keys are not in the order of the measured calls, and neither are their cache
+    // entries in memory.
     let mut keys: Vec<_> = keys.iter().collect();
     keys.sort_unstable();
     let calls = stream::iter(keys).map(|key| encrypt.call(frame(&requests::encrypt(key, 32))));

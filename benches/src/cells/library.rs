@@ -1,5 +1,5 @@
-//! Encrypt through the client library: what an application gets, with checksums, deadlines and retries, and what
-//! that costs beside a bare stream to the same node.
+//! Encrypt through the client library: what an application gets, with checksums, deadlines and
+//! retries, and what that costs beside a bare stream to the same node.
 
 use std::time::Instant;
 
@@ -21,7 +21,8 @@ const SIZE: usize = 1024;
 /// Calls in flight.
 const IN_FLIGHT: usize = 64;
 
-/// Encrypt of 1 KiB through one client, 64 in flight, beside the load generator's stream and the unary echo.
+/// Encrypt of 1 KiB through one client, 64 in flight, beside the load generator's stream and the
+/// unary echo.
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let pair = unary::gate_pair(bench).await?;
     let request = requests::encrypt(&bench.nodes.cluster().first_key()?, SIZE);

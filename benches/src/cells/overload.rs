@@ -1,8 +1,8 @@
 //! Three times the capacity, in an open loop: what is still answered, and how fast.
 //!
-//! Goodput is what is answered well. Calls that are refused, and calls that the server's limit of open calls
-//! keeps from being sent at all, are load that was shed. The time of an admitted call counts from when it was
-//! sent: how long callers queue among themselves is theirs to choose.
+//! Goodput is what is answered well. Calls that are refused, and calls that the server's limit of
+//! open calls keeps from being sent at all, are load that was shed. The time of an admitted call
+//! counts from when it was sent: how long callers queue among themselves is theirs to choose.
 
 use twinkeep_report::Target;
 

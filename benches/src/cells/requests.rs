@@ -72,7 +72,8 @@ pub(crate) fn generate_data_key(key_id: &str) -> v1::GenerateDataKeyRequest {
     }
 }
 
-/// A call that is made over and over on one stream. There are more names for calls than calls can be open.
+/// A call that is made over and over on one stream. There are more names for calls than calls can
+/// be open.
 pub(crate) fn on_stream(body: &Body) -> Call {
     let message = |call_id| v1::CryptoStreamRequest {
         call_id,
@@ -119,10 +120,12 @@ pub(crate) fn stream_refusal(message: &[u8]) -> Option<(u32, String)> {
 
 /// Tells an answer to a batch in which an item was refused, by the code and text of the first one.
 ///
-/// Decoding all items would cost the load generator as much as sending them: only their first bytes are looked at.
+/// Decoding all items would cost the load generator as much as sending them: only their first bytes
+/// are looked at.
 pub(crate) fn batch_refusal(message: &[u8]) -> Option<(u32, String)> {
     let mut rest = message;
-    // Results have the number 1 and are messages; so has the answer within a result, and an error the number 2.
+    // Results have the number 1 and are messages; so has the answer within a result, and an error
+    // the number 2.
     while let Some(result) = rest.strip_prefix(&[RESULT_TAG]) {
         let (len, body) = length(result)?;
         if body.first() != Some(&RESULT_TAG) {
@@ -133,10 +136,12 @@ pub(crate) fn batch_refusal(message: &[u8]) -> Option<(u32, String)> {
     None
 }
 
-/// What is said of an answer to CreateKey that did not wait for every zone: it was cheaper than what is to be measured.
+/// What is said of an answer to CreateKey that did not wait for every zone: it was cheaper than
+/// what is to be measured.
 pub(crate) const UNGATED: &str = "a key was acknowledged in one zone alone; measure again while both are up and the machine is quiet";
 
-/// Tells whether an answer to CreateKey has waited for every zone, as `SINGLE_COPY_OUTSIDE` has too.
+/// Tells whether an answer to CreateKey has waited for every zone, as `SINGLE_COPY_OUTSIDE` has
+/// too.
 pub(crate) fn is_gated(created: &v1::CreateKeyResponse) -> bool {
     use v1::Durability::{EveryZone, SingleCopyOutside, SingleZone, Unspecified};
     match created.durability() {

@@ -1,4 +1,5 @@
-//! GetSecretValue beside Decrypt, memory with many secrets, and Encrypt under 100 statements or with a JWT beside a role.
+//! GetSecretValue beside Decrypt, memory with many secrets, and Encrypt under 100 statements or
+//! with a JWT beside a role.
 
 use anyhow::Context as _;
 use aws_lc_rs::rand::SystemRandom;
@@ -114,8 +115,8 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates `by-role` and `by-policy`, whose every statement is about Encrypt and only the last matches. Returns a JWT of `by-role`,
-/// as long as a Kubernetes one.
+/// Creates `by-role` and `by-policy`, whose every statement is about Encrypt and only the last
+/// matches. Returns a JWT of `by-role`, as long as a Kubernetes one.
 fn prepare_callers(cluster: &Cluster) -> anyhow::Result<http::HeaderValue> {
     let other = |number| json!({"Effect": if number % 2 == 0 { "Allow" } else { "Deny" }, "Action": "kms:Encrypt", "Resource": "key/*", "Condition": {"StringEquals": {"kms:tag/team": format!("team-{number}")}}});
     let statements: Vec<_> = (0..99)

@@ -1,4 +1,5 @@
-//! Signatures beside the bare library, and data keys beside the echo. As unary calls; the stream has its own.
+//! Signatures beside the bare library, and data keys beside the echo. As unary calls; the stream
+//! has its own.
 
 use twinkeep_client::v1::{self, Algorithm, KeySpec};
 

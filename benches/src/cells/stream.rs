@@ -1,5 +1,5 @@
-//! The crypto stream beside its limits: the bare stream and the bare envelope one after the other, and the bare
-//! library.
+//! The crypto stream beside its limits: the bare stream and the bare envelope one after the other,
+//! and the bare library.
 
 use twinkeep_client::v1::crypto_stream_request::Body;
 use twinkeep_client::v1::{Algorithm, KeySpec};

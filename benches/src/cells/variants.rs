@@ -1,5 +1,5 @@
-//! What two choices of a node cost the echo: the allocator that wipes what it takes back, and tokio's runtime
-//! for several threads. The baseline itself has neither.
+//! What two choices of a node cost the echo: the allocator that wipes what it takes back, and
+//! tokio's runtime for several threads. The baseline itself has neither.
 
 use crate::bench::{Bench, Effort};
 use crate::servers::echo::Echo;

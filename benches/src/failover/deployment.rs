@@ -124,7 +124,8 @@ impl<'n> Deployment<'n> {
         nodes.filter_map(|node| self.cluster.pid(node)).collect()
     }
 
-    /// Waits until a data node leads, all nodes have caught up, and every zone is counted on. Returns the leader.
+    /// Waits until a data node leads, all nodes have caught up, and every zone is counted on.
+    /// Returns the leader.
     pub(crate) async fn until_healthy(&self) -> anyhow::Result<Node> {
         Ok(self.views.until_healthy().await?.leader)
     }
@@ -179,7 +180,8 @@ impl<'n> Deployment<'n> {
         self.cluster.twinkeep(&["dev", "start-node", &node.name]).map(drop)
     }
 
-    /// Uses every key that was acknowledged, on a node of each zone; returns those that cannot be used.
+    /// Uses every key that was acknowledged, on a node of each zone; returns those that cannot be
+    /// used.
     pub(crate) async fn lost(&self, writes: &[Write]) -> anyhow::Result<Vec<String>> {
         let keys: Vec<&str> =
             writes.iter().filter_map(|write| write.key_id.as_deref().ok()).collect();

@@ -1,4 +1,5 @@
-//! One run in which a key is disabled while a zone is cut off, whose nodes go on and serve those who stand beside them.
+//! One run in which a key is disabled while a zone is cut off, whose nodes go on and serve those
+//! who stand beside them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,8 @@ use super::records::DisableRun;
 const WARM_UP: Duration = Duration::from_millis(300);
 /// Longest wait for the answer: an election, and a freshness lease of 5 s.
 const DISABLE_MAX: Duration = Duration::from_secs(30);
-/// How long the key is asked for after the answer while the zone is cut off still, and after it is back.
+/// How long the key is asked for after the answer while the zone is cut off still, and after it is
+/// back.
 const OBSERVE_FOR: Duration = Duration::from_millis(300);
 /// Callers at each node of the zone that is cut off.
 const CALLERS: usize = 4;
@@ -42,7 +44,8 @@ pub(crate) async fn run(deployment: &Deployment<'_>, number: u32) -> anyhow::Res
     let zone_callers = ZoneCallers::start(deployment, &cut_off, &key_id, admin.state_index())?;
     sleep(WARM_UP).await;
     let injected = deployment.lose(&cut_off, LossMode::Silent)?;
-    // In every second pair of runs one of its nodes is stopped in the middle of calls, and goes on after the answer.
+    // In every second pair of runs one of its nodes is stopped in the middle of calls, and goes on
+    // after the answer.
     let stopped =
         deployment.nodes().iter().find(|node| node.zone == cut_off).filter(|_| number % 4 > 1);
     if let Some(node) = stopped {
@@ -87,14 +90,16 @@ struct Use {
 }
 
 impl Use {
-    /// Tells whether the node has refused it for what this is about, and not for being busy or silent.
+    /// Tells whether the node has refused it for what this is about, and not for being busy or
+    /// silent.
     fn is_expected_refusal(&self) -> bool {
         let parts = ["is DISABLED", "has not heard from a leader"];
         self.refused.as_ref().is_some_and(|text| parts.iter().any(|part| text.contains(part)))
     }
 }
 
-/// Callers in the network of a zone: what cuts the zone off does not come between them and its nodes.
+/// Callers in the network of a zone: what cuts the zone off does not come between them and its
+/// nodes.
 struct ZoneCallers {
     runtime: Option<Runtime>,
     callers: Vec<JoinHandle<Vec<Use>>>,

@@ -1,8 +1,8 @@
 //! etcd beside it: three members in the same three places, whose leader is killed.
 //!
-//! They speak without TLS and hold next to nothing. Every ten milliseconds a put leaves for one of the two other
-//! members in turn, whatever became of those before: nobody waits for a call that the old leader has taken with it.
-//! Both are in etcd's favour.
+//! They speak without TLS and hold next to nothing. Every ten milliseconds a put leaves for one of
+//! the two other members in turn, whatever became of those before: nobody waits for a call that the
+//! old leader has taken with it. Both are in etcd's favour.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -39,7 +39,8 @@ const WARM_UP: Duration = Duration::from_millis(300);
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
 /// Longest wait for all members to follow one leader.
 const HEALTHY_MAX: Duration = Duration::from_secs(60);
-/// Time that all members have to be well before the next kill: a leader elected just now is not the usual one.
+/// Time that all members have to be well before the next kill: a leader elected just now is not the
+/// usual one.
 const SETTLE: Duration = Duration::from_millis(500);
 /// Length of a written value.
 const VALUE_BYTES: usize = 256;
@@ -51,8 +52,9 @@ struct Timers {
     election_ms: u32,
 }
 
-/// Returns a kind's timers. Those that etcd comes with; and a heartbeat as ours with the election time of our
-/// longest: etcd takes no less than five heartbeats, and advises ten round trips at least.
+/// Returns a kind's timers. Those that etcd comes with; and a heartbeat as ours with the election
+/// time of our longest: etcd takes no less than five heartbeats, and advises ten round trips at
+/// least.
 fn timers(kind: Kind) -> Timers {
     match kind {
         Kind::EtcdTuned => Timers { heartbeat_ms: 50, election_ms: 300 },

@@ -18,8 +18,8 @@ use crate::system::noise::{Noise, Reading};
 const WARM_UP: Duration = Duration::from_millis(500);
 /// Longest wait for a control write.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
-/// A write that was under way when a zone was lost, and is answered within this time of the fault's being in force, had
-/// reached the disks before.
+/// A write that was under way when a zone was lost, and is answered within this time of the fault's
+/// being in force, had reached the disks before.
 const DECIDED_MAX: Duration = Duration::from_millis(100);
 /// How long the leader's zone goes on with the witness alone.
 const TRAP: Duration = Duration::from_millis(400);
@@ -43,8 +43,8 @@ pub(crate) async fn run(
             bail!("{kind} loses no zone")
         }
     };
-    // An application in either zone may write; both are measured. One in the zone that is cut off would hardly get a
-    // write through, and the witness has to be left with some.
+    // An application in either zone may write; both are measured. One in the zone that is cut off
+    // would hardly get a write through, and the witness has to be left with some.
     let is_lost_too = number % 2 == 1 || kind == Kind::WitnessNewest;
     let writer_zone = if is_lost_too { lost.clone() } else { other_than(&lost).to_owned() };
     let writers = deployment.writers_in(&writer_zone).await?;
@@ -101,8 +101,9 @@ pub(crate) async fn run(
     })
 }
 
-/// Returns the time to the first acknowledgement of a write that was sent after the fault, or was under way then and
-/// answered later than `decided` after it was in force: setting a packet filter may itself take that long.
+/// Returns the time to the first acknowledgement of a write that was sent after the fault, or was
+/// under way then and answered later than `decided` after it was in force: setting a packet filter
+/// may itself take that long.
 fn first(done: &[Write], injected: Injected, decided: Duration) -> Option<f64> {
     let counts = |write: &&Write| {
         let after = write.ended.saturating_duration_since(injected.ended);
@@ -112,8 +113,8 @@ fn first(done: &[Write], injected: Injected, decided: Duration) -> Option<f64> {
     Some(ms(first - injected.began))
 }
 
-/// Cuts the zones from each other and waits until the leader's zone has written with the witness alone, which then
-/// holds more than the other zone. Returns since when.
+/// Cuts the zones from each other and waits until the leader's zone has written with the witness
+/// alone, which then holds more than the other zone. Returns since when.
 async fn make_witness_newest(
     deployment: &Deployment<'_>,
     writer: &mut Writer,

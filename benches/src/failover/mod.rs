@@ -1,10 +1,11 @@
 //! The loss of a zone, measured: how long control writes stop, and what callers of crypto notice.
 //!
-//! Five real nodes stand in a network of namespaces ([`Network`]), where a zone can be killed or made silent by
-//! packet filters. Applications in both zones call at a steady pace through the client library ([`load`]) while a
-//! zone is lost ([`loss`]) or nodes are restarted ([`rolling`]). Keys are disabled while a zone is cut off ([`disable`]), and,
-//! for comparison, etcd loses its leader ([`mod@etcd`]).
-//! Each finished run is written down at once ([`crate::ledger`]); the same command goes on where it was interrupted.
+//! Five real nodes stand in a network of namespaces ([`Network`]), where a zone can be killed or
+//! made silent by packet filters. Applications in both zones call at a steady pace through the
+//! client library ([`load`]) while a zone is lost ([`loss`]) or nodes are restarted ([`rolling`]).
+//! Keys are disabled while a zone is cut off ([`disable`]), and, for comparison, etcd loses its
+//! leader ([`mod@etcd`]). Each finished run is written down at once ([`crate::ledger`]); the same
+//! command goes on where it was interrupted.
 
 mod deployment;
 mod disable;
@@ -46,14 +47,17 @@ pub struct FailoverOptions {
     /// How often each zone is lost in each way; finished runs count.
     #[arg(long, default_value_t = 100, value_name = "NUMBER")]
     runs: u32,
-    /// Makes the runs with one of these words, set apart by commas, in their names alone: leader-killed,
-    /// leader-silent, other-killed, other-silent, witness-newest, rolling, disable, etcd-default, etcd-tuned.
+    /// Makes the runs with one of these words, set apart by commas, in their names alone:
+    /// leader-killed, leader-silent, other-killed, other-silent, witness-newest, rolling, disable,
+    /// etcd-default, etcd-tuned.
     #[arg(long, value_name = "WORDS")]
     only: Option<String>,
-    /// What the nodes say in their messages: a filter as in `log.filter`. To find out where the time goes.
+    /// What the nodes say in their messages: a filter as in `log.filter`. To find out where the
+    /// time goes.
     #[arg(long, value_name = "FILTER", default_value = "info,openraft=error")]
     log_filter: String,
-    /// Folder for bench-failover.json and for the runs' file, in which a later call finds what is finished.
+    /// Folder for bench-failover.json and for the runs' file, in which a later call finds what is
+    /// finished.
     #[arg(long, value_name = "FOLDER", default_value = "reports")]
     reports: PathBuf,
 }
@@ -61,8 +65,8 @@ pub struct FailoverOptions {
 /// Measures what is not finished yet, prints and writes all there is.
 ///
 /// # Errors
-/// [`NoNamespaces`] where this machine or user cannot make them; otherwise when something cannot be started or does
-/// not come back. A missed target is none: it is printed.
+/// [`NoNamespaces`] where this machine or user cannot make them; otherwise when something cannot be
+/// started or does not come back. A missed target is none: it is printed.
 pub fn run_failover(options: &FailoverOptions) -> anyhow::Result<()> {
     let only = options.only.as_deref();
     let is_known = |only| Kind::ALL.into_iter().any(|kind| plan::is_chosen(kind, only));

@@ -20,7 +20,8 @@ pub(crate) enum Kind {
     OtherKilled,
     /// No packet came to or from the zone without the leader any more.
     OtherSilent,
-    /// The zones were cut from each other, the leader's wrote with the witness alone, and was killed then.
+    /// The zones were cut from each other, the leader's wrote with the witness alone, and was
+    /// killed then.
     WitnessNewest,
     /// All five nodes were restarted, one after the other.
     Rolling,
@@ -141,7 +142,8 @@ pub(crate) struct Calls {
     pub(crate) sent: usize,
     /// Those that failed.
     pub(crate) failures: Vec<Failure>,
-    /// How long those took that were sent within two seconds after the fault; in a rolling restart all.
+    /// How long those took that were sent within two seconds after the fault; in a rolling restart
+    /// all.
     pub(crate) during: Latencies,
 }
 
@@ -153,7 +155,8 @@ pub(crate) struct Writes {
     pub(crate) acknowledged: usize,
     /// Those that failed.
     pub(crate) failures: Vec<Failure>,
-    /// Those that took long: when they were sent, in milliseconds after the fault, and how long they took.
+    /// Those that took long: when they were sent, in milliseconds after the fault, and how long
+    /// they took.
     pub(crate) slow_ms: Vec<(f64, f64)>,
     /// Acknowledged keys that could not be used afterwards, with what the node said.
     pub(crate) lost: Vec<String>,
@@ -173,8 +176,8 @@ pub(crate) struct LossRun {
     pub(crate) fault_unix_ms: u64,
     /// How long it took to inject it, in milliseconds; it counts from the beginning.
     pub(crate) injection_ms: f64,
-    /// Time from the fault to the first acknowledgement that came of no earlier decision, in milliseconds; `None` if
-    /// there was none in time.
+    /// Time from the fault to the first acknowledgement that came of no earlier decision, in
+    /// milliseconds; `None` if there was none in time.
     pub(crate) writes_again_ms: Option<f64>,
     /// The same to that of the first write that was sent after the fault.
     pub(crate) sent_after_ms: Option<f64>,
@@ -193,8 +196,8 @@ pub(crate) struct LossRun {
     pub(crate) steal: f64,
     /// Share of the machine that others used during the event.
     pub(crate) foreign: f64,
-    /// Longest time during the event in which the disk finished nothing although it had something to do, in
-    /// milliseconds; `None` where the kernel does not count.
+    /// Longest time during the event in which the disk finished nothing although it had something
+    /// to do, in milliseconds; `None` where the kernel does not count.
     #[serde(default)]
     pub(crate) disk_still_ms: Option<f64>,
 }
@@ -215,14 +218,15 @@ pub(crate) struct Restart {
     pub(crate) stop_gap_ms: f64,
     /// The same while it came back.
     pub(crate) return_gap_ms: f64,
-    /// Longest time in which the disk finished nothing while the node stopped, in milliseconds; `None` where the kernel does not
-    /// count.
+    /// Longest time in which the disk finished nothing while the node stopped, in milliseconds;
+    /// `None` where the kernel does not count.
     #[serde(default)]
     pub(crate) stop_still_ms: Option<f64>,
     /// The same while it came back.
     #[serde(default)]
     pub(crate) return_still_ms: Option<f64>,
-    /// Each kind of write's longest wait for an acknowledgement, from the stop to the return, in milliseconds.
+    /// Each kind of write's longest wait for an acknowledgement, from the stop to the return, in
+    /// milliseconds.
     #[serde(default)]
     pub(crate) waits_ms: BTreeMap<WriteKind, f64>,
 }
@@ -250,8 +254,8 @@ pub(crate) struct RollingRun {
     /// The errors that the writers of each kind received.
     #[serde(default)]
     pub(crate) write_errors: Vec<String>,
-    /// Longest time in which the disk finished nothing although it had something to do, in milliseconds; `None` where the
-    /// kernel does not count.
+    /// Longest time in which the disk finished nothing although it had something to do, in
+    /// milliseconds; `None` where the kernel does not count.
     #[serde(default)]
     pub(crate) disk_still_ms: Option<f64>,
     /// The crypto calls.
@@ -276,7 +280,8 @@ pub(crate) struct DisableRun {
     pub(crate) used_while_cut_off: usize,
     /// Uses that were sent after the answer and gave a result: there must be none.
     pub(crate) used_after: Vec<String>,
-    /// Uses that were sent after the answer and refused, since the key is disabled or the state old.
+    /// Uses that were sent after the answer and refused, since the key is disabled or the state
+    /// old.
     pub(crate) refused_after: usize,
     /// Packets that the filters dropped, of both directions.
     pub(crate) dropped_packets: u64,

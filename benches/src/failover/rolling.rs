@@ -14,7 +14,8 @@ use crate::system::disk::StallWatcher;
 
 /// Load before the first restart.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// Pause between the end of a process and the start of the next one, as an upgrade has it, and after a return.
+/// Pause between the end of a process and the start of the next one, as an upgrade has it, and
+/// after a return.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// The moments of a restart.

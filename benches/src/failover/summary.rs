@@ -10,8 +10,8 @@ use super::records::{
 };
 use crate::ledger::Ledger;
 
-/// Longest time without control writes after the leader's zone is lost, in milliseconds: half of the losses, and
-/// nearly all.
+/// Longest time without control writes after the leader's zone is lost, in milliseconds: half of
+/// the losses, and nearly all.
 const LEADER_P50_MS: f64 = 600.0;
 const LEADER_P99_MS: f64 = 1000.0;
 /// The same after the other zone is lost, always.
@@ -216,7 +216,8 @@ impl Sorted {
         Self(sorted)
     }
 
-    /// Returns the smallest time that so many in a thousand do not exceed; no number if there is none.
+    /// Returns the smallest time that so many in a thousand do not exceed; no number if there is
+    /// none.
     fn at(&self, per_mille: usize) -> f64 {
         let rank = (per_mille * self.0.len()).div_ceil(1000).max(1);
         self.0.get(rank - 1).copied().filter(|time| time.is_finite()).unwrap_or(f64::NAN)

@@ -1,5 +1,5 @@
-//! What is reported of the rounds. Of the tries of a round the one with least steal counts, whatever its rates were;
-//! what the first tries gave is shown besides.
+//! What is reported of the rounds. Of the tries of a round the one with least steal counts,
+//! whatever its rates were; what the first tries gave is shown besides.
 
 use twinkeep_report::{Report, Target};
 
@@ -14,7 +14,8 @@ pub(super) struct Round {
     pub(super) raw: f64,
     /// The same with one session, which nothing hinders.
     pub(super) raw_alone: f64,
-    /// The best of all sessions and of up to one session for each core: the agent too lets few compute at once (ADR 24).
+    /// The best of all sessions and of up to one session for each core: the agent too lets few
+    /// compute at once (ADR 24).
     pub(super) raw_best: f64,
     /// Calls a second through the whole cluster.
     pub(super) cluster: f64,

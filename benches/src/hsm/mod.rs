@@ -1,7 +1,8 @@
 //! `make bench-hsm`: keys in SoftHSM beside the token's own rate, with 16 sessions each.
 //!
-//! Three ways to the same token take turns: raw cryptoki; a node's backend with its agent; the whole cluster through the client
-//! library. Of the rounds the median ratio counts. SoftHSM computes in whoever loads it, so all is measured for two [`Placement`]s.
+//! Three ways to the same token take turns: raw cryptoki; a node's backend with its agent; the
+//! whole cluster through the client library. Of the rounds the median ratio counts. SoftHSM
+//! computes in whoever loads it, so all is measured for two [`Placement`]s.
 
 mod figures;
 mod interval;
@@ -104,8 +105,8 @@ pub struct HsmOptions {
     rounds: u16,
     /// Calls in flight through backend and cluster.
     ///
-    /// The target is meant for the default, which fills one stream: few calls leave the token idle while they travel.
-    /// Raw cryptoki always has one for each session.
+    /// The target is meant for the default, which fills one stream: few calls leave the token idle
+    /// while they travel. Raw cryptoki always has one for each session.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=256))]
     in_flight: u16,
     /// Measures only the rows whose name holds this, such as "AES" or "own core".
@@ -216,8 +217,8 @@ impl Bench {
         Ok(Keys { spec, of_backend, of_cluster: key.key_id })
     }
 
-    /// Takes a round, and again while the hypervisor spoils it. Steal does not cancel out of a ratio: the cluster needs both
-    /// cores, and a raw caller may need one.
+    /// Takes a round, and again while the hypervisor spoils it. Steal does not cancel out of a
+    /// ratio: the cluster needs both cores, and a raw caller may need one.
     async fn tries(&self, placement: &Placement, keys: &Keys) -> anyhow::Result<Vec<Round>> {
         let mut tries = Vec::<Round>::new();
         while tries.len() < TRIES && tries.iter().all(|one| one.steal > STEAL_MAX) {

@@ -9,8 +9,8 @@ use rustix::process::Pid;
 
 /// What the names of our groups begin with.
 const NAME_PREFIX: &str = "twinkeep-learners-";
-/// Length of a period in microseconds: a node that has used its quota waits until the next one, and no heartbeat may
-/// wait long.
+/// Length of a period in microseconds: a node that has used its quota waits until the next one, and
+/// no heartbeat may wait long.
 const PERIOD_US: u32 = 10_000;
 /// The largest weights there are: others get what ours leave.
 const SHARES: u32 = 262_144;
@@ -38,7 +38,8 @@ enum Version {
     Two,
 }
 
-/// All groups of this process; they are removed when this is dropped, which must be after the nodes have ended.
+/// All groups of this process; they are removed when this is dropped, which must be after the nodes
+/// have ended.
 #[derive(Debug)]
 pub(crate) struct Cgroups {
     version: Version,
@@ -155,8 +156,8 @@ impl Cgroup {
         self.weigh(SHARES, WEIGHT)
     }
 
-    /// Lets the others of our groups go first: whoever of them wakes interrupts this one. Kernels before 5.15 cannot
-    /// do that, and give it the smallest weight.
+    /// Lets the others of our groups go first: whoever of them wakes interrupts this one. Kernels
+    /// before 5.15 cannot do that, and give it the smallest weight.
     pub(crate) fn lower_priority(&self) -> anyhow::Result<()> {
         let idle = self.folder.join("cpu.idle");
         if idle.exists() { write(&idle, 1) } else { self.weigh(SHARES_BACK, WEIGHT_BACK) }
@@ -176,7 +177,8 @@ impl Cgroup {
     }
 }
 
-/// Returns where the groups that share out the processor are mounted; of both versions the one that does.
+/// Returns where the groups that share out the processor are mounted; of both versions the one that
+/// does.
 fn hierarchy(mounts: &str) -> Option<(PathBuf, Version)> {
     let fields = |line: &str| {
         let mut fields = line.split(' ').skip(1).map(str::to_owned);
@@ -215,7 +217,8 @@ fn periods_in(text: &str) -> Option<Periods> {
     Some(Periods { all: number("nr_periods")?, cut_short: number("nr_throttled")? })
 }
 
-/// Removes the groups of processes that have ended without doing so. Where nodes still run in one, it stays.
+/// Removes the groups of processes that have ended without doing so. Where nodes still run in one,
+/// it stays.
 fn remove_stale(mount: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(mount).context("cannot look at control groups")? {
         let name = entry?.file_name().to_string_lossy().into_owned();

@@ -57,7 +57,8 @@ impl Member {
 }
 
 impl Deployment {
-    /// Makes a fresh cluster of five. Its learners will keep their data in a folder of `disk`, if there is one.
+    /// Makes a fresh cluster of five. Its learners will keep their data in a folder of `disk`, if
+    /// there is one.
     pub(crate) async fn start(groups: &Cgroups, disk: Option<&Path>) -> anyhow::Result<Self> {
         let folder = |disk| tempfile::Builder::new().prefix("twinkeep-learners-").tempdir_in(disk);
         let disk = disk.map(folder).transpose().context("--learners-disk")?;
@@ -96,8 +97,8 @@ impl Deployment {
         self.serving().try_for_each(|member| member.group.limit(Some(percent)))
     }
 
-    /// Leaves the machine to the voters, as if it were theirs alone: each learner gets so many percent of a core at
-    /// most, and no more than voters leave.
+    /// Leaves the machine to the voters, as if it were theirs alone: each learner gets so many
+    /// percent of a core at most, and no more than voters leave.
     pub(crate) fn deprioritize_learners(&self, percent: u32) -> anyhow::Result<()> {
         let mut learners = self.members.iter().filter(|member| member.part == Part::Learner);
         learners.try_for_each(|learner| {
@@ -106,8 +107,8 @@ impl Deployment {
         })
     }
 
-    /// Puts all voters on one core and all learners on another. Whatever learners add to the voters' work then counts in
-    /// full, and their own work takes nothing from them.
+    /// Puts all voters on one core and all learners on another. Whatever learners add to the
+    /// voters' work then counts in full, and their own work takes nothing from them.
     pub(crate) fn separate_cores(&self) -> anyhow::Result<()> {
         cores::check()?;
         self.members.iter().try_for_each(|member| match member.part {

@@ -1,7 +1,7 @@
 //! One sample: a fresh cluster with one writer, and another at rest and under load.
 //!
-//! They are two because a load leaves work behind, such as audit records that the kernel has yet to write, and whatever
-//! is measured next would pay for it.
+//! They are two because a load leaves work behind, such as audit records that the kernel has yet to
+//! write, and whatever is measured next would pay for it.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,17 +21,19 @@ use crate::load::tally::Tally;
 use crate::load::window::Window;
 use crate::load::wire::{Connection, frame};
 
-/// Connections to each node, and batches in flight over them: more than a node can answer in one period of its quota, so
-/// that it never waits for calls.
+/// Connections to each node, and batches in flight over them: more than a node can answer in one
+/// period of its quota, so that it never waits for calls.
 const CONNECTIONS: usize = 8;
 const IN_FLIGHT: usize = 24;
-/// Items of a batch: the load generator shares the machine with all nodes, and batches cost it least.
+/// Items of a batch: the load generator shares the machine with all nodes, and batches cost it
+/// least.
 const ITEMS: usize = 100;
 /// Bytes of plaintext of each.
 const PLAINTEXT: usize = 32;
 /// Load before it counts, so that keys are open and quotas are used up.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// Time between two writes of the paced writer, which leaves the machine's cores time for all nodes.
+/// Time between two writes of the paced writer, which leaves the machine's cores time for all
+/// nodes.
 const WRITE_PACE: Duration = Duration::from_millis(50);
 /// Writes before they count.
 const WRITES_BEFORE: Duration = Duration::from_millis(500);
@@ -69,7 +71,8 @@ pub(crate) async fn sample(
     Ok(Sample { elections: [under_load, while_writing], crypto, idle, writer })
 }
 
-/// One writer before learners join, while they are there, and after they have left; and the elections meanwhile.
+/// One writer before learners join, while they are there, and after they have left; and the
+/// elections meanwhile.
 async fn with_one_writer(
     groups: &Cgroups,
     learners: u32,
@@ -113,7 +116,8 @@ async fn crypto(
     let request = requests::encrypt_batch(&deployment.cluster().first_key()?, PLAINTEXT, ITEMS);
     let call = Call { refusal: Some(batch_refusal), ..Call::same(ENCRYPT_BATCH, frame(&request)) };
     let members: Vec<_> = deployment.serving().collect();
-    // A learner hears of the key later than the leader, and later still where all nodes have little of a core.
+    // A learner hears of the key later than the leader, and later still where all nodes have little
+    // of a core.
     let at_leader = deployment.server(leader)?.connect(1).await?;
     let asked = at_leader.first().context("there is no connection")?.prepare(ENCRYPT_BATCH)?;
     let known: v1::EncryptBatchResponse = asked.ask(&request).await?;
@@ -170,7 +174,8 @@ async fn idle(deployment: &Deployment, leader: &Member, choice: &Choice) -> anyh
     deployment.at_end(leader)?.quiet(&before, deployment, leader)
 }
 
-/// One writer at the leader, who creates a key when the one before is acknowledged and the pace allows it.
+/// One writer at the leader, who creates a key when the one before is acknowledged and the pace
+/// allows it.
 async fn control(
     deployment: &Deployment,
     leader: &Member,

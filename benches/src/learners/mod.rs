@@ -1,9 +1,11 @@
-//! More nodes, more calls: what each serving learner adds, and what it costs the leader and those who write.
+//! More nodes, more calls: what each serving learner adds, and what it costs the leader and those
+//! who write.
 //!
-//! One machine has few cores, and nodes that share them show nothing: here each serving node has a small share of a core
-//! of its own ([`cgroups`]), so that one more node is one more share, as it is with machines. Each sample ([`measure`]) is
-//! two fresh clusters with 0, 2 or 4 learners; samples are taken in turns ([`plan`]) and each is written down at once, so that
-//! the same command goes on where it was interrupted.
+//! One machine has few cores, and nodes that share them show nothing: here each serving node has a
+//! small share of a core of its own ([`cgroups`]), so that one more node is one more share, as it
+//! is with machines. Each sample ([`measure`]) is two fresh clusters with 0, 2 or 4 learners;
+//! samples are taken in turns ([`plan`]) and each is written down at once, so that the same command
+//! goes on where it was interrupted.
 
 mod cgroups;
 mod counters;
@@ -38,24 +40,27 @@ const BROKEN_MAX: u32 = 3;
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
 pub struct LearnersOptions {
-    /// How often each number of learners is measured; finished samples count. Samples differ by a tenth, which is what is
-    /// looked for: it takes thirty to know their median to some hundredths.
+    /// How often each number of learners is measured; finished samples count. Samples differ by a
+    /// tenth, which is what is looked for: it takes thirty to know their median to some hundredths.
     #[arg(long, default_value_t = 30, value_name = "NUMBER")]
     rounds: u32,
     /// How long each part of a sample is measured, in seconds.
     #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// Percent of a core for each serving node. The kernel takes no less than 10 at this length of period, and with so
-    /// little a leader is late with its heartbeats.
+    /// Percent of a core for each serving node. The kernel takes no less than 10 at this length of
+    /// period, and with so little a leader is late with its heartbeats.
     #[arg(long, default_value_t = 20, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
     quota: u32,
-    /// Folder on another disk for the data of learners, so that their syncs do not hold up those of voters.
+    /// Folder on another disk for the data of learners, so that their syncs do not hold up those of
+    /// voters.
     #[arg(long, value_name = "FOLDER")]
     learners_disk: Option<PathBuf>,
-    /// Keeps voters on one core and learners on another while keys are created, so that they do not compete for one.
+    /// Keeps voters on one core and learners on another while keys are created, so that they do not
+    /// compete for one.
     #[arg(long)]
     learners_core: bool,
-    /// Folder for bench-learners.json and for the runs' file, in which a later call finds what is finished.
+    /// Folder for bench-learners.json and for the runs' file, in which a later call finds what is
+    /// finished.
     #[arg(long, value_name = "FOLDER", default_value = "reports")]
     reports: PathBuf,
 }
@@ -63,8 +68,8 @@ pub struct LearnersOptions {
 /// Measures what is not finished yet, prints and writes all there is.
 ///
 /// # Errors
-/// [`NoQuotas`] where this machine or user cannot give processes a share of the processor; otherwise when something cannot
-/// be started. A missed target is none: it is printed.
+/// [`NoQuotas`] where this machine or user cannot give processes a share of the processor;
+/// otherwise when something cannot be started. A missed target is none: it is printed.
 pub fn run_learners(options: &LearnersOptions) -> anyhow::Result<()> {
     let LearnersOptions { rounds, seconds, quota, reports, learners_disk, learners_core } = options;
     let disk = if learners_disk.is_some() { "; a disk for learners" } else { "" };

@@ -44,7 +44,8 @@ pub(crate) struct Sample {
     pub(crate) writer: Writer,
 }
 
-/// A cluster that learners join and leave, in the order of the fields. Where there are none, all is measured all the same.
+/// A cluster that learners join and leave, in the order of the fields. Where there are none, all is
+/// measured all the same.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Writer {
@@ -138,7 +139,8 @@ pub(crate) struct Served {
     pub(crate) items: u64,
     /// Batches of which it refused an item or all.
     pub(crate) refused: u64,
-    /// The 99th percentile of the time that a batch took, in milliseconds; most of it is the wait for the next period.
+    /// The 99th percentile of the time that a batch took, in milliseconds; most of it is the wait
+    /// for the next period.
     pub(crate) p99_ms: f64,
     /// Its processor time, in seconds.
     pub(crate) cpu_s: f64,
@@ -176,9 +178,11 @@ impl Crypto {
         node.node == self.leader.leader
     }
 
-    /// Returns how much of the same was answered by some of the nodes as by a voter that followed, on average.
+    /// Returns how much of the same was answered by some of the nodes as by a voter that followed,
+    /// on average.
     ///
-    /// Followers pay next to nothing for learners, so that they tell how fast the machine was meanwhile.
+    /// Followers pay next to nothing for learners, so that they tell how fast the machine was
+    /// meanwhile.
     pub(crate) fn in_followers(&self, of: impl Fn(&Served) -> bool) -> f64 {
         let follows = |node: &Served| node.part == Part::Voter && !self.led(node);
         let followers = self.nodes.iter().filter(|node| follows(node)).count();
@@ -187,10 +191,11 @@ impl Crypto {
 }
 
 impl Writer {
-    /// Returns a figure of the writes with learners, to what it would have been at that moment without them.
+    /// Returns a figure of the writes with learners, to what it would have been at that moment
+    /// without them.
     ///
-    /// That is taken from before and after, as if it had changed by the same factor each second: a time and the rate that
-    /// goes with it then tell the same.
+    /// That is taken from before and after, as if it had changed by the same factor each second: a
+    /// time and the rate that goes with it then tell the same.
     pub(crate) fn ratio_to_baseline(&self, figure: impl Fn(&Writes) -> f64) -> f64 {
         let Self { before, with, after } = self;
         let passed = (with.at_s - before.at_s) / (after.at_s - before.at_s);
@@ -204,12 +209,14 @@ impl Quiet {
         self.leader_cpu_s / self.seconds
     }
 
-    /// Returns the share of a core that a node of a kind used, on average; no number where there is none.
+    /// Returns the share of a core that a node of a kind used, on average; no number where there is
+    /// none.
     pub(crate) fn busy(&self, part: Part) -> f64 {
         self.mean(part, |other| other.cpu_s)
     }
 
-    /// Returns the bytes a second that the leader sent to a node of a kind, on average; no number where there is none.
+    /// Returns the bytes a second that the leader sent to a node of a kind, on average; no number
+    /// where there is none.
     pub(crate) fn sent_to(&self, part: Part) -> f64 {
         self.mean(part, |other| count(other.bytes))
     }

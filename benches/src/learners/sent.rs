@@ -1,5 +1,5 @@
-//! What the leader has sent to each other node, as it counts it itself: `twinkeep_raft_sent_bytes_total`, which goes on
-//! where a connection breaks and is made anew.
+//! What the leader has sent to each other node, as it counts it itself:
+//! `twinkeep_raft_sent_bytes_total`, which goes on where a connection breaks and is made anew.
 
 use std::collections::BTreeMap;
 

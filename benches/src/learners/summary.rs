@@ -1,9 +1,10 @@
 //! What all samples together say: the figures of the report.
 //!
-//! How fast a node is differs between moments of one machine, by a quarter and more where others use it too. What nodes
-//! answer is therefore taken in terms of what the voters that follow answer in the same seconds: learners cost them
-//! next to nothing. What they cost the leader shows. Ratios are taken within a round, whose samples follow each other, or, for
-//! writes, within a sample, and their median counts; a rate is the median of all samples with as many learners.
+//! How fast a node is differs between moments of one machine, by a quarter and more where others
+//! use it too. What nodes answer is therefore taken in terms of what the voters that follow answer
+//! in the same seconds: learners cost them next to nothing. What they cost the leader shows. Ratios
+//! are taken within a round, whose samples follow each other, or, for writes, within a sample, and
+//! their median counts; a rate is the median of all samples with as many learners.
 
 use twinkeep_report::{Report, Target};
 
@@ -22,7 +23,8 @@ const NONLINEARITY_MAX: f64 = 10.0;
 const WRITES_MIN: f64 = 0.9;
 /// The median of the time that one takes, to without.
 const WRITE_TIME_MAX: f64 = 1.1;
-/// How far from 1 these ratios may be in clusters without learners, in percent: half of what is looked for.
+/// How far from 1 these ratios may be in clusters without learners, in percent: half of what is
+/// looked for.
 const BIAS_MAX: f64 = 5.0;
 
 /// Adds up all samples.
@@ -79,7 +81,8 @@ fn crypto(report: &mut Report, samples: &Samples<'_>) {
     }
 }
 
-/// Returns what each learner adds, to what a node gives without learners, both by what followers give meanwhile.
+/// Returns what each learner adds, to what a node gives without learners, both by what followers
+/// give meanwhile.
 fn added(learners: u32, with: &Sample, without: &Sample) -> f64 {
     let (more, before) =
         (with.crypto.in_followers(|_| true), without.crypto.in_followers(|_| true));
@@ -163,8 +166,9 @@ fn control(report: &mut Report, samples: &Samples<'_>) {
     }
 }
 
-/// Adds how a figure of the writes is to that of the same clusters without their learners. Clusters that never have any show
-/// whether the comparison is fair, as does the last part beside the first; the interval shows how much can be told at all.
+/// Adds how a figure of the writes is to that of the same clusters without their learners. Clusters
+/// that never have any show whether the comparison is fair, as does the last part beside the first;
+/// the interval shows how much can be told at all.
 fn ratio_to_baseline(
     report: &mut Report,
     samples: &Samples<'_>,
@@ -310,8 +314,9 @@ mod tests {
         Served { node, part, items, refused: 0, p99_ms, cpu_s, periods }
     }
 
-    /// A sample in which the leader answers less than the other nodes, all of which answer the same. The machine gets
-    /// faster by a quarter in 5 s, and has 100 writes without learners at the moment at which they are there.
+    /// A sample in which the leader answers less than the other nodes, all of which answer the
+    /// same. The machine gets faster by a quarter in 5 s, and has 100 writes without learners at
+    /// the moment at which they are there.
     fn record(round: u32, learners: u32, [of_leader, items]: [u64; 2], writes: u64) -> Record {
         let led = served("a1", Part::Voter, of_leader);
         let voters = ["a2", "b1", "b2"].map(|name| served(name, Part::Voter, items));
@@ -381,7 +386,8 @@ mod tests {
         }
     }
 
-    /// Clusters without learners once wrote 9 % fewer keys than themselves, and the report let that pass.
+    /// Clusters without learners once wrote 9 % fewer keys than themselves, and the report let that
+    /// pass.
     #[test]
     fn comparison_that_is_not_fair_without_learners_is_a_miss() {
         for unfair in [91, 109] {

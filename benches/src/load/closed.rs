@@ -1,7 +1,7 @@
 //! The closed loop: so many calls in flight, each answer followed by the next call.
 //!
-//! It finds the rate that a server can do. Its latencies flatter a server that stalls, since nothing is sent
-//! while it does; [`super::open`] has honest ones.
+//! It finds the rate that a server can do. Its latencies flatter a server that stalls, since
+//! nothing is sent while it does; [`super::open`] has honest ones.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -33,7 +33,8 @@ pub(crate) struct Call {
     pub(crate) method: &'static str,
     /// Framed requests, sent in turn.
     pub(crate) frames: Vec<Bytes>,
-    /// Tells an answer that is a refusal all the same, by code and text: on a stream, and of a batch.
+    /// Tells an answer that is a refusal all the same, by code and text: on a stream, and of a
+    /// batch.
     pub(crate) refusal: Option<Refusal>,
     /// Replaces `method` in a closed loop.
     pub(crate) heads: Option<Arc<dyn Heads>>,

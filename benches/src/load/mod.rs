@@ -1,7 +1,8 @@
 //! The load generator: sends gRPC calls over bare HTTP/2 and times them.
 //!
-//! It has to keep a server core busy from one core of its own, so it does less than a client library: requests
-//! are encoded once, answers are counted and not decoded, and one thread does everything.
+//! It has to keep a server core busy from one core of its own, so it does less than a client
+//! library: requests are encoded once, answers are counted and not decoded, and one thread does
+//! everything.
 
 pub(crate) mod closed;
 pub(crate) mod http1;

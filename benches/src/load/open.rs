@@ -1,8 +1,8 @@
 //! The open loop: calls at a fixed rate, whatever became of those before.
 //!
-//! A call's time begins when it was due, not when it could be sent: a server that stalls is charged for all
-//! the calls that came due meanwhile (coordinated omission). The loop never sleeps, since tokio's timers
-//! are a millisecond coarse; the load generator has its core to itself.
+//! A call's time begins when it was due, not when it could be sent: a server that stalls is charged
+//! for all the calls that came due meanwhile (coordinated omission). The loop never sleeps, since
+//! tokio's timers are a millisecond coarse; the load generator has its core to itself.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,15 @@ use super::closed::Call;
 use super::tally::Tally;
 use super::wire::{Connection, Prepared};
 
-/// Most calls that wait for their answers at a time; more than that a sender would hold back itself.
+/// Most calls that wait for their answers at a time; more than that a sender would hold back
+/// itself.
 pub(crate) const OUTSTANDING_MAX: usize = 4096;
 
 /// Time for a server's first frame.
 const FIRST_FRAME: Duration = Duration::from_millis(20);
 
-/// Sends `rate` calls a second over some connections until the window is over, then leaves what is still
-/// unanswered behind.
+/// Sends `rate` calls a second over some connections until the window is over, then leaves what is
+/// still unanswered behind.
 pub(crate) async fn run(
     connections: &[Connection],
     call: &Call,

@@ -53,7 +53,8 @@ impl Sample {
         }
     }
 
-    /// Returns the sample with the total counts and the middle of each other figure. There must be one sample at least.
+    /// Returns the sample with the total counts and the middle of each other figure. There must be
+    /// one sample at least.
     pub(crate) fn median(samples: &[Self]) -> Self {
         let middle = |figure: fn(&Self) -> f64| median(samples.iter().map(figure).collect());
         Self {
@@ -88,8 +89,8 @@ pub(crate) fn median(mut figures: Vec<f64>) -> f64 {
     }
 }
 
-/// Returns the lower and the upper quartile: the middles of the lower and of the upper half, without the figure that
-/// is the middle of all; not numbers for fewer than two.
+/// Returns the lower and the upper quartile: the middles of the lower and of the upper half,
+/// without the figure that is the middle of all; not numbers for fewer than two.
 pub(crate) fn quartiles(mut figures: Vec<f64>) -> (f64, f64) {
     figures.sort_unstable_by(f64::total_cmp);
     let upper = figures.split_off(figures.len().div_ceil(2));
@@ -97,9 +98,9 @@ pub(crate) fn quartiles(mut figures: Vec<f64>) -> (f64, f64) {
     (median(figures), median(upper))
 }
 
-/// Returns two of some figures between which the median of all that could have been drawn lies, 95 times in 100; not
-/// numbers for fewer than eight. How many lie below it is binomial, here taken as normal (Conover, Practical
-/// Nonparametric Statistics, 3.2).
+/// Returns two of some figures between which the median of all that could have been drawn lies, 95
+/// times in 100; not numbers for fewer than eight. How many lie below it is binomial, here taken as
+/// normal (Conover, Practical Nonparametric Statistics, 3.2).
 pub(crate) fn median_interval(mut figures: Vec<f64>) -> (f64, f64) {
     figures.sort_unstable_by(f64::total_cmp);
     let all = count(figures.len() as u64);

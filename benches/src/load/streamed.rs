@@ -1,5 +1,5 @@
-//! Messages over one bidirectional stream: so many in flight, each batch of answers followed by as many
-//! messages, in one write.
+//! Messages over one bidirectional stream: so many in flight, each batch of answers followed by as
+//! many messages, in one write.
 
 use std::collections::VecDeque;
 use std::time::Instant;

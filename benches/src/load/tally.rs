@@ -54,8 +54,8 @@ impl<'a> Tally<'a> {
         self.window
     }
 
-    /// Notes the end of a call that was to be sent at `intended` and was sent at `sent`. Fails when the
-    /// connection did, since nothing more can be measured on it.
+    /// Notes the end of a call that was to be sent at `intended` and was sent at `sent`. Fails when
+    /// the connection did, since nothing more can be measured on it.
     pub(crate) fn note<A>(
         &self,
         intended: Instant,

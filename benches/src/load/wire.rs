@@ -98,7 +98,8 @@ impl Connection {
         Self { authorization, ..self }
     }
 
-    /// Prepares calls of a method, which is written `/package.Service/Method`, or `/v1/Method` for the JSON API.
+    /// Prepares calls of a method, which is written `/package.Service/Method`, or `/v1/Method` for
+    /// the JSON API.
     pub(crate) fn prepare(&self, method: &str) -> anyhow::Result<Prepared> {
         let content_type =
             if method.starts_with("/v1/") { "application/json" } else { "application/grpc" };
@@ -140,8 +141,8 @@ impl Prepared {
         self.opened().await?.finish(frame).await
     }
 
-    /// Returns how many calls the server takes on this connection at a time. h2 takes further ones and keeps
-    /// them to itself until there is room.
+    /// Returns how many calls the server takes on this connection at a time. h2 takes further ones
+    /// and keeps them to itself until there is room.
     pub(crate) fn calls_max(&self) -> usize {
         self.connection.requests.current_max_send_streams()
     }

@@ -1,4 +1,5 @@
-//! Continuous backup to a directory: its lag, its cost for writes, the time of a restore, and an idle cluster's uploads.
+//! Continuous backup to a directory: its lag, its cost for writes, the time of a restore, and an
+//! idle cluster's uploads.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};

@@ -1,4 +1,5 @@
-//! The cost of deletions, list pages and refused calls at one node, before and after the cluster grows.
+//! The cost of deletions, list pages and refused calls at one node, before and after the cluster
+//! grows.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -180,8 +181,8 @@ async fn median_ms(server: &Server, call: &Call, expected: u32) -> anyhow::Resul
     Ok(median(times_ms))
 }
 
-/// Deletes some of the oldest secrets. Their erasure also compacts what was just loaded, so one more
-/// deletion is then erased alone.
+/// Deletes some of the oldest secrets. Their erasure also compacts what was just loaded, so one
+/// more deletion is then erased alone.
 async fn deletion_costs(nodes: &Nodes, node: &Node, step: u32) -> anyhow::Result<[Cost; 3]> {
     let (client, instance) = (nodes.client(node)?, nodes.cluster().first_instance()?);
     let (first, before) = (step * DELETIONS, erasure::rewritten_kib(node)?);

@@ -1,4 +1,5 @@
-//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, their effect on another tenant, the re-wrap of a root rotation, and continuous backup.
+//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, their effect on
+//! another tenant, the re-wrap of a root rotation, and continuous backup.
 //!
 //! Each part gets a fresh cluster, and reports ratios of two measurements on that cluster.
 
@@ -38,13 +39,15 @@ pub struct ScaleOptions {
     /// Rounds of two seconds for each kind of write in `rates`, and for CreateKey in `backup`.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// The number of keys, and also of secrets, that `records` compares with a tenth as many. `skipped` and `kmip` compare it with 1,000.
+    /// The number of keys, and also of secrets, that `records` compares with a tenth as many.
+    /// `skipped` and `kmip` compare it with 1,000.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1000..=250_000))]
     records: u32,
     /// The number of instances that `instances` compares with 10.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(11..=4096))]
     instances: u32,
-    /// Seconds without the neighbor, and then with it, in `neighbor`; also the baseline of `rewrap`, and the time for which `backup` measures its lag.
+    /// Seconds without the neighbor, and then with it, in `neighbor`; also the baseline of
+    /// `rewrap`, and the time for which `backup` measures its lag.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// The neighbor's writes per second; by default an instance's limit in a new cluster.
@@ -85,7 +88,8 @@ enum Part {
     Idle,
     /// The rotation of database passwords; needs PostgreSQL
     Rotation,
-    /// List pages and CreateToken beside destroyed keys, revoked tokens and full subfolders; needs libfaketime
+    /// List pages and CreateToken beside destroyed keys, revoked tokens and full subfolders; needs
+    /// libfaketime
     Skipped,
     /// KMIP Locate and Get through an agent, by the number of objects; at most 125,000
     Kmip,

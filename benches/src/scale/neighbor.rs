@@ -1,8 +1,10 @@
-//! Encrypt's p99 at one node, without and then with another tenant that creates and deletes secrets there.
+//! Encrypt's p99 at one node, without and then with another tenant that creates and deletes secrets
+//! there.
 //!
-//! The neighbor paces itself at its rate limit: a flood would first have to use up the limit's burst. The two periods do not
-//! alternate, because erasure continues after the last deletion. The node has its own core. The load generator sleeps between
-//! calls, unlike [`crate::load::open`], so that it can have priority without starving the other nodes.
+//! The neighbor paces itself at its rate limit: a flood would first have to use up the limit's
+//! burst. The two periods do not alternate, because erasure continues after the last deletion. The
+//! node has its own core. The load generator sleeps between calls, unlike [`crate::load::open`], so
+//! that it can have priority without starving the other nodes.
 
 use std::time::{Duration, Instant};
 

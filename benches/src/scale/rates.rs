@@ -1,4 +1,5 @@
-//! The rates of writes that change what readers see, beside CreateKey. The nodes and the load share both cores.
+//! The rates of writes that change what readers see, beside CreateKey. The nodes and the load share
+//! both cores.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The cost of calls beside records that they skip: destroyed keys, revoked tokens, and secrets in subfolders.
+//! The cost of calls beside records that they skip: destroyed keys, revoked tokens, and secrets in
+//! subfolders.
 
 use std::time::{Duration, Instant};
 

@@ -92,7 +92,8 @@ fn rsa(size: KeySize, random: &SystemRandom, time: Duration) -> anyhow::Result<f
     })
 }
 
-/// Repeats some work for a while, the first tenth of it uncounted; returns how often a second it was done.
+/// Repeats some work for a while, the first tenth of it uncounted; returns how often a second it
+/// was done.
 pub(super) fn repeat(
     time: Duration,
     mut work: impl FnMut() -> anyhow::Result<usize>,

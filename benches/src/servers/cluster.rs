@@ -1,8 +1,8 @@
 //! A cluster of five processes, made as `twinkeep dev up` makes it, and what is asked of it.
 //!
-//! All of it starts on the load generator's core, so that each node's runtime finds one core and starts one
-//! worker thread. The node whose turn it is then gets the server's core to itself; the others go on with
-//! their heartbeats beside the load generator.
+//! All of it starts on the load generator's core, so that each node's runtime finds one core and
+//! starts one worker thread. The node whose turn it is then gets the server's core to itself; the
+//! others go on with their heartbeats beside the load generator.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The empty service: what tonic, HTTP/2 and TLS cost when nothing is done.
 //!
-//! It is built as a user would build it: tonic with its defaults, one thread, and the TLS and the settings of
-//! a node's endpoint. Each answer is a slice of zeros that exists already.
+//! It is built as a user would build it: tonic with its defaults, one thread, and the TLS and the
+//! settings of a node's endpoint. Each answer is a slice of zeros that exists already.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Three etcd processes on this machine and disk, as a baseline for replicated writes.
 //!
-//! They speak without TLS, to clients and to each other, and are asked for a plain value: both in their favour.
+//! They speak without TLS, to clients and to each other, and are asked for a plain value: both in
+//! their favour.
 
 use std::fs::File;
 use std::net::TcpListener;

@@ -1,5 +1,5 @@
-//! SoftHSM, the HSM in software that PKCS#11 applications are tested with, as a peer: one thread in one process,
-//! without any network.
+//! SoftHSM, the HSM in software that PKCS#11 applications are tested with, as a peer: one thread in
+//! one process, without any network.
 //!
 //! It runs in a process of its own, which the library's configuration is given to by environment.
 

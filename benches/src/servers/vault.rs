@@ -31,7 +31,8 @@ pub(crate) struct Vault {
 }
 
 impl Vault {
-    /// Starts Vault with one AES key and one secret. `folder` has the files of [`certificates::make`].
+    /// Starts Vault with one AES key and one secret. `folder` has the files of
+    /// [`certificates::make`].
     pub(crate) async fn start(
         program: &Path,
         folder: &Path,

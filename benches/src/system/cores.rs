@@ -1,7 +1,7 @@
 //! Which core runs what, and how idle it is.
 //!
-//! The server under test has core 0 to itself. The load generator and whatever has to be alive, but is not
-//! measured, share core 1.
+//! The server under test has core 0 to itself. The load generator and whatever has to be alive, but
+//! is not measured, share core 1.
 
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -52,7 +52,8 @@ pub(crate) fn spawn_on(cores: &[usize], command: &mut Command) -> anyhow::Result
     child
 }
 
-/// Returns how long a core has had nothing to do since the machine started, in steps of the kernel's tick, 10 ms.
+/// Returns how long a core has had nothing to do since the machine started, in steps of the
+/// kernel's tick, 10 ms.
 pub(crate) fn idle(core: usize) -> anyhow::Result<Duration> {
     let text = std::fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
     let ticks = idle_ticks(&text, core);

@@ -1,7 +1,8 @@
 //! Whether the disk stood still: finished nothing for a while although it had something to do.
 //!
-//! Virtual disks do that now and then, for a fifth of a second or longer. No node of this machine can sync then, and
-//! every call waits whose audit record has to be on disk: a measurement that shows it has measured the disk.
+//! Virtual disks do that now and then, for a fifth of a second or longer. No node of this machine
+//! can sync then, and every call waits whose audit record has to be on disk: a measurement that
+//! shows it has measured the disk.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -34,8 +35,8 @@ struct Counters {
 }
 
 impl StallWatcher {
-    /// Begins to watch the disk that a folder is on; `None` where the kernel counts nothing for it, as of a file system
-    /// in memory.
+    /// Begins to watch the disk that a folder is on; `None` where the kernel counts nothing for it,
+    /// as of a file system in memory.
     pub(crate) fn of(folder: &Path) -> anyhow::Result<Option<Self>> {
         let device = fs::metadata(folder).context("cannot look at a folder")?.dev();
         let device = (major(device), minor(device));
@@ -75,7 +76,8 @@ impl Counters {
         Self::parse(&fs::read_to_string("/proc/diskstats").ok()?, device)
     }
 
-    /// Finds a device: major, minor, name, then the counters of the kernel's Documentation/admin-guide/iostats.rst.
+    /// Finds a device: major, minor, name, then the counters of the kernel's
+    /// Documentation/admin-guide/iostats.rst.
     fn parse(text: &str, device: (u32, u32)) -> Option<Self> {
         text.lines().find_map(|line| {
             let mut words = line.split_whitespace();
@@ -94,7 +96,8 @@ impl Counters {
 /// The longest time in which nothing was finished.
 #[derive(Debug, Default)]
 struct Stall {
-    /// Since when it has had something to do and has finished nothing, and what it had finished by then.
+    /// Since when it has had something to do and has finished nothing, and what it had finished by
+    /// then.
     since: Option<(Instant, u64)>,
     longest: Duration,
 }

@@ -1,7 +1,7 @@
 //! What others did to the machine while something was measured.
 //!
-//! A hypervisor may take a core away for a while (steal), and other programs may run beside ours (foreign).
-//! A noisy measurement is repeated.
+//! A hypervisor may take a core away for a while (steal), and other programs may run beside ours
+//! (foreign). A noisy measurement is repeated.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use super::process::{cpu_time, of_ticks};
 pub(crate) const TRIES: usize = 3;
 /// Steal above this share of the time spoils a measurement.
 pub(crate) const STEAL_MAX: f64 = 0.03;
-/// Steal above this share of the time spoils a high percentile of a short measurement: a tick of the kernel's clock
-/// in a quarter of a second of two cores is below, two are above.
+/// Steal above this share of the time spoils a high percentile of a short measurement: a tick of
+/// the kernel's clock in a quarter of a second of two cores is below, two are above.
 const CALM_STEAL_MAX: f64 = 0.025;
-/// Work of other programs above this share of the time spoils a measurement. The kernel's own threads
-/// count as others, and writing to disk is some work for them.
+/// Work of other programs above this share of the time spoils a measurement. The kernel's own
+/// threads count as others, and writing to disk is some work for them.
 const FOREIGN_MAX: f64 = 0.06;
 
 /// The times of all cores, and of our processes, at a moment.

@@ -2,11 +2,12 @@
 
 use rustix::process::{getpriority_process, setpriority_process};
 
-/// Niceness of a load generator that goes ahead of the nodes on its core: it has 28 times their weight (sched(7)).
+/// Niceness of a load generator that goes ahead of the nodes on its core: it has 28 times their
+/// weight (sched(7)).
 const HIGH_NICENESS: i32 = -15;
 
-/// The calling thread goes ahead of others on its core until this is dropped: for a load generator whose own waits
-/// would count as the server's. Whatever it starts meanwhile would do so too.
+/// The calling thread goes ahead of others on its core until this is dropped: for a load generator
+/// whose own waits would count as the server's. Whatever it starts meanwhile would do so too.
 #[derive(Debug)]
 pub(crate) struct HighPriority {
     /// Niceness to go back to.

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::Pid;
 
-/// Returns the processor time that a process has used, all its threads together, those that have ended too.
+/// Returns the processor time that a process has used, all its threads together, those that have
+/// ended too.
 pub(crate) fn cpu_time(process: Pid) -> anyhow::Result<Duration> {
     let path = format!("/proc/{}/stat", process.as_raw_nonzero());
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    // The second field is the program's name in brackets and may hold anything; fields 14 and 15 are
-    // user and system time in ticks (proc(5)).
+    // The second field is the program's name in brackets and may hold anything; fields 14 and 15
+    // are user and system time in ticks (proc(5)).
     let fields = text.rsplit_once(')').map(|(_, rest)| rest.split_whitespace());
     let ticks: u64 = fields
         .map(|fields| fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum())
@@ -19,8 +20,9 @@ pub(crate) fn cpu_time(process: Pid) -> anyhow::Result<Duration> {
     Ok(of_ticks(ticks))
 }
 
-/// The processor time of each thread of a process, in nanoseconds by the thread's id. Finer than [`cpu_time`], whose
-/// steps are those of the kernel's tick, and without the threads that have ended.
+/// The processor time of each thread of a process, in nanoseconds by the thread's id. Finer than
+/// [`cpu_time`], whose steps are those of the kernel's tick, and without the threads that have
+/// ended.
 #[derive(Debug, Clone)]
 pub(crate) struct ThreadTimes(BTreeMap<u32, u64>);
 
@@ -34,7 +36,8 @@ pub(crate) fn thread_times(process: Pid) -> anyhow::Result<ThreadTimes> {
         // One that has just ended is not read any more.
         let Ok(text) = std::fs::read_to_string(thread.path().join("schedstat")) else { continue };
         let id = thread.file_name().to_str().and_then(|id| id.parse().ok());
-        // Time on a processor, time in its queue, turns (kernel: Documentation/scheduler/sched-stats.rst).
+        // Time on a processor, time in its queue, turns (kernel:
+        // Documentation/scheduler/sched-stats.rst).
         let on_processor = text.split_whitespace().next().and_then(|time| time.parse().ok());
         let (id, time) = id.zip(on_processor).context("schedstat has another form")?;
         times.insert(id, time);

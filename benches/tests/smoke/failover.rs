@@ -1,5 +1,5 @@
-//! A zone is killed and a zone falls silent under load, in a network of namespaces: nothing fails and nothing is lost. A zone is
-//! cut off while a key is disabled, and its nodes use it no more.
+//! A zone is killed and a zone falls silent under load, in a network of namespaces: nothing fails
+//! and nothing is lost. A zone is cut off while a key is disabled, and its nodes use it no more.
 //!
 //! How fast it goes is measured by `make bench-failover` and not looked at here.
 

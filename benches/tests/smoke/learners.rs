@@ -1,4 +1,5 @@
-//! Every learner that joins serves, within its share of the processor, and what it costs is counted.
+//! Every learner that joins serves, within its share of the processor, and what it costs is
+//! counted.
 //!
 //! How much it adds is measured by `make bench-learners` and not looked at here.
 
@@ -72,8 +73,8 @@ fn check(sample: &Value) -> anyhow::Result<()> {
     let of_learners = nodes.iter().filter(|node| node["part"] == "learner").count();
     ensure!(nodes.len() == 4 + of_learners && of_learners as u64 == learners, "other nodes");
     let seconds = number(taken, "/crypto/leader/seconds")?;
-    // On a slow machine an idle debug build uses most of its quota, so the load can cost the leader its term.
-    // Nodes may then refuse calls, which the benchmark reports against its own target.
+    // On a slow machine an idle debug build uses most of its quota, so the load can cost the leader
+    // its term. Nodes may then refuse calls, which the benchmark reports against its own target.
     let had_election = number(taken, "/elections/0")? > 0.0;
     for node in nodes {
         ensure!(number(node, "/items")? >= 100.0, "{node} hardly serves");
@@ -89,7 +90,8 @@ fn check(sample: &Value) -> anyhow::Result<()> {
         ensure!(sent.len() as u64 == 4 + learners, "{part}: {sent:?}");
         let bytes: Vec<_> = sent.iter().map(|to| number(to, "/bytes")).collect::<Result<_, _>>()?;
         let reached = bytes.iter().filter(|bytes| **bytes > 0.0).count();
-        // A saturated leader with 15 % of a core can take longer than the window to reach every node.
+        // A saturated leader with 15 % of a core can take longer than the window to reach every
+        // node.
         let expected = if part == "/crypto/leader" { 1 } else { sent.len() };
         ensure!(reached >= expected, "{part}: the leader sent nothing to some of {sent:?}");
         let used = taken.pointer(&format!("{part}/leader-cpu-s")).and_then(Value::as_f64);

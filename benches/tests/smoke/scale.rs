@@ -1,4 +1,5 @@
-//! Each part of `twinkeep-bench scale` runs at a small size, except `idle` and `skipped`, which wait for minutes.
+//! Each part of `twinkeep-bench scale` runs at a small size, except `idle` and `skipped`, which
+//! wait for minutes.
 
 use std::process::Command;
 

@@ -1,7 +1,8 @@
 //! The continuous backup verifies and reaches the last acknowledged write. A node that is restored
 //! from it has every key, and decrypts with them (docs/operations/backups.md, "Continuous backup").
 //!
-//! A declared gap is no violation: a root rotation causes one, and the next snapshot has its writes.
+//! A declared gap is no violation: a root rotation causes one, and the next snapshot has its
+//! writes.
 
 use super::Verdict;
 use crate::history::{Backup, History, Restored, Workload};

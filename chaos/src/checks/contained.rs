@@ -1,5 +1,5 @@
-//! No packet of the testbed appears on an external interface of the host, although the same filter captures packets on
-//! the testbed's own bridge.
+//! No packet of the testbed appears on an external interface of the host, although the same filter
+//! captures packets on the testbed's own bridge.
 
 use super::Verdict;
 use crate::history::{Captured, History};

@@ -1,5 +1,5 @@
-//! A node exits by itself only because of its own disk, and then with code 1 and an error line, never a panic or a
-//! signal (docs/runbook.md).
+//! A node exits by itself only because of its own disk, and then with code 1 and an error line,
+//! never a panic or a signal (docs/runbook.md).
 
 use super::Verdict;
 use crate::history::History;

@@ -1,5 +1,5 @@
-//! A token has one effect, and a retry gets the same response. A change that was reported as not applied is never
-//! applied (`idempotency_token` in proto/twinkeep/v1/key.proto).
+//! A token has one effect, and a retry gets the same response. A change that was reported as not
+//! applied is never applied (`idempotency_token` in proto/twinkeep/v1/key.proto).
 
 use std::collections::BTreeMap;
 

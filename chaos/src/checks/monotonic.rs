@@ -1,5 +1,5 @@
-//! A client never sees a key vanish or its revision decrease, whichever node responds, nor a state that the key did not
-//! have at that revision (`min_state_index` in docs/internals/rust-client.md).
+//! A client never sees a key vanish or its revision decrease, whichever node responds, nor a state
+//! that the key did not have at that revision (`min_state_index` in docs/internals/rust-client.md).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Once a disable is acknowledged as effective everywhere, no node uses the key for a later call until the key is
-//! enabled again (docs/internals/architecture.md, "Freshness").
+//! Once a disable is acknowledged as effective everywhere, no node uses the key for a later call
+//! until the key is enabled again (docs/internals/architecture.md, "Freshness").
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict.needs_cases(history)
 }
 
-/// Returns, for each key, the intervals from such an acknowledgement to the sending of the first enable that may follow
-/// it.
+/// Returns, for each key, the intervals from such an acknowledgement to the sending of the first
+/// enable that may follow it.
 fn disabled_intervals(history: &History) -> BTreeMap<&str, Vec<(Micros, Micros)>> {
     let changes = changes(history);
     let mut first_sent: BTreeMap<(&str, u64), Micros> = BTreeMap::new();

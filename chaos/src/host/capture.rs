@@ -1,5 +1,6 @@
-//! Shows that no traffic leaves the testbed: tcpdump captures only the testbed's addresses on the host's external
-//! interfaces. As a control, a second tcpdump with the same filter captures on a bridge of the testbed.
+//! Shows that no traffic leaves the testbed: tcpdump captures only the testbed's addresses on the
+//! host's external interfaces. As a control, a second tcpdump with the same filter captures on a
+//! bridge of the testbed.
 //!
 //! The networks do not masquerade, so a leaked packet would still carry such an address.
 

@@ -19,7 +19,8 @@ pub(crate) struct Compose {
 }
 
 impl Compose {
-    /// Returns the testbed for manual use: the one that `$TWINKEEP_TESTBED` names, or this machine's default.
+    /// Returns the testbed for manual use: the one that `$TWINKEEP_TESTBED` names, or this
+    /// machine's default.
     pub(crate) fn manual_testbed() -> Self {
         Self::named(
             std::env::var("TWINKEEP_TESTBED").unwrap_or_else(|_| "twinkeep-testbed".to_owned()),
@@ -30,7 +31,8 @@ impl Compose {
         Self { project, plan: Plan::new(0) }
     }
 
-    /// Creates the testbed in the first free slot from `first_slot`, and waits until the cluster is initialized.
+    /// Creates the testbed in the first free slot from `first_slot`, and waits until the cluster is
+    /// initialized.
     pub(crate) fn up(&mut self, first_slot: u8) -> anyhow::Result<Plan> {
         let image =
             std::env::var("TWINKEEP_IMAGE").unwrap_or_else(|_| "twinkeep-testbed".to_owned());
@@ -69,7 +71,8 @@ impl Compose {
         state.is_ok_and(|state| state.trim() == "true")
     }
 
-    /// Runs this program in the clients' container with this process's standard streams, and returns its exit code.
+    /// Runs this program in the clients' container with this process's standard streams, and
+    /// returns its exit code.
     pub(crate) fn forward(
         &self,
         arguments: impl IntoIterator<Item = String>,

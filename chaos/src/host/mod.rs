@@ -94,14 +94,16 @@ impl Chaos {
         Ok(verdict)
     }
 
-    /// Runs in a new testbed, and fetches the history and logs, even if the run fails or is interrupted.
+    /// Runs in a new testbed, and fetches the history and logs, even if the run fails or is
+    /// interrupted.
     async fn run_in_new_testbed(
         &self,
         compose: &mut Compose,
         seed: u64,
         folder: &Path,
     ) -> anyhow::Result<()> {
-        // From here on a signal ends only the run, because this process still has to remove the containers.
+        // From here on a signal ends only the run, because this process still has to remove the
+        // containers.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let mut signals = Signals::unless_ignored(&kinds);
         let plan = compose.up(std::process::id().to_le_bytes()[0])?;

@@ -1,5 +1,5 @@
-//! The callers that change keys. Each change has an expected revision and an idempotency token. It is usually retried
-//! after an unknown outcome, and sometimes after a known one.
+//! The callers that change keys. Each change has an expected revision and an idempotency token. It
+//! is usually retried after an unknown outcome, and sometimes after a known one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,8 @@ pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client
     }
 }
 
-/// Generates a call: one in ten creates a key, three describe one, and the rest disable or enable one.
+/// Generates a call: one in ten creates a key, three describe one, and the rest disable or enable
+/// one.
 fn random_call(shared: &Shared, random: &mut StdRng) -> CallKind {
     let token = hex::encode(random.random::<[u8; 16]>());
     let keys = shared.keys.lock();

@@ -77,7 +77,8 @@ impl Agents {
     }
 }
 
-/// Compares the descriptions of each application's acknowledged keys with those of all existing keys.
+/// Compares the descriptions of each application's acknowledged keys with those of all existing
+/// keys.
 fn check_created(created: &[Vec<String>], listed: &[String]) -> anyhow::Result<()> {
     let mut found = BTreeSet::new();
     for description in listed {

@@ -23,14 +23,15 @@ const WRONG_MAX: usize = 20;
 /// The start of a ciphertext, up to its key id and version (docs/reference/formats.md).
 const KEY_HEADER_BYTES: usize = 24;
 
-/// Lists the keys of every data node. Then enables all keys, without recording that, and decrypts every ciphertext at
-/// one node.
+/// Lists the keys of every data node. Then enables all keys, without recording that, and decrypts
+/// every ciphertext at one node.
 pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     let client = app.everywhere().build()?.with_deadline(CALL_MAX);
     let at = |node| {
         client.at(&app.plan.client_address(node).to_string()).context("the address is valid")
     };
-    // A no-op write: its state index covers every earlier write, and all nodes are read at that index.
+    // A no-op write: its state index covers every earlier write, and all nodes are read at that
+    // index.
     enable(&client, &shared.steady_key).await?;
     let mut keys = Vec::new();
     for node in Node::DATA {

@@ -1,5 +1,5 @@
-//! The callers that use keys. The load is open-loop: calls are sent at a fixed rate, whether or not earlier ones have
-//! returned.
+//! The callers that use keys. The load is open-loop: calls are sent at a fixed rate, whether or not
+//! earlier ones have returned.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::plan::{Node, Zone};
 /// Time between two calls of an application, and of a probe.
 const APPLICATION_INTERVAL: Duration = Duration::from_millis(20);
 const PROBE_INTERVAL: Duration = Duration::from_millis(40);
-/// How many of the newest keys a probe chooses from: several seconds' worth, so that some of them stay disabled.
+/// How many of the newest keys a probe chooses from: several seconds' worth, so that some of them
+/// stay disabled.
 const PROBED_KEYS: usize = 16;
 /// The offsets of the random bytes in a ciphertext (docs/reference/formats.md).
 const SALT: Range<usize> = 24..40;

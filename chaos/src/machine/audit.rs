@@ -6,7 +6,8 @@ use twinkeep_audit::{Finding, verify};
 
 use super::DATA;
 
-/// Returns the findings for each log that `twinkeep heal` has set aside, except for the torn end that a crash leaves.
+/// Returns the findings for each log that `twinkeep heal` has set aside, except for the torn end
+/// that a crash leaves.
 pub(super) fn replaced_log_findings() -> anyhow::Result<Vec<Vec<String>>> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(DATA)? {

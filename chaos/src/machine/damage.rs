@@ -1,4 +1,5 @@
-//! Flips bits in data that a node reads again. A flip in padding or in an obsolete file would go unnoticed.
+//! Flips bits in data that a node reads again. A flip in padding or in an obsolete file would go
+//! unnoticed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -52,14 +53,15 @@ pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<
 fn target_offset(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usize> {
     let mut below = |end: usize| (end > 0).then(|| random.random_range(0..end));
     match (part, kind) {
-        // The vote's key is among the lowest, so that it lies in the first block, which may be compressed.
+        // The vote's key is among the lowest, so that it lies in the first block, which may be
+        // compressed.
         (Part::Sst | Part::Vote, "sst") => below(FIRST_BLOCK_BYTES.min(bytes.len())),
         (Part::Snapshot, "sst" | "manifest") => None,
         (Part::Snapshot, _) | (Part::Manifest, "manifest") => below(bytes.len()),
         // The last record may not have been synced, and is dropped as a torn one.
         (Part::Wal, "log") => below((bytes.len() / 2).min(WAL_BLOCK_BYTES - 6)),
-        // The row with the key 0x02 (docs/reference/formats.md). In a write batch: a put, the key's length, the key, the value's length,
-        // the record's format.
+        // The row with the key 0x02 (docs/reference/formats.md). In a write batch: a put, the key's
+        // length, the key, the value's length, the record's format.
         (Part::Vote, "log") => {
             bytes.windows(6).rposition(|row| matches!(row, [1, 1, 2, 6..64, 1, _])).map(|at| at + 5)
         }

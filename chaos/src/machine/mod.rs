@@ -1,8 +1,9 @@
-//! A node's container: the machine that runs `twinkeepd`, with fault injection for its disk and wall clock.
+//! A node's container: the machine that runs `twinkeepd`, with fault injection for its disk and
+//! wall clock.
 //!
-//! Each fault is *held* under an id, and the machine's state is the combination of all held faults. Faults can
-//! therefore overlap: a node that two faults have killed restarts when both are released. The disk is [`CrashFs`], in
-//! this process's memory; the clock is libfaketime's.
+//! Each fault is *held* under an id, and the machine's state is the combination of all held faults.
+//! Faults can therefore overlap: a node that two faults have killed restarts when both are
+//! released. The disk is [`CrashFs`], in this process's memory; the clock is libfaketime's.
 
 mod audit;
 mod damage;
@@ -32,7 +33,8 @@ use crate::wire::{self, shell};
 pub(crate) const DATA: &str = "/var/lib/twinkeep";
 /// The node's configuration.
 const CONFIG: &str = "/etc/twinkeep/twinkeepd.toml";
-/// Added to the plan's configuration: frequent snapshots, so that a node that was down during a fault needs one.
+/// Added to the plan's configuration: frequent snapshots, so that a node that was down during a
+/// fault needs one.
 const SNAPSHOTS: &str = "\n[snapshot]\nevery-entries = 600\nkept-entries = 200\n";
 /// The pass that the node joins with.
 pub(crate) const PASS: &str = "/etc/twinkeep/node.pass";
@@ -44,7 +46,8 @@ const CLOCK: &str = "/run/clock";
 pub(crate) enum Request {
     /// Injects a fault, or replaces the fault with this id.
     Hold(FaultId, MachineFault),
-    /// Releases one fault, or all. The node starts unless another fault keeps it down, even if it had exited by itself.
+    /// Releases one fault, or all. The node starts unless another fault keeps it down, even if it
+    /// had exited by itself.
     Release(Option<FaultId>),
     /// Starts the node, unless a fault keeps it down.
     Start,
@@ -60,7 +63,8 @@ pub(crate) enum Request {
     PutCopyBack,
     /// Flips bits that a seed selects, and returns which. A fault must be keeping the node down.
     Flip(Part, u64),
-    /// Verifies the audit logs that `twinkeep heal` has set aside, and returns the findings for each.
+    /// Verifies the audit logs that `twinkeep heal` has set aside, and returns the findings for
+    /// each.
     CheckAuditAside,
     /// Runs a shell script, and returns its output.
     Shell(String),

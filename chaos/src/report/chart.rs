@@ -63,7 +63,8 @@ pub(super) fn draw(history: &History, verdicts: &[Verdict]) -> String {
     canvas.render(WIDTH)
 }
 
-/// Returns the middle of the [`OUTAGE`] in which most calls through the library have failed; `None` if none has.
+/// Returns the middle of the [`OUTAGE`] in which most calls through the library have failed; `None`
+/// if none has.
 fn worst_moment(history: &History) -> Option<Micros> {
     let mut failed = BTreeMap::<Micros, usize>::new();
     for call in &history.calls {

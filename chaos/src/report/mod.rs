@@ -20,7 +20,8 @@ use crate::testbed::FRESHNESS_LEASE_MS;
 /// How many violations of one rule are printed.
 const SHOWN_MAX: usize = 5;
 
-/// Checks a history, and writes its reports in the same directory. Exits with 1 if a rule is violated.
+/// Checks a history, and writes its reports in the same directory. Exits with 1 if a rule is
+/// violated.
 pub(crate) fn check_history(path: &Path) -> anyhow::Result<ExitCode> {
     let (history, folder) = (History::read(path)?, path.parent().unwrap_or(Path::new(".")));
     let verdicts = checks::check_history(&history);

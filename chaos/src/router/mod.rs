@@ -1,8 +1,9 @@
-//! The container that routes between the networks, and injects link faults. Nodes of one zone reach each other without
-//! it.
+//! The container that routes between the networks, and injects link faults. Nodes of one zone reach
+//! each other without it.
 //!
-//! Each fault is an iptables chain. The kernel drops or rejects packets itself; delayed packets go to [`shaper`],
-//! because not every kernel has netem. The router's default route is a black hole, so no packet leaves the testbed.
+//! Each fault is an iptables chain. The kernel drops or rejects packets itself; delayed packets go
+//! to [`shaper`], because not every kernel has netem. The router's default route is a black hole,
+//! so no packet leaves the testbed.
 
 mod shaper;
 
@@ -113,7 +114,8 @@ impl Router {
 
 /// Returns the rules of a fault, for `iptables-restore`.
 fn chain(fault: FaultId, ways: &[(Ipv4Net, Ipv4Net)], effect: Effect) -> String {
-    // A packet that returns from the queue skips the remaining rules, so rules that drop or reject come first.
+    // A packet that returns from the queue skips the remaining rules, so rules that drop or reject
+    // come first.
     let (target, place) = match effect {
         Effect::Drop => ("-j DROP", "-I"),
         Effect::Refuse => ("-p tcp -j REJECT --reject-with tcp-reset", "-I"),
@@ -131,7 +133,8 @@ fn restore(rules: &str) -> anyhow::Result<()> {
     shell(&format!("iptables-restore --noflush <<END\n*filter\n{rules}COMMIT\nEND")).map(drop)
 }
 
-/// Adds up the counters of a fault's rules, which `iptables-save -c` prints as `[packets:bytes] -A chain …`.
+/// Adds up the counters of a fault's rules, which `iptables-save -c` prints as
+/// `[packets:bytes] -A chain …`.
 fn packets_of(fault: FaultId, saved: &str) -> u64 {
     let own = format!("] -A F{fault} ");
     let counters = saved.lines().filter(|line| line.contains(&own));

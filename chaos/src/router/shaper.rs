@@ -1,4 +1,5 @@
-//! Delay, jitter, loss, reordering, duplication and bandwidth, for packets that the kernel hands over by NFQUEUE.
+//! Delay, jitter, loss, reordering, duplication and bandwidth, for packets that the kernel hands
+//! over by NFQUEUE.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -66,8 +67,8 @@ struct Delivery {
 }
 
 impl Shaper {
-    /// Binds the queue, and serves it in a thread. If that thread fails, the process exits: faults must not stop
-    /// silently.
+    /// Binds the queue, and serves it in a thread. If that thread fails, the process exits: faults
+    /// must not stop silently.
     pub(super) fn start() -> anyhow::Result<Self> {
         let mut queue = Queue::open().context("the kernel has no NFQUEUE")?;
         queue.bind(0).context("the kernel has no NFQUEUE")?;
@@ -129,7 +130,8 @@ impl Shaper {
         }
     }
 
-    /// Passes a packet through each shaped link that it matches. Returns `None` if the packet is lost.
+    /// Passes a packet through each shaped link that it matches. Returns `None` if the packet is
+    /// lost.
     fn fate(&self, packet: &[u8], now: Instant) -> Option<Delivery> {
         let (from, to) = addresses(packet)?;
         let mut ways = self.0.lock();
@@ -181,7 +183,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Sends a thousand packets of a kilobit, one per millisecond. Returns those that arrive, each with its send time.
+    /// Sends a thousand packets of a kilobit, one per millisecond. Returns those that arrive, each
+    /// with its send time.
     fn through(shape: Shape) -> Vec<(Instant, Delivery)> {
         let shaper = Shaper::default();
         shaper.add(1, &[(Ipv4Net::default(), Ipv4Net::default())], shape);

@@ -48,7 +48,8 @@ struct SharedRun {
     runtime: Handle,
     /// Sends the timed writes of a zone loss. `None` if the tenant workload does not run.
     tenant_client: Option<Client>,
-    /// The nodes that may exit in this round, each with phrases of which its last log line must contain one.
+    /// The nodes that may exit in this round, each with phrases of which its last log line must
+    /// contain one.
     may_exit: Mutex<Vec<(Node, &'static [&'static str])>>,
 }
 
@@ -112,7 +113,8 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
 }
 
 impl SharedRun {
-    /// Runs rounds until the time is over or the cluster fails to recover. Tells whether the cluster is healthy.
+    /// Runs rounds until the time is over or the cluster fails to recover. Tells whether the
+    /// cluster is healthy.
     fn run_rounds(
         &self,
         schedule: Schedule,
@@ -148,7 +150,8 @@ impl SharedRun {
 
     /// Runs the scenarios of one round concurrently, and returns their descriptions.
     fn run_scenario(&self, parts: &[schedule::Part]) -> Vec<String> {
-        // The first scenario learns that the others have finished when all have dropped their senders.
+        // The first scenario learns that the others have finished when all have dropped their
+        // senders.
         let (playing, others) = std::sync::mpsc::channel::<()>();
         let opening = &OnceLock::new();
         thread::scope(|threads| {

@@ -30,7 +30,8 @@ const ADVANCE_ENTRIES: u64 = 20;
 /// How long one `twinkeep heal` waits for the new node, and how long the command is retried.
 const HEAL_WAIT: Duration = Duration::from_secs(10);
 const HEAL_MAX: Duration = Duration::from_secs(60);
-/// Longest wait for a write after a zone loss. An earlier round's fast clock can keep a revocation pending for a minute.
+/// Longest wait for a write after a zone loss. An earlier round's fast clock can keep a revocation
+/// pending for a minute.
 const RESUME_MAX: Duration = Duration::from_secs(90);
 
 /// A running scenario.
@@ -114,8 +115,8 @@ impl<'a> Runner<'a> {
         Duration::from_millis(self.random.random_range(ms))
     }
 
-    /// Marks the start of the fault, with a short description. The scenario's time budget starts here, and the round's
-    /// other scenarios wait until the first has called this.
+    /// Marks the start of the fault, with a short description. The scenario's time budget starts
+    /// here, and the round's other scenarios wait until the first has called this.
     pub(crate) fn begin(&mut self, what: String) {
         self.what = what;
         (self.began, self.ends_at) =
@@ -143,9 +144,11 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Starts the scenario, partitions a zone, and then holds further faults for the rest of the time budget.
+    /// Starts the scenario, partitions a zone, and then holds further faults for the rest of the
+    /// time budget.
     ///
-    /// If the round has no other fault, it also times one write of each kind. The zone stays lost until they are acknowledged.
+    /// If the round has no other fault, it also times one write of each kind. The zone stays lost
+    /// until they are acknowledged.
     pub(crate) fn lose_zone(
         &mut self,
         what: String,
@@ -171,8 +174,8 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Alternately holds and releases faults for the rest of the time budget. Each interval is sampled, in
-    /// milliseconds.
+    /// Alternately holds and releases faults for the rest of the time budget. Each interval is
+    /// sampled, in milliseconds.
     pub(crate) fn flap(
         &mut self,
         specs: &[FaultSpec],
@@ -203,8 +206,8 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Releases the held faults, newest first. Continues after an error, or leftover faults would look like a cluster
-    /// failure.
+    /// Releases the held faults, newest first. Continues after an error, or leftover faults would
+    /// look like a cluster failure.
     pub(crate) fn release(&mut self) -> anyhow::Result<()> {
         let mut outcome = Ok(());
         while let Some((fault, spec)) = self.held.pop() {
@@ -243,7 +246,8 @@ impl<'a> Runner<'a> {
         self.stage.experiment.history.add(event);
     }
 
-    /// Waits until a node has exited by itself, and fails unless its last log line contains the phrase.
+    /// Waits until a node has exited by itself, and fails unless its last log line contains the
+    /// phrase.
     pub(crate) fn until_exited(&self, node: Node, words: &str) -> anyhow::Result<()> {
         let said = until(EXIT_MAX, || {
             let mut condition = testbed::look(node)?;
@@ -268,7 +272,8 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Runs `twinkeep heal` on a node's machine, and reruns it after a failure, as its errors advise.
+    /// Runs `twinkeep heal` on a node's machine, and reruns it after a failure, as its errors
+    /// advise.
     pub(crate) fn heal(&self, node: Node) {
         let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
         self.check_replaced_audit_logs(node);

@@ -20,7 +20,8 @@ const LATER_MS: Range<u64> = 0..1_500;
 /// How much earlier or later than the first fault they end.
 const OFF_MS: u64 = 1_000;
 
-/// An endless sequence of rounds. The first part of each is the next scenario of the shuffled order.
+/// An endless sequence of rounds. The first part of each is the next scenario of the shuffled
+/// order.
 pub(super) struct Schedule {
     random: StdRng,
     only: Option<&'static Scenario>,

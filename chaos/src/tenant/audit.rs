@@ -1,4 +1,5 @@
-//! Reads the tenant's audit records from the nodes and from the bucket, which is a directory in the shared volume.
+//! Reads the tenant's audit records from the nodes and from the bucket, which is a directory in the
+//! shared volume.
 
 use std::path::PathBuf;
 

@@ -58,7 +58,8 @@ struct Application {
     nodes: Vec<(Node, Client)>,
     /// The highest version number that any node has returned as current.
     seen: u64,
-    /// The number of the last version that was requested, and whether the cluster has acknowledged the request.
+    /// The number of the last version that was requested, and whether the cluster has acknowledged
+    /// the request.
     requested: u64,
     is_acknowledged: bool,
 }

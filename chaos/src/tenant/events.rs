@@ -114,7 +114,8 @@ pub(crate) struct TokenUse {
     pub(crate) response: Response,
 }
 
-/// The ids of the data nodes between two rounds. A node that loses its disk is replaced under a new id.
+/// The ids of the data nodes between two rounds. A node that loses its disk is replaced under a new
+/// id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Members {
     pub(crate) at: Micros,

@@ -1,4 +1,5 @@
-//! Logs in with an AppRole at one node, and uses the token at every node before and after its revocation.
+//! Logs in with an AppRole at one node, and uses the token at every node before and after its
+//! revocation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,8 +29,8 @@ const PAUSE: Duration = Duration::from_millis(300);
 const USE_MAX: Duration = Duration::from_secs(1);
 /// Longer than the freshness lease, which a revocation may have to wait for.
 const CHANGE_MAX: Duration = Duration::from_secs(4);
-/// The share of tokens that are revoked with their secret id. The others revoke themselves and leave the secret id
-/// for the next login, so that a node that is cut off knows it.
+/// The share of tokens that are revoked with their secret id. The others revoke themselves and
+/// leave the secret id for the next login, so that a node that is cut off knows it.
 const WITH_SECRET_ID: f64 = 0.25;
 
 fn role() -> v1::LoginRoleName {
@@ -81,7 +82,8 @@ impl Logins {
         }
     }
 
-    /// Repeats the cycle in the healthy cluster until every node has accepted and refused one token.
+    /// Repeats the cycle in the healthy cluster until every node has accepted and refused one
+    /// token.
     pub(super) async fn finish(&self) {
         let (mut secret_id, deadline) = (None, Instant::now() + HEALTHY_MAX);
         while Instant::now() < deadline {
@@ -96,7 +98,8 @@ impl Logins {
         }
     }
 
-    /// Logs in, uses the token, revokes it and uses it again. Returns its text and its record, unless the login fails.
+    /// Logs in, uses the token, revokes it and uses it again. Returns its text and its record,
+    /// unless the login fails.
     async fn cycle(
         &self,
         kept: &mut Option<SecretId>,

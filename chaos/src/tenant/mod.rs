@@ -1,7 +1,9 @@
-//! The tenant workload: key rotation, deletion, secrets, logins, instance changes and audit delivery, in two instances of its own.
+//! The tenant workload: key rotation, deletion, secrets, logins, instance changes and audit
+//! delivery, in two instances of its own.
 //!
-//! Each [`Resource`] has one writer, which repeats a change with the same idempotency token until it is acknowledged. The sequence
-//! of its states is therefore known even when responses are lost. One reader for each data node describes and uses the resources.
+//! Each [`Resource`] has one writer, which repeats a change with the same idempotency token until
+//! it is acknowledged. The sequence of its states is therefore known even when responses are lost.
+//! One reader for each data node describes and uses the resources.
 
 mod audit;
 mod database;
@@ -123,7 +125,8 @@ impl Tenant {
         Ok(())
     }
 
-    /// Stops the workload. If the cluster is healthy, records the final state of each node and the audit trail.
+    /// Stops the workload. If the cluster is healthy, records the final state of each node and the
+    /// audit trail.
     pub(crate) fn finish(self, is_healthy: bool) -> anyhow::Result<()> {
         let Self { shared, nodes, logins, runtime, tasks, .. } = self;
         let wait = if is_healthy { HEALTHY_MAX } else { Duration::ZERO };

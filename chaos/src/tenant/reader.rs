@@ -58,7 +58,8 @@ fn random_call(target: &Target, random: &mut StdRng) -> Request {
     ciphertext.cloned().map_or(Request::Use, Request::Decrypt)
 }
 
-/// Reads the final state of each resource at each node, and decrypts under each key version at one node.
+/// Reads the final state of each resource at each node, and decrypts under each key version at one
+/// node.
 pub(super) async fn read_all(shared: &Shared, nodes: &[(Node, Client)]) {
     let deadline = Instant::now() + HEALTHY_MAX;
     for target in &shared.targets {

@@ -40,7 +40,8 @@ pub(super) fn configure(experiment: &Experiment, runtime: &Handle) -> anyhow::Re
     Ok(())
 }
 
-/// Creates the login role, the keys and the secret, and records the initial states. Each has version 1.
+/// Creates the login role, the keys and the secret, and records the initial states. Each has
+/// version 1.
 pub(super) async fn create(client: &Client, history: Arc<Recorder>) -> anyhow::Result<Shared> {
     create_role(client).await?;
     let mut targets = Vec::new();

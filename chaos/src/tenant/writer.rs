@@ -1,4 +1,5 @@
-//! Changes one resource. No request names an expected revision, so only its token keeps a retry from being applied twice.
+//! Changes one resource. No request names an expected revision, so only its token keeps a retry
+//! from being applied twice.
 
 use std::ops::Range;
 use std::sync::Arc;

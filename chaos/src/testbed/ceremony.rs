@@ -1,5 +1,5 @@
-//! Initializes the cluster and heals a node, with the commands of docs/reference/manual-setup.md and
-//! docs/operations/disk-failures.md.
+//! Initializes the cluster and heals a node, with the commands of docs/reference/manual-setup.md
+//! and docs/operations/disk-failures.md.
 //!
 //! All secrets are stored in the shared volume, which is acceptable only for a testbed.
 
@@ -19,7 +19,8 @@ pub(crate) const FRESHNESS_LEASE_MS: u32 = 2_000;
 /// Longest wait for one step.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
-/// Initializes a cluster of five voters with an instance, and the caller `app`, which has every permission in it.
+/// Initializes a cluster of five voters with an instance, and the caller `app`, which has every
+/// permission in it.
 pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     for node in Node::ALL {
         until(STEP_MAX, || look(node))?;
@@ -48,13 +49,14 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     until(STEP_MAX, || shell("twinkeep cluster promote 2 3 4 5")).map(drop)
 }
 
-/// Returns the id of the cluster's first instance. If its file is missing, the id is empty, which selects a cluster's
-/// only instance.
+/// Returns the id of the cluster's first instance. If its file is missing, the id is empty, which
+/// selects a cluster's only instance.
 pub(crate) fn main_instance() -> String {
     fs::read_to_string(path("main.instance")).unwrap_or_default().trim().to_owned()
 }
 
-/// Runs `twinkeep heal` on a node's machine, and has the operators approve its order. Returns its last line of output.
+/// Runs `twinkeep heal` on a node's machine, and has the operators approve its order. Returns its
+/// last line of output.
 pub(crate) fn heal(node: Node, wait: Duration) -> anyhow::Result<String> {
     // The approval job stops if the command exits without writing an order.
     let script = format!(

@@ -102,8 +102,8 @@ pub(crate) fn bearer(token: &str) -> Builder {
         .token(token)
 }
 
-/// The entry point of the clients' container: initializes the cluster, and keeps the container running for later
-/// commands.
+/// The entry point of the clients' container: initializes the cluster, and keeps the container
+/// running for later commands.
 pub(crate) fn serve_clients(plan: Plan) -> anyhow::Result<()> {
     route_through(plan, None)?;
     if !path(OUTCOME).exists() {
@@ -162,7 +162,8 @@ pub(crate) fn poll<T>(
     }
 }
 
-/// Routes all traffic out of this container's network through the router, and none through the host.
+/// Routes all traffic out of this container's network through the router, and none through the
+/// host.
 pub(crate) fn route_through(plan: Plan, zone: Option<Zone>) -> anyhow::Result<()> {
     shell(&format!("ip route replace default via {}", plan.router(zone))).map(drop)
 }

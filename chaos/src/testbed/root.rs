@@ -33,7 +33,8 @@ pub(crate) enum Progress {
     Complete { label: String },
 }
 
-/// Returns the files to offer to a sealed node. During a ceremony, any of the sets may be the right one.
+/// Returns the files to offer to a sealed node. During a ceremony, any of the sets may be the right
+/// one.
 pub(crate) fn share_files() -> Vec<PathBuf> {
     let staged = fs::read_dir(path(STAGED_SHARES)).into_iter().flatten().flatten();
     SHARES.into_iter().map(path).chain(staged.map(|entry| entry.path())).collect()
@@ -64,7 +65,8 @@ impl RootCeremony {
         Ok(progress)
     }
 
-    /// Replaces the old shares and bundle, so that every later unseal and restore needs the new ones.
+    /// Replaces the old shares and bundle, so that every later unseal and restore needs the new
+    /// ones.
     pub(crate) fn discard_old_keys(&self, label: &str) -> anyhow::Result<()> {
         let (dir, [first, second]) = (&self.dir, SHARES);
         shell(&format!(

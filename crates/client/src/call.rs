@@ -97,8 +97,8 @@ pub(crate) struct CallOptions {
     pub(crate) pinned: Option<Arc<Node>>,
 }
 
-/// Sends a request to a node, with the remaining time as its timeout. The flag says whether the node
-/// may shed it.
+/// Sends a request to a node, with the remaining time as its timeout. The flag says whether the
+/// node may shed it.
 pub(crate) type Send<'a, A> =
     &'a (dyn Fn(&Arc<Node>, Duration, bool) -> BoxFuture<'static, Result<A, Status>> + Sync);
 /// Verifies the checksums of a response.

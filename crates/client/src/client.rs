@@ -103,8 +103,8 @@ impl Shared {
         observed.max(self.hedge_floor.min(HEDGE_FLOOR_MAX))
     }
 
-    /// Returns whether a node may shed an attempt instead of making it wait. A node that is known to
-    /// be slow is called only for lack of a better one, so it must serve the attempt.
+    /// Returns whether a node may shed an attempt instead of making it wait. A node that is known
+    /// to be slow is called only for lack of a better one, so it must serve the attempt.
     pub(crate) fn may_shed(&self, options: &CallOptions, node: &Node, now: Instant) -> bool {
         options.safety.crypto()
             && options.pinned.is_none()

@@ -1,4 +1,5 @@
-//! Latency without netem, which some kernels lack: the router passes packets through an NFQUEUE that holds each one back.
+//! Latency without netem, which some kernels lack: the router passes packets through an NFQUEUE
+//! that holds each one back.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -28,7 +29,8 @@ impl Delay {
         subnet: &str,
         one_way: Duration,
     ) -> anyhow::Result<Self> {
-        // A thread stays in the namespace that it enters, and a socket in the one where it was opened.
+        // A thread stays in the namespace that it enters, and a socket in the one where it was
+        // opened.
         let opened = thread::scope(|threads| threads.spawn(|| open_queue(router)).join());
         let queue = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         let (running, stopped) = mpsc::channel();
@@ -60,7 +62,8 @@ fn forward(mut queue: Queue, delay: Duration, stopped: &Receiver<()>) -> io::Res
             match queue.recv() {
                 Ok(packet) => held.push_back((Instant::now() + delay, packet)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                // An earlier verdict came too late: the kernel drops queued packets when a fault's chain is deleted.
+                // An earlier verdict came too late: the kernel drops queued packets when a fault's
+                // chain is deleted.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }

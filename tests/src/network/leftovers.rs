@@ -21,7 +21,8 @@ pub(super) fn remove() -> anyhow::Result<()> {
     for entry in entries {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if owner(&name).is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists()) {
-            // A concurrent run may be removing it too, or it belongs to another user. A leftover does no harm.
+            // A concurrent run may be removing it too, or it belongs to another user. A leftover
+            // does no harm.
             if Namespace::left_behind(name.clone()).remove().is_ok() {
                 println!("removed the network namespace {name}, which a killed run has left");
             }

@@ -8,8 +8,8 @@
 //! | `clients` | the clients    | 10.66.9.0/24 |
 //! | `router`  | joined to all, .254 in each; faults are injected here | |
 //!
-//! The host's network is not touched: the veth pairs are created inside the namespaces, and the router has no other
-//! routes. Names contain the pid, so that concurrent runs do not collide.
+//! The host's network is not touched: the veth pairs are created inside the namespaces, and the
+//! router has no other routes. Names contain the pid, so that concurrent runs do not collide.
 
 mod delay;
 mod faults;
@@ -105,7 +105,8 @@ impl Network {
         faults::inject(&self.router, fault)
     }
 
-    /// Adds to the round trip between a zone and everything else, until the result is dropped. Once per network.
+    /// Adds to the round trip between a zone and everything else, until the result is dropped. Once
+    /// per network.
     pub fn delay(&self, zone: &str, round_trip: Duration) -> anyhow::Result<Delay> {
         Delay::start(&self.router, &subnet(zone)?, round_trip / 2)
     }
@@ -126,8 +127,8 @@ impl Drop for Network {
     }
 }
 
-/// Runs a test in the clients' namespace of a new network. Without namespaces, prints a notice and runs the test on
-/// loopback.
+/// Runs a test in the clients' namespace of a new network. Without namespaces, prints a notice and
+/// runs the test on loopback.
 pub fn among_clients(
     test: impl AsyncFnOnce(Option<&Network>) -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {

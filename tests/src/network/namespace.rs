@@ -21,7 +21,8 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace, and brings up its loopback interface so that its processes can reach each other.
+    /// Creates a namespace, and brings up its loopback interface so that its processes can reach
+    /// each other.
     pub(super) fn make(name: String) -> anyhow::Result<Self> {
         ip(&["netns", "add", &name])?;
         let namespace = Self { name };
@@ -47,14 +48,16 @@ impl Namespace {
         ip(&[&["-n", &self.name], arguments].concat()).map(drop)
     }
 
-    /// Returns a command that runs a program in the namespace. The spawned pid is that of the program.
+    /// Returns a command that runs a program in the namespace. The spawned pid is that of the
+    /// program.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path().display())).arg("--").arg(program);
         command
     }
 
-    /// Moves the calling thread into it. Threads and processes that it starts later follow, others do not.
+    /// Moves the calling thread into it. Threads and processes that it starts later follow, others
+    /// do not.
     pub fn enter(&self) -> anyhow::Result<()> {
         let path = self.path();
         let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;

@@ -1,5 +1,5 @@
-//! The output of `cluster status`, `members` and `watch`: the leader's view, a node's own view and a dead zone; on
-//! narrow screens, in pipes and on a terminal.
+//! The output of `cluster status`, `members` and `watch`: the leader's view, a node's own view and
+//! a dead zone; on narrow screens, in pipes and on a terminal.
 
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! The web console in Chromium. The steps are in `tests/python/console`, and start their own cluster.
+//! The web console in Chromium. The steps are in `tests/python/console`, and start their own
+//! cluster.
 
 use std::process::Command;
 

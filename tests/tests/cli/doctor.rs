@@ -1,4 +1,5 @@
-//! `twinkeep doctor` on a running cluster: it reports each fault and nothing else, and its exit code matches.
+//! `twinkeep doctor` on a running cluster: it reports each fault and nothing else, and its exit
+//! code matches.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! `twinkeep drill zone-loss` on real clusters: its output, report and chart, the zone's return in every case, and its
-//! refusals.
+//! `twinkeep drill zone-loss` on real clusters: its output, report and chart, the zone's return in
+//! every case, and its refusals.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

@@ -14,7 +14,8 @@ const QUICKSTART_LINES_MAX: usize = 30;
 const QUICKSTART: &str = include_str!("../../../crates/client/examples/quickstart.rs");
 const README: &str = include_str!("../../../crates/client/README.md");
 
-/// Runs an example with all data nodes as its arguments, or the first one alone; returns what it printed.
+/// Runs an example with all data nodes as its arguments, or the first one alone; returns what it
+/// printed.
 fn run(cluster: &Cluster, name: &str, nodes: usize) -> anyhow::Result<String> {
     let addresses = cluster.data_nodes().take(nodes).map(|node| node.client_address.to_string());
     let output = start(name, &cluster.path("."), addresses)?;

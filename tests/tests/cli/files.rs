@@ -1,5 +1,6 @@
-//! File encryption through a real cluster and the CLI: files and directories keep their mode and time, each of 1,000
-//! random corruptions is refused before the damaged part is released, and memory stays flat.
+//! File encryption through a real cluster and the CLI: files and directories keep their mode and
+//! time, each of 1,000 random corruptions is refused before the damaged part is released, and
+//! memory stays flat.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -159,7 +160,8 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
     Ok(())
 }
 
-/// Checks that the CLI leaves no output file or temporary file, and writes only whole chunks to a pipe.
+/// Checks that the CLI leaves no output file or temporary file, and writes only whole chunks to a
+/// pipe.
 fn refused_by_cli(
     cluster: &Cluster,
     damaged: &[u8],

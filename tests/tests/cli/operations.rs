@@ -13,9 +13,9 @@
 //! | ` ```sh not-run="why" ` | nothing runs it |
 //! | ` ```text ` after a block | the expected output; `…` is anything in a line, a line of `…` alone any lines |
 //!
-//! Runs of spaces compare equal, because column widths depend on the content. The runbook describes the cluster of
-//! docs/operations/install-cluster.md; [`Workstation`] maps its addresses, files and names to this cluster's. `systemctl`
-//! starts and stops a node's process through its pid file.
+//! Runs of spaces compare equal, because column widths depend on the content. The runbook describes
+//! the cluster of docs/operations/install-cluster.md; [`Workstation`] maps its addresses, files and
+//! names to this cluster's. `systemctl` starts and stops a node's process through its pid file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -160,7 +160,8 @@ fn blocks_of(page: &'static str, book: &str) -> Vec<Block> {
     blocks
 }
 
-/// Tells whether a line matches the runbook's: `…` matches any text, and runs of spaces compare equal.
+/// Tells whether a line matches the runbook's: `…` matches any text, and runs of spaces compare
+/// equal.
 fn line_matches(shown: &str, line: &str) -> bool {
     let squeeze = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (shown, line) = (squeeze(shown), squeeze(line));
@@ -193,7 +194,8 @@ fn matches(shown: &str, printed: &str) -> bool {
     lines_match(&shown.lines().collect::<Vec<_>>(), &printed.lines().collect::<Vec<_>>())
 }
 
-/// The operator's environment: a directory with the files that the runbook names, and scripts that replace systemd.
+/// The operator's environment: a directory with the files that the runbook names, and scripts that
+/// replace systemd.
 struct Workstation {
     home: TempDir,
     cluster: Cluster,
@@ -367,7 +369,8 @@ impl Workstation {
         Ok(client.create_key(self.cluster.new_key()?).await?.durability())
     }
 
-    /// Waits until a new key is durable in every zone. A busy machine can make a zone lag for a moment.
+    /// Waits until a new key is durable in every zone. A busy machine can make a zone lag for a
+    /// moment.
     async fn until_every_zone(&self) -> anyhow::Result<()> {
         twinkeep_tests::until(async || {
             let durability = self.durability().await?;
@@ -391,7 +394,8 @@ impl Workstation {
         self.cluster.kill(nodes.collect::<anyhow::Result<Vec<_>>>()?)
     }
 
-    /// Removes a node's passphrase file from its configuration, so that it has to be unsealed by hand.
+    /// Removes a node's passphrase file from its configuration, so that it has to be unsealed by
+    /// hand.
     fn takes_shares(&self, name: &str) -> anyhow::Result<()> {
         let path = self.cluster.path(name).join("twinkeepd.toml");
         let text = fs::read_to_string(&path)?;
@@ -534,7 +538,8 @@ async fn planned_work_seals_certificates_and_disks_follow_the_runbook() -> anyho
     }
     fs::remove_file(workstation.cluster.data(a2).join("endpoint.pem"))?;
     workstation.runs("socket").await?;
-    // The runbook's `ops` already has this role. Until now, the test used another caller in its place.
+    // The runbook's `ops` already has this role. Until now, the test used another caller in its
+    // place.
     workstation
         .cluster
         .twinkeep(&["--as", "admin", "access", "grant", "ops", "--role", "OPERATOR"])?;
@@ -599,7 +604,8 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow
     workstation.healthy().await?;
     workstation.until_every_zone().await.context("all are healed")?;
 
-    // A second run has nothing to do. With an empty disk and a running node's configuration, it removes no node.
+    // A second run has nothing to do. With an empty disk and a running node's configuration, it
+    // removes no node.
     let config =
         |node: &str| workstation.cluster.path(node).join("twinkeepd.toml").display().to_string();
     ensure!(workstation.cluster.twinkeep(&["heal", &config("b1")])?.contains("nothing to heal"));

@@ -1,9 +1,11 @@
-//! Command lines that once reported success after doing the wrong thing, and files that were once refused or misread.
+//! Command lines that once reported success after doing the wrong thing, and files that were once
+//! refused or misread.
 
 use anyhow::ensure;
 use twinkeep_tests::Cluster;
 
-/// Bash: `new_key ARGS` prints the id of a new key; `closed COMMAND` runs a command whose standard output has no reader.
+/// Bash: `new_key ARGS` prints the id of a new key; `closed COMMAND` runs a command whose standard
+/// output has no reader.
 const TOOLS: &str = r#"
 new_key() { twinkeep key create "$@" --output json | grep -o 'key-[0-9a-f]*' | sed -n 1p; }
 closed() { mkfifo pipe; exec 3<>pipe 4>pipe 3<&-; rm pipe; "$@" >&4; }

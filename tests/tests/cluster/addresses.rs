@@ -1,4 +1,5 @@
-//! Host names, listen addresses, and nodes that return under new IP addresses. Each test has its own network and `/etc/hosts`.
+//! Host names, listen addresses, and nodes that return under new IP addresses. Each test has its
+//! own network and `/etc/hosts`.
 
 use std::fs;
 use std::time::Duration;
@@ -50,7 +51,8 @@ fn until_member(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Waits until a node encrypts and commits a write, with a certificate that is valid for the endpoint.
+/// Waits until a node encrypts and commits a write, with a certificate that is valid for the
+/// endpoint.
 fn until_serving(cluster: &Cluster, endpoint: &str) -> anyhow::Result<()> {
     let at = format!("twinkeep --endpoint {endpoint}");
     let script = format!(
@@ -60,7 +62,8 @@ fn until_serving(cluster: &Cluster, endpoint: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a cluster and converts it to host names. Only a1 keeps the passphrase; the others unseal from their peers.
+/// Starts a cluster and converts it to host names. Only a1 keeps the passphrase; the others unseal
+/// from their peers.
 async fn named_cluster() -> anyhow::Result<Cluster> {
     let cluster = Cluster::start().await?;
     cluster.succeeds(

@@ -1,4 +1,5 @@
-//! The instance API, called by Alibaba Cloud's unmodified Python SDKs. The checks are in `python/instance_api`.
+//! The instance API, called by Alibaba Cloud's unmodified Python SDKs. The checks are in
+//! `python/instance_api`.
 
 use anyhow::{Context as _, ensure};
 use twinkeep_tests::{Cluster, in_private_network};

@@ -74,7 +74,8 @@ impl<'a> Vault<'a> {
     /// Configures, starts and initializes Vault, and stores a value in it.
     async fn initialize(cluster: &'a Cluster, program: &'a str) -> anyhow::Result<Self> {
         cluster.until_caught_up().await?;
-        // As in production, the instance's name has an address in each zone. The mount is private to this test.
+        // As in production, the instance's name has an address in each zone. The mount is private
+        // to this test.
         let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
         let address = |node| cluster.node(node)?.https_address.context("no HTTPS address");
         let (a, b, port) = (address("a1")?.ip(), address("b1")?.ip(), address("a1")?.port());

@@ -21,7 +21,8 @@ use twinkeep_tests::{Cluster, Node, eventually};
 const PEERS: &str = "from-peers = true\n";
 const CREDENTIAL: &str = "credential = \"twinkeep-unseal\"\n";
 
-/// Starts a cluster whose data nodes have these `[unseal]` settings instead of the passphrase file, and enrolls them.
+/// Starts a cluster whose data nodes have these `[unseal]` settings instead of the passphrase file,
+/// and enrolls them.
 async fn start(topology: &str, settings: &str) -> anyhow::Result<Cluster> {
     let cluster = Cluster::start_with(&["--topology", topology]).await?;
     eventually(|| {

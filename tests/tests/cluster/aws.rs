@@ -1,4 +1,5 @@
-//! The AWS KMS API under unmodified clients: boto3's tests in `tests/python/aws_kms`, and the recipes of the guide.
+//! The AWS KMS API under unmodified clients: boto3's tests in `tests/python/aws_kms`, and the
+//! recipes of the guide.
 
 use anyhow::{Context as _, ensure};
 use twinkeep_tests::agent::Agent;
@@ -47,7 +48,8 @@ impl Clients {
         Ok(ran.out)
     }
 
-    /// Gives the instance's name an address in each zone, as in production. Returns the name and the HTTPS port.
+    /// Gives the instance's name an address in each zone, as in production. Returns the name and
+    /// the HTTPS port.
     fn instance_endpoint(&self) -> anyhow::Result<(String, u16)> {
         let cluster = &self.cluster;
         let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
@@ -65,7 +67,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Follows a section of the guide: runs its shell blocks, and saves the others under the name in their first line.
+    /// Follows a section of the guide: runs its shell blocks, and saves the others under the name
+    /// in their first line.
     fn recipe(&self, heading: &str) -> anyhow::Result<String> {
         let guide = std::fs::read_to_string(format!("{TESTS}/../docs/guides/aws.md"))?;
         let start = format!("{heading}\n");

@@ -171,7 +171,8 @@ async fn slow_schedule_survives_a_zone_loss_and_a_bucket_outage() -> anyhow::Res
     until_printed(&cluster, "twinkeep doctor --output json", "backup-failing")?;
     until_printed(&cluster, "twinkeep cluster status", "scheduled snapshots: failing")?;
 
-    // An upload whose leader failed before it committed the result. The date keeps it current for the rest of the test.
+    // An upload whose leader failed before it committed the result. The date keeps it current for
+    // the rest of the test.
     let index = cluster.status().await?.applied_index;
     let date = cluster.succeeds("date -u -d '+55 seconds' +%Y%m%dT%H%M%SZ")?;
     let uploaded = format!("{}_incarnation-1_index-{index}.snapshot", date.trim());

@@ -69,7 +69,8 @@ async fn slow_step_that_was_retried_reports_its_change() -> anyhow::Result<()> {
     cluster.kill(cluster.zone("b"))?;
     eventually(|| cluster.create_key())?;
     let rotate = "twinkeep --as admin cluster rotate-ca";
-    // While the witness is paused, the client sends the step to both nodes. Either may respond first.
+    // While the witness is paused, the client sends the step to both nodes. Either may respond
+    // first.
     let pause = "kill -STOP $(<w/pid); (sleep 1; kill -CONT $(<w/pid)) &";
     for step in ["start --out both.pem", "cancel --force"].repeat(6) {
         let first = cluster.succeeds(&format!("{pause} {rotate} {step}"))?;

@@ -1,5 +1,5 @@
-//! `twinkeep init` saves its one-time output or initializes no cluster: without the shares, the cluster could never be
-//! unsealed again.
+//! `twinkeep init` saves its one-time output or initializes no cluster: without the shares, the
+//! cluster could never be unsealed again.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;

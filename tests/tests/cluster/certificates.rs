@@ -50,8 +50,8 @@ async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> 
     Ok(())
 }
 
-/// A node was down until its endpoint certificate expired, and has no auto-unseal. Remote unsealing needs that
-/// endpoint.
+/// A node was down until its endpoint certificate expired, and has no auto-unseal. Remote unsealing
+/// needs that endpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn sealed_node_without_an_endpoint_certificate_is_unsealed_over_its_socket()
 -> anyhow::Result<()> {
@@ -66,8 +66,8 @@ async fn sealed_node_without_an_endpoint_certificate_is_unsealed_over_its_socket
     serves(&cluster, a2).await
 }
 
-/// Adding a name to the configuration must not close the port of a node whose certificate is valid for its other names.
-/// Otherwise it could be unsealed only on its own machine.
+/// Adding a name to the configuration must not close the port of a node whose certificate is valid
+/// for its other names. Otherwise it could be unsealed only on its own machine.
 #[tokio::test(flavor = "multi_thread")]
 async fn renamed_sealed_node_is_unsealed_remotely_and_then_uses_its_new_name() -> anyhow::Result<()>
 {

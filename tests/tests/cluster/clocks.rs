@@ -11,13 +11,14 @@ fn certificate(cluster: &Cluster, node: &Node, name: &str) -> anyhow::Result<Fac
     Ok(Credential::from_files_at_any_time(file("pem"), file("key"))?.facts())
 }
 
-/// A write under a bad time server moves the replicated clock ahead. Later writes must not fail until real time catches
-/// up.
+/// A write under a bad time server moves the replicated clock ahead. Later writes must not fail
+/// until real time catches up.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_clocks_are_corrected_and_an_operator_sets_the_cluster_time_back()
 -> anyhow::Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
-    // The leader's clock alone does not move the cluster time, not even before it has compared clocks again.
+    // The leader's clock alone does not move the cluster time, not even before it has compared
+    // clocks again.
     let leader = cluster.until_mode(ReplicationMode::Sync).await?;
     let client = cluster.client_at("app", leader)?;
     set_clocks(&cluster, [leader], 3600)?;

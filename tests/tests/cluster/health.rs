@@ -1,5 +1,5 @@
-//! A node's health reports. A stopping node reports that while it still serves, so that clients and load balancers
-//! leave first. A starting node reports which nodes it waits for.
+//! A node's health reports. A stopping node reports that while it still serves, so that clients and
+//! load balancers leave first. A starting node reports which nodes it waits for.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Nodes on ordinary hosts: default limits, long paths, signals, and files that somebody deletes or edits.
+//! Nodes on ordinary hosts: default limits, long paths, signals, and files that somebody deletes or
+//! edits.
 
 use std::fs;
 use std::net::TcpStream;
@@ -27,7 +28,8 @@ fn until_logged(cluster: &Cluster, node: &Node, words: &str) -> anyhow::Result<(
     })
 }
 
-/// Without a limit, about 950 connections leave RocksDB without file descriptors, and the node exits.
+/// Without a limit, about 950 connections leave RocksDB without file descriptors, and the node
+/// exits.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_cannot_exhaust_the_file_descriptors_that_storage_needs() -> anyhow::Result<()>
 {

@@ -39,7 +39,8 @@ fn free_addresses(cluster: &Cluster, vswitch: &str) -> anyhow::Result<u64> {
         .parse()?)
 }
 
-/// Takes an instance from creation to a cancelled release. Leaves the ciphertext `NAME.old`, and returns the id.
+/// Takes an instance from creation to a cancelled release. Leaves the ciphertext `NAME.old`, and
+/// returns the id.
 async fn walk(
     cluster: &Cluster,
     name: &str,

@@ -1,4 +1,5 @@
-//! The Helm chart, and the agent's secret files and KMS plug-in. The checks are in `tests/python/kubernetes`.
+//! The Helm chart, and the agent's secret files and KMS plug-in. The checks are in
+//! `tests/python/kubernetes`.
 
 use std::process::Command;
 

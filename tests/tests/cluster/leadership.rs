@@ -1,5 +1,5 @@
-//! Leadership leaves a drained zone, and returns to the preferred zone. No acknowledged write is lost, and no write
-//! fails.
+//! Leadership leaves a drained zone, and returns to the preferred zone. No acknowledged write is
+//! lost, and no write fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -36,7 +36,8 @@ fn overdue_hold(cluster: &Cluster, cause: &str) -> anyhow::Result<String> {
     })
 }
 
-/// Creates `alias/doomed` with two versions, the ciphertext `old`, and schedules the key's deletion. Returns its id.
+/// Creates `alias/doomed` with two versions, the ciphertext `old`, and schedules the key's
+/// deletion. Returns its id.
 fn doomed_key(cluster: &Cluster) -> anyhow::Result<String> {
     cluster.succeeds(
         "twinkeep alias create alias/doomed --key $(twinkeep key create --output json | jq -r .key.key_id)
@@ -124,8 +125,8 @@ async fn deleted_material_leaves_every_file_of_every_node_including_those_that_w
     for node in cluster.nodes() {
         eventually(|| {
             let is_done = cluster.messages(node).contains("deleted key material was removed");
-            // In an idle cluster, the scrubbed snapshot can end at the same entry as the witness's own.
-            // The witness then fetches it only after three minutes.
+            // In an idle cluster, the scrubbed snapshot can end at the same entry as the witness's
+            // own. The witness then fetches it only after three minutes.
             if node.witness && !is_done {
                 cluster.succeeds("sleep 1; twinkeep key tag $KEY n=$RANDOM")?;
             }

@@ -120,7 +120,8 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
     admin.remove_node(remove(lost)).await.context("the lost node was not removed")?;
     cluster.client("app")?.create_key(cluster.new_key()?).await?;
 
-    // A node that was down never receives its removal through the log, and would serve keys from its old state.
+    // A node that was down never receives its removal through the log, and would serve keys from
+    // its old state.
     let config = cluster.path("b2").join("twinkeepd.toml");
     for others in ["are there", "are away"] {
         let refused = refused_start(&config, LEAVING_MAX)?;
@@ -178,7 +179,8 @@ async fn slow_zone_starts_again_without_the_learner_that_was_removed() -> anyhow
     Ok(())
 }
 
-/// A follower has contact only with the leader, so its own view would show the other nodes as `not known here`.
+/// A follower has contact only with the leader, so its own view would show the other nodes as
+/// `not known here`.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_after_a_change_show_the_leaders_view() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;

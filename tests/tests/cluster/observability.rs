@@ -1,4 +1,5 @@
-//! The metrics of a real cluster, scraped by a real Prometheus, with the shipped rules and dashboards.
+//! The metrics of a real cluster, scraped by a real Prometheus, with the shipped rules and
+//! dashboards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -60,8 +61,8 @@ fn every_alert_leads_to_a_section_of_the_runbook() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies the shipped configuration and adds a cluster's targets. Shortens the scrape interval, or the test would take
-/// minutes.
+/// Copies the shipped configuration and adds a cluster's targets. Shortens the scrape interval, or
+/// the test would take minutes.
 fn configuration(cluster: &Cluster) -> anyhow::Result<tempfile::TempDir> {
     let copy = tempfile::tempdir()?;
     for name in ["rules.yml", "alerts.yml"] {
@@ -84,7 +85,8 @@ fn configuration(cluster: &Cluster) -> anyhow::Result<tempfile::TempDir> {
     Ok(copy)
 }
 
-/// Sends valid and invalid calls to every data node until the result is dropped. One node is sealed.
+/// Sends valid and invalid calls to every data node until the result is dropped. One node is
+/// sealed.
 async fn load(cluster: &Cluster) -> anyhow::Result<JoinSet<()>> {
     let sealed = cluster.data_nodes().last().context("no data nodes")?;
     cluster.client_at("admin", sealed)?.seal(v1::SealRequest::default()).await?;
@@ -151,8 +153,8 @@ fn panel_queries() -> anyhow::Result<Vec<Query>> {
     Ok(all)
 }
 
-/// An alert's expression is empty on a healthy cluster, so it is queried without its comparison. One term could still
-/// hide another without data, so each selector is also queried alone.
+/// An alert's expression is empty on a healthy cluster, so it is queried without its comparison.
+/// One term could still hide another without data, so each selector is also queried alone.
 fn rule_queries(rules: &[Rule]) -> anyhow::Result<Vec<Query>> {
     let mut all = Vec::new();
     for rule in rules {

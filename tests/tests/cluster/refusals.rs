@@ -1,11 +1,13 @@
-//! A node refuses to start with foreign or damaged files, prints a one-line error, and loses no data.
+//! A node refuses to start with foreign or damaged files, prints a one-line error, and loses no
+//! data.
 //!
-//! Each case starts a second process on a copy of a stopped node's data directory, with one defect. At the end, the
-//! original node restarts with all its keys.
+//! Each case starts a second process on a copy of a stopped node's data directory, with one defect.
+//! At the end, the original node restarts with all its keys.
 //!
 //! A snapshot that is damaged while the node runs is refused when a peer needs it.
 //!
-//! The shipped programs must contain no switch that disables a guarantee, so a test searches the binaries for one.
+//! The shipped programs must contain no switch that disables a guarantee, so a test searches the
+//! binaries for one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -62,13 +64,15 @@ impl<'a> Stopped<'a> {
         Ok(to)
     }
 
-    /// Starts the node on a data directory, and expects it to exit with a one-line error that contains the text.
+    /// Starts the node on a data directory, and expects it to exit with a one-line error that
+    /// contains the text.
     fn expect_refused(&self, data: &Path, part: &str) -> anyhow::Result<()> {
         let (own, other) = (self.data.display().to_string(), data.display().to_string());
         self.expect_refused_with(&self.config.replace(&own, &other), part)
     }
 
-    /// Starts the node with a configuration, and expects it to exit with a one-line error that contains the text.
+    /// Starts the node with a configuration, and expects it to exit with a one-line error that
+    /// contains the text.
     fn expect_refused_with(&self, config: &str, part: &str) -> anyhow::Result<()> {
         let path = self.places.path().join("twinkeepd.toml");
         fs::write(&path, config)?;
@@ -193,7 +197,8 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
         config.replace(&pass.display().to_string(), &stranger.pass().display().to_string());
     a2.expect_refused_with(&config, "the pass in join.pass-file is not for this node")?;
 
-    // An address in use, on an empty disk without a pass: refused before a cluster can be initialized there.
+    // An address in use, on an empty disk without a pass: refused before a cluster can be
+    // initialized there.
     let begins = a2.empty("begins")?;
     let config = a2.config.replace(&own, &begins.display().to_string());
     let config = config.replace(&pass.display().to_string(), "none");
@@ -275,8 +280,8 @@ fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(all)
 }
 
-/// A build for negative controls (`twinkeep_core::control`) contains the name of the variable that it reads, which
-/// `make chaos-negative` checks.
+/// A build for negative controls (`twinkeep_core::control`) contains the name of the variable that
+/// it reads, which `make chaos-negative` checks.
 #[test]
 fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
     for name in ["twinkeepd", "twinkeep"] {
@@ -316,7 +321,8 @@ fn corrupt(snapshots: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A leader that kept offering a torn snapshot would leave its peer behind until the next snapshot is due.
+/// A leader that kept offering a torn snapshot would leave its peer behind until the next snapshot
+/// is due.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() -> anyhow::Result<()>
 {

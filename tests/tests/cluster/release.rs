@@ -1,4 +1,5 @@
-//! Everything that a release stored opens with this code. `scripts/release-fixture` wrote the fixtures.
+//! Everything that a release stored opens with this code. `scripts/release-fixture` wrote the
+//! fixtures.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -119,7 +120,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// Checks that raising the version keeps every record that the release wrote, and that a search finds them.
+    /// Checks that raising the version keeps every record that the release wrote, and that a search
+    /// finds them.
     fn check_audit_search(&self) -> anyhow::Result<()> {
         let written = format!("audit search --output json --until {}", self.written_until()?);
         let before = self.twinkeep(&written)?;
@@ -171,7 +173,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// Raises the version, and checks that the only caller that is listed first is the one that loses access.
+    /// Raises the version, and checks that the only caller that is listed first is the one that
+    /// loses access.
     fn check_listed_losses(&self) -> anyhow::Result<()> {
         let doctor = || anyhow::Ok(self.run_script("twinkeep doctor --output json")?.out);
         ensure!(!doctor()?.contains("from cluster version 22"));
@@ -235,7 +238,8 @@ impl Fixture {
         self.check_audit_buckets()
     }
 
-    /// Unseals the restored node over the network, where the CLI checks the pins in the share files.
+    /// Unseals the restored node over the network, where the CLI checks the pins in the share
+    /// files.
     fn check_pinned_shares(&self) -> anyhow::Result<()> {
         let _node = self.start("restored")?;
         for share in ["share-2.txt", "share-3.txt"] {
@@ -266,7 +270,8 @@ impl Fixture {
         self.twinkeep("dev add-node a2 --zone a").map(drop)
     }
 
-    /// Stops the cluster, unseals the node that the release restored, and restores the saved snapshot.
+    /// Stops the cluster, unseals the node that the release restored, and restores the saved
+    /// snapshot.
     fn check_restores(&self) -> anyhow::Result<()> {
         self.twinkeep("dev down")?;
         self.check_audit_logs()?;

@@ -28,7 +28,8 @@ async fn decrypt(client: &Client, ciphertext: &Bytes) -> Result<Bytes, Error> {
     Ok(client.decrypt(request).await?.plaintext)
 }
 
-/// Each ciphertext is decrypted at once by another client at another node, which knows nothing of the first one's state.
+/// Each ciphertext is decrypted at once by another client at another node, which knows nothing of
+/// the first one's state.
 async fn rotate_under_load(cluster: &Cluster, rotations: u32) -> anyhow::Result<()> {
     let (key_id, done) = (&cluster.first_key()?, &AtomicBool::new(false));
     let nodes: Vec<_> = cluster.data_nodes().collect();
@@ -102,7 +103,8 @@ async fn node_that_missed_a_rotation_does_not_call_the_ciphertext_invalid() -> a
     let refused = decrypt(&lagging, &new).await.err().context("b2 has the new version")?;
     ensure!(refused.is_retryable(), "{refused}");
     ensure!(decrypt(&lagging, &old).await? == "kept");
-    // Once its lease has expired, the node must not rewrap files to the version that it believes to be the newest.
+    // Once its lease has expired, the node must not rewrap files to the version that it believes to
+    // be the newest.
     let began = std::time::Instant::now();
     let refused = loop {
         match lagging.rewrap_file(&file[..], Vec::new(), Default::default()).await {
@@ -186,7 +188,8 @@ async fn rewrap_keeps_the_acl_and_inherits_none() -> anyhow::Result<()> {
          realpath docs",
     )?;
     let folder = std::path::Path::new(folder.trim());
-    // Version 2, then tag, permissions and id of: user::rw-, user:1234:rw-, group::---, mask::rw-, other::---.
+    // Version 2, then tag, permissions and id of: user::rw-, user:1234:rw-, group::---, mask::rw-,
+    // other::---.
     let mut acl = 2_u32.to_le_bytes().to_vec();
     for (tag, permissions, id) in [
         (1_u8, 6_u8, u32::MAX),

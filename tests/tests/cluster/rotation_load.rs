@@ -36,7 +36,8 @@ impl Load {
         Ok(Self { cluster, keys })
     }
 
-    /// Runs `steps` while callers use each data node. They start with the current files in `callers/`.
+    /// Runs `steps` while callers use each data node. They start with the current files in
+    /// `callers/`.
     fn during<T>(
         &self,
         what: &str,

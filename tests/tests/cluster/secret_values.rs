@@ -1,4 +1,5 @@
-//! Secrets on real nodes: the command line, every backend, zone loss, compare-and-set and the recovery window.
+//! Secrets on real nodes: the command line, every backend, zone loss, compare-and-set and the
+//! recovery window.
 
 use std::time::Duration;
 

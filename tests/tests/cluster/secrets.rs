@@ -1,8 +1,8 @@
-//! The witness, the nodes' files and the memory of a sealed data node contain no secret. The tests search for raw, hex
-//! and base64 forms, with logging at its most verbose.
+//! The witness, the nodes' files and the memory of a sealed data node contain no secret. The tests
+//! search for raw, hex and base64 forms, with logging at its most verbose.
 //!
-//! The positive control is a marker in the description of two keys. The same search must find it wherever the cluster
-//! stores descriptions.
+//! The positive control is a marker in the description of two keys. The same search must find it
+//! wherever the cluster stores descriptions.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -64,7 +64,8 @@ impl Search {
 
 impl Canary {
     fn new(name: &'static str, secret: &[u8]) -> Self {
-        // Base64 of a substring depends on its alignment: use all three, without the characters at the ends that vary.
+        // Base64 of a substring depends on its alignment: use all three, without the characters at
+        // the ends that vary.
         let shifted = (0..3).map(|shift| {
             let text = STANDARD.encode([&vec![0; shift], secret].concat());
             text.as_bytes()[4..text.len() - 4].to_vec()
@@ -126,7 +127,8 @@ fn leaks_on_disk(folder: &Path, search: &Search) -> anyhow::Result<Vec<Leak>> {
     Ok(found)
 }
 
-/// Searches the memory of a process. Needs root, because the processes deny access to their own user.
+/// Searches the memory of a process. Needs root, because the processes deny access to their own
+/// user.
 fn leaks_in_memory(pid: i32, search: &Search) -> anyhow::Result<Vec<Leak>> {
     let memory = File::open(format!("/proc/{pid}/mem"))?;
     let maps = BufReader::new(File::open(format!("/proc/{pid}/maps"))?);
@@ -192,14 +194,15 @@ fn stored_secrets(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<Canary>>
     Ok(secrets)
 }
 
-/// Returns the secret bytes of a key. A PKCS#8 document holds them after an OCTET STRING header, among bytes that all
-/// such documents share.
+/// Returns the secret bytes of a key. A PKCS#8 document holds them after an OCTET STRING header,
+/// among bytes that all such documents share.
 fn private_bytes(key: &[u8]) -> &[u8] {
     let scalar = key.windows(2).position(|pair| pair == [0x04, 0x20]).map(|at| &key[at + 2..]);
     scalar.filter(|rest| key.len() > 32 && rest.len() >= 32).map_or(key, |rest| &rest[..32])
 }
 
-/// Starts a cluster that logs everything. Each heartbeat is then logged too, so the timers are the slower ones.
+/// Starts a cluster that logs everything. Each heartbeat is then logged too, so the timers are the
+/// slower ones.
 async fn start_verbose(arguments: &[&str]) -> anyhow::Result<Cluster> {
     Cluster::start_with(
         &[&["--log-filter", "trace", "--timing-profile", "wide-area"], arguments].concat(),
@@ -211,7 +214,8 @@ fn described(cluster: &Cluster, description: &str) -> anyhow::Result<v1::CreateK
     Ok(v1::CreateKeyRequest { description: description.to_owned(), ..cluster.new_key()? })
 }
 
-/// An imported key is the only one whose bytes a test can know. Agents are not searched: SoftHSM computes inside them.
+/// An imported key is the only one whose bytes a test can know. Agents are not searched: SoftHSM
+/// computes inside them.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
     if !can_read_node_memory() {
@@ -368,8 +372,8 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
     app.create_key(signing).await?;
     app.create_key(described(&cluster, text)?).await?;
 
-    // a1 initialized the cluster, so `init` has sent it the passphrase. It uses every key and handles secret payloads,
-    // and then its clients disconnect.
+    // a1 initialized the cluster, so `init` has sent it the passphrase. It uses every key and
+    // handles secret payloads, and then its clients disconnect.
     let (a1, b1) = (cluster.node("a1")?, cluster.node("b1")?);
     let at_a1 = cluster.client_at("app", a1)?;
     use_every_key(&at_a1, &cluster.new_key()?).await?;
@@ -452,8 +456,8 @@ async fn use_in_clear(client: &Client, key_id: &str, plaintext: &Bytes) -> anyho
     Ok(client.generate_data_key(request).await?.plaintext)
 }
 
-/// The positive control: the same search finds the marker on disk and in memory, and a planted canary in the files that
-/// store no descriptions.
+/// The positive control: the same search finds the marker on disk and in memory, and a planted
+/// canary in the files that store no descriptions.
 fn expect_stored(cluster: &Cluster, node: &Node, marker: &Canary) -> anyhow::Result<()> {
     let (folder, search) = (cluster.path(&node.name), Search::of(std::slice::from_ref(marker))?);
     let mut seen: BTreeSet<_> =

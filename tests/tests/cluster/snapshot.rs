@@ -35,7 +35,8 @@ impl<'a> Files<'a> {
         self.cluster.path(&node.name).join("twinkeepd.toml")
     }
 
-    /// Runs `twinkeep cluster snapshot …` on the saved file and returns what it printed, or why it refused.
+    /// Runs `twinkeep cluster snapshot …` on the saved file and returns what it printed, or why it
+    /// refused.
     fn run(&self, command: &str, operators: usize, more: &[&str]) -> anyhow::Result<String> {
         let mut arguments = vec!["cluster", "snapshot", command, &self.saved];
         arguments.extend(["--bundle", &self.bundle]);
@@ -89,7 +90,8 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-/// Checks that the file is refused with one operator too few, with a changed byte, and when truncated.
+/// Checks that the file is refused with one operator too few, with a changed byte, and when
+/// truncated.
 fn check_refusals(files: &Files<'_>) -> anyhow::Result<()> {
     let alone = files.refusal(files.run("verify", 1, &[]))?;
     ensure!(alone.contains("the given keys decrypt 1 shares, but 2 are needed"), "{alone}");

@@ -1,5 +1,5 @@
-//! Topologies other than 2+2+1, built with the product's own commands. Each survives what `twinkeep doctor` says it
-//! does, and unbalanced topologies are refused.
+//! Topologies other than 2+2+1, built with the product's own commands. Each survives what
+//! `twinkeep doctor` says it does, and unbalanced topologies are refused.
 
 use std::time::{Duration, Instant};
 

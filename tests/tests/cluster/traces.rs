@@ -1,5 +1,5 @@
-//! One trace spans client, node and leader, for unary calls and streams. A test collector receives the spans of real
-//! nodes.
+//! One trace spans client, node and leader, for unary calls and streams. A test collector receives
+//! the spans of real nodes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -166,7 +166,8 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
     let audit = cluster.path(&follower.name).join("data/audit");
     ensure!(request.len() > 30 && audit.exists(), "`{request}` is not a request id");
 
-    // On a stream. The node samples independently, here every call, whether or not the caller samples it.
+    // On a stream. The node samples independently, here every call, whether or not the caller
+    // samples it.
     let not_sampled = client.with_traceparent(&parent(ON_STREAM, "00"));
     let key_id = cluster.first_key()?;
     not_sampled.encrypt(encrypt(&key_id)).await?;

@@ -1,4 +1,5 @@
-//! The last step of an upgrade: an operator raises the cluster version, which is refused until every node supports it.
+//! The last step of an upgrade: an operator raises the cluster version, which is refused until
+//! every node supports it.
 
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,8 @@ use rustix::process::{Signal, kill_process};
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, create_fail_closed, eventually};
 
-/// Otherwise a disable would wait out the stopped node's lease, and every rolling restart would stall it.
+/// Otherwise a disable would wait out the stopped node's lease, and every rolling restart would
+/// stall it.
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_after_a_clean_stop_does_not_wait_out_the_lease() -> anyhow::Result<()> {
     let cluster =

@@ -1,5 +1,6 @@
-//! All five processes are killed at once, repeatedly and at varying moments. `crates/node/storage/tests/power_cut.rs` tests
-//! the loss of unsynced writes, on a file system that can simulate it.
+//! All five processes are killed at once, repeatedly and at varying moments.
+//! `crates/node/storage/tests/power_cut.rs` tests the loss of unsynced writes, on a file system
+//! that can simulate it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -111,8 +112,8 @@ async fn acknowledged_keys_versions_and_ciphertexts_survive_kill_9() -> anyhow::
     Ok(())
 }
 
-/// Runs the load, kills all processes at a moment that differs from round to round, and returns what was
-/// acknowledged before.
+/// Runs the load, kills all processes at a moment that differs from round to round, and returns
+/// what was acknowledged before.
 async fn until_kill(cluster: &Cluster, round: u64) -> anyhow::Result<(usize, Acknowledged)> {
     let state = Arc::new(Round { stop: AtomicBool::new(false), acknowledged: AtomicUsize::new(0) });
     let nodes: Vec<_> = cluster.data_nodes().collect();
@@ -230,7 +231,8 @@ async fn check(
             let found = found.key.context("the response has no key")?;
             let found = Seen::of(found);
             let acknowledged = &all.keys[key_id];
-            // A change without a response may have been applied, but it does not change the key version.
+            // A change without a response may have been applied, but it does not change the key
+            // version.
             let may_be_further = all.open.get(key_id) == Some(&found.revision)
                 && found.version == acknowledged.version;
             ensure!(

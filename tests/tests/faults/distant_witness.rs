@@ -1,4 +1,5 @@
-//! The wide-area timing profile, with real processes and a witness that is a 150 ms round trip away.
+//! The wide-area timing profile, with real processes and a witness that is a 150 ms round trip
+//! away.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(150);
 const WITNESS: u64 = 5;
 /// Only a cluster that is stuck takes this long.
 const WRITE_MAX: Duration = Duration::from_secs(30);
-/// How long a zone stays lost: longer than the freshness lease, which must therefore be renewed through the witness.
+/// How long a zone stays lost: longer than the freshness lease, which must therefore be renewed
+/// through the witness.
 const OUTAGE: Duration = Duration::from_millis(5_500);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -168,7 +170,8 @@ async fn create_keys(
     Ok(keys)
 }
 
-/// Encrypts and decrypts until told to stop, and returns the number of calls. The first failure is an error.
+/// Encrypts and decrypts until told to stop, and returns the number of calls. The first failure is
+/// an error.
 async fn use_key(client: Client, key_id: &str, stop: &AtomicBool) -> anyhow::Result<usize> {
     let mut calls = 0;
     while !stop.load(Ordering::Relaxed) {

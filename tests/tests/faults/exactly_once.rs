@@ -1,5 +1,5 @@
-//! Writes and crypto calls through the client library while the leader's zone is killed: each write is applied once,
-//! whatever the outcome of its first attempt, and no call fails.
+//! Writes and crypto calls through the client library while the leader's zone is killed: each write
+//! is applied once, whatever the outcome of its first attempt, and no call fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! A zone and the witness are lost permanently. The other zone starts the cluster's next incarnation, and the lost
-//! nodes cannot run beside it when they return. Packet filters separate the two sides while clients send writes to
-//! both.
+//! A zone and the witness are lost permanently. The other zone starts the cluster's next
+//! incarnation, and the lost nodes cannot run beside it when they return. Packet filters separate
+//! the two sides while clients send writes to both.
 
 use std::iter;
 use std::path::PathBuf;
@@ -36,9 +36,11 @@ struct Kind {
     zone: &'static str,
     /// How long keys are created before the first fault.
     before: Duration,
-    /// How long the surviving zone is partitioned first. The others continue once they have marked it unavailable.
+    /// How long the surviving zone is partitioned first. The others continue once they have marked
+    /// it unavailable.
     cut_off: Option<Duration>,
-    /// Whether the partition lasts until the zone is marked unavailable, so that keys are certainly lost.
+    /// Whether the partition lasts until the zone is marked unavailable, so that keys are certainly
+    /// lost.
     is_marked_unavailable: bool,
     /// Whether its nodes are also paused, so that they read stale responses when they resume.
     is_paused: bool,
@@ -121,7 +123,8 @@ async fn create_keys(
     }
 }
 
-/// Waits until a node knows that its zone has every write acknowledged so far. Returns that time, in Unix milliseconds.
+/// Waits until a node knows that its zone has every write acknowledged so far. Returns that time,
+/// in Unix milliseconds.
 async fn until_complete(admin: &Client) -> u64 {
     loop {
         let now_ms = unix_ms();
@@ -157,7 +160,8 @@ struct Approved {
 }
 
 impl Approved {
-    /// Creates the plan, retrying while the lost nodes were seen recently, and has both operators approve it.
+    /// Creates the plan, retrying while the lost nodes were seen recently, and has both operators
+    /// approve it.
     async fn of(cluster: &Cluster, zone: &str) -> anyhow::Result<Self> {
         let order = cluster.path("order.toml");
         let path = order.display().to_string();
@@ -210,8 +214,8 @@ fn former(cluster: &Cluster, id: u64) -> anyhow::Result<&Node> {
     cluster.nodes().get(at).with_context(|| format!("no node {id}"))
 }
 
-/// Starts the next incarnation on the surviving nodes. Returns the order, the time to the first write, and that write's
-/// state index.
+/// Starts the next incarnation on the surviving nodes. Returns the order, the time to the first
+/// write, and that write's state index.
 async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Duration, u64)> {
     let cluster = &site.cluster;
     let began = Instant::now();
@@ -283,7 +287,8 @@ async fn lost_keys(
     Ok(lost)
 }
 
-/// Waits until the data nodes among `nodes` respond. A node that is still starting would trivially acknowledge nothing.
+/// Waits until the data nodes among `nodes` respond. A node that is still starting would trivially
+/// acknowledge nothing.
 async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<()> {
     let began = Instant::now();
     for node in nodes.iter().filter(|node| !node.witness) {
@@ -296,7 +301,8 @@ async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Sends writes to both sides, and fails if a lost node acknowledges one. Returns how many the survivor acknowledged.
+/// Sends writes to both sides, and fails if a lost node acknowledges one. Returns how many the
+/// survivor acknowledged.
 async fn write_to_both_sides(
     cluster: &Cluster,
     lost: &[&Node],
@@ -338,7 +344,8 @@ struct Drilled {
     took: Duration,
     acknowledged: usize,
     lost: usize,
-    /// Writes that the survivors acknowledged while the lost side was running behind packet filters.
+    /// Writes that the survivors acknowledged while the lost side was running behind packet
+    /// filters.
     beside: usize,
 }
 
@@ -362,13 +369,15 @@ async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled>
 /// Returns a key that the partitioned zone cannot have.
 async fn created_without(site: &Site<'_>, zone: &str) -> anyhow::Result<Acknowledged> {
     let app = site.caller_in("app", if zone == "a" { "b" } else { "a" })?.with_deadline(READY_MAX);
-    // The first key waits until the zone is marked unavailable, and may be in the socket buffer of a paused node.
+    // The first key waits until the zone is marked unavailable, and may be in the socket buffer of
+    // a paused node.
     app.create_key(site.cluster.new_key()?).await?;
     let key = app.create_key(site.cluster.new_key()?).await?.key.context("no key")?;
     Ok((key.key_id, unix_ms()))
 }
 
-/// Loses nodes while keys are created in both zones. Returns those keys, and a time up to which the survivors were complete.
+/// Loses nodes while keys are created in both zones. Returns those keys, and a time up to which the
+/// survivors were complete.
 async fn lose(
     site: &Site<'_>,
     lost: &[&Node],
@@ -396,7 +405,8 @@ async fn lose(
         tell.send(created_without(site, kind.zone).await?)?;
     }
     site.cluster.kill(lost.iter().copied())?;
-    // The partition stays: the kernel keeps sending what killed processes have written, which a lost machine would not.
+    // The partition stays: the kernel keeps sending what killed processes have written, which a
+    // lost machine would not.
     site.cluster.signal(kind.zone, Signal::CONT)?;
     sleep(Duration::from_millis(200)).await;
     creating.shutdown().await;

@@ -1,6 +1,6 @@
-//! After a disable returns `effective_everywhere`, no node serves a later call with the key, even a node that has not
-//! received the change. Packet filters partition a zone, whose nodes either keep running or are paused during calls and
-//! resumed later.
+//! After a disable returns `effective_everywhere`, no node serves a later call with the key, even a
+//! node that has not received the change. Packet filters partition a zone, whose nodes either keep
+//! running or are paused during calls and resumed later.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -68,7 +68,8 @@ async fn encrypt(client: &Client, key_id: &str) -> Result<(), twinkeep_client::E
     client.encrypt(request).await.map(|_| ())
 }
 
-/// Tells whether a node refused a call for a reason under test. A call that reached no node proves nothing.
+/// Tells whether a node refused a call for a reason under test. A call that reached no node proves
+/// nothing.
 fn was_refused(text: &str) -> bool {
     text.contains("is DISABLED") || text.contains("has not heard from a leader")
 }
@@ -116,11 +117,11 @@ struct Round {
     living: &'static str,
     /// Which of its two nodes are also paused.
     stopped: [bool; 2],
-    /// Whether the partition ends before they resume, so that old and new messages race with calls. Otherwise only
-    /// their own clocks show that the lease has expired.
+    /// Whether the partition ends before they resume, so that old and new messages race with calls.
+    /// Otherwise only their own clocks show that the lease has expired.
     heals_first: bool,
-    /// Whether the key signs, which is some hundred times slower than encrypting, so that calls are paused between
-    /// reading the key's state and returning.
+    /// Whether the key signs, which is some hundred times slower than encrypting, so that calls are
+    /// paused between reading the key's state and returning.
     signs: bool,
     /// How long calls run before the pause.
     before: Duration,
@@ -143,7 +144,8 @@ impl Round {
     }
 }
 
-/// A caller that waits for one node indefinitely. The client library would leave an unresponsive node.
+/// A caller that waits for one node indefinitely. The client library would leave an unresponsive
+/// node.
 #[derive(Clone)]
 struct RetryingCaller {
     node: CryptoServiceClient<Channel>,
@@ -189,8 +191,8 @@ impl RetryingCaller {
         self.node.encrypt(with_long_deadline(request)).await.map(drop)
     }
 
-    /// Uses the key as soon as the call can be audited. After a long pause, a node's audit log briefly appears stalled,
-    /// and the node refuses all calls for that reason.
+    /// Uses the key as soon as the call can be audited. After a long pause, a node's audit log
+    /// briefly appears stalled, and the node refuses all calls for that reason.
     async fn use_key_once_audited(&mut self) -> Result<(), Status> {
         let began = Instant::now();
         loop {
@@ -206,8 +208,8 @@ impl RetryingCaller {
         }
     }
 
-    /// Waits until the node uses the key. A one-second lease expires if the machine stalls for that long, and the node
-    /// then rightly refuses the key.
+    /// Waits until the node uses the key. A one-second lease expires if the machine stalls for that
+    /// long, and the node then rightly refuses the key.
     async fn until_used(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -224,7 +226,8 @@ impl RetryingCaller {
         }
     }
 
-    /// Retries with a key that is disabled everywhere until the node reports that, and ignores other errors.
+    /// Retries with a key that is disabled everywhere until the node reports that, and ignores
+    /// other errors.
     async fn retry_until_disabled(mut self) -> anyhow::Result<()> {
         loop {
             let refusal = self.use_key().await.err();
@@ -281,8 +284,8 @@ struct Tally {
     refused: usize,
     /// Calls that were in flight when their node was paused, and refused when it resumed.
     paused: usize,
-    /// Calls that were sent before the disable returned and succeeded after it, because their response was already in
-    /// transit.
+    /// Calls that were sent before the disable returned and succeeded after it, because their
+    /// response was already in transit.
     answered: usize,
 }
 
@@ -344,8 +347,9 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// Disables a key while zone b is partitioned, and lets the zone rejoin while hundreds of Sign calls for the key
-    /// are queued. Returns how many callers learned in time that the key is disabled.
+    /// Disables a key while zone b is partitioned, and lets the zone rejoin while hundreds of Sign
+    /// calls for the key are queued. Returns how many callers learned in time that the key is
+    /// disabled.
     async fn catch_up_while_busy(&self) -> anyhow::Result<usize> {
         let through = self.cluster.zone("a").next().context("no such zone")?;
         let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(50));
@@ -369,7 +373,8 @@ impl Site<'_> {
         sleep(BUSY_AFTER).await;
         self.heal()?;
         self.cluster.signal("b", Signal::CONT)?;
-        // Workers have the lowest priority. On a busy machine not all calls finish, so only those that do are checked.
+        // Workers have the lowest priority. On a busy machine not all calls finish, so only those
+        // that do are checked.
         let (began, mut told) = (Instant::now(), 0);
         while let Ok(Some(ended)) =
             timeout(FRESH_MAX.saturating_sub(began.elapsed()), under_way.join_next()).await
@@ -420,8 +425,8 @@ impl Site<'_> {
     }
 }
 
-/// Tries a disabled key at some nodes, and fails unless each call is refused for that reason. Returns the number of
-/// calls.
+/// Tries a disabled key at some nodes, and fails unless each call is refused for that reason.
+/// Returns the number of calls.
 async fn refusals(callers: &[RetryingCaller]) -> anyhow::Result<usize> {
     let calls = callers.iter().cycle().take(CALLS * callers.len()).cloned();
     let calls = calls.map(|mut caller| async move { caller.use_key_once_audited().await });
@@ -499,8 +504,9 @@ fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyho
     among_clients(async |network| run_rounds(network, "5000", rounds(1)).await)
 }
 
-/// Such a call sees an enabled key when it starts, and a valid lease when it finishes. Only the recheck of the key's
-/// revision withholds its result. `make chaos-negative` runs this test with nodes that lack the recheck.
+/// Such a call sees an enabled key when it starts, and a valid lease when it finishes. Only the
+/// recheck of the key's revision withholds its result. `make chaos-negative` runs this test with
+/// nodes that lack the recheck.
 #[test]
 fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> anyhow::Result<()> {
     among_clients(async |network| {
@@ -528,7 +534,8 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     let key_id = fail_closed_key(&cluster, &admin, false).await?;
     cluster.signal("b", Signal::STOP)?;
     let stopped_ms = unix_ms();
-    // Enough for an election and for marking the zone unavailable, and less than the five-second lease.
+    // Enough for an election and for marking the zone unavailable, and less than the five-second
+    // lease.
     let response = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
     ensure!(
         !response.effective_everywhere,
@@ -539,7 +546,8 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     };
     let wait_ms = pending.until_unix_ms.saturating_sub(stopped_ms);
     ensure!(pending.zone == "b" && wait_ms < 7_500, "{pending:?}, {wait_ms} ms after the stop");
-    // With a longer deadline, the call waits until the lease has expired, and the zone's nodes then refuse the key.
+    // With a longer deadline, the call waits until the lease has expired, and the zone's nodes then
+    // refuse the key.
     let response = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
     ensure!(response.effective_everywhere, "{:?}", response.pending_in);
     ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first response overstated the wait");

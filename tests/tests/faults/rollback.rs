@@ -1,7 +1,8 @@
-//! A voter's disk is rolled back to an old copy: the node exits with a one-line error, and nothing is lost.
+//! A voter's disk is rolled back to an old copy: the node exits with a one-line error, and nothing
+//! is lost.
 //!
-//! `make chaos-negative` runs these tests with nodes that lack the boot handshake or disk confirmation. The tests must
-//! then find lost keys, or uses of disabled keys.
+//! `make chaos-negative` runs these tests with nodes that lack the boot handshake or disk
+//! confirmation. The tests must then find lost keys, or uses of disabled keys.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,8 +15,8 @@ use twinkeep_client::Error;
 use twinkeep_client::v1::{self, ReplicationMode};
 use twinkeep_tests::{Cluster, Node, rounds};
 
-/// The kinds of rounds: one of each, unless `TWINKEEP_TEST_ROUNDS` asks for more. The worst come first, so that a node
-/// that accepts an old disk shows the data loss.
+/// The kinds of rounds: one of each, unless `TWINKEEP_TEST_ROUNDS` asks for more. The worst come
+/// first, so that a node that accepts an old disk shows the data loss.
 const KINDS: [(Disk, Others); 6] = [
     (Disk::Followers, Others::DeadOrBehind),
     (Disk::Leaders, Others::DeadOrBehind),
@@ -30,7 +31,8 @@ const KEYS: usize = 10;
 const REFUSAL_MAX: Duration = Duration::from_secs(30);
 /// Time for heartbeats to tell every node what the others have acknowledged.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
-/// Ample time for a node to get a freshness lease and persist it. The grace period counts from that lease.
+/// Ample time for a node to get a freshness lease and persist it. The grace period counts from that
+/// lease.
 const STAMPED_AFTER: Duration = Duration::from_secs(3);
 
 /// Whose disk is rolled back.
@@ -46,8 +48,9 @@ enum Others {
     AllUp,
     /// The other zone is dead.
     ZoneDead,
-    /// One node of each zone was down while the last keys were created, and the two other nodes that have those keys
-    /// are dead. With the old disk, a majority that spans both zones has none of the keys.
+    /// One node of each zone was down while the last keys were created, and the two other nodes
+    /// that have those keys are dead. With the old disk, a majority that spans both zones has none
+    /// of the keys.
     DeadOrBehind,
 }
 
@@ -80,8 +83,8 @@ async fn create_keys(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Fails unless all keys exist. It reads a state that includes a later key, so a missing key is lost and not merely
-/// late.
+/// Fails unless all keys exist. It reads a state that includes a later key, so a missing key is
+/// lost and not merely late.
 async fn check_kept(cluster: &Cluster, keys: &[String]) -> anyhow::Result<()> {
     let app = cluster.client("app")?;
     app.create_key(cluster.new_key()?).await.context("no further key is acknowledged")?;
@@ -106,7 +109,8 @@ fn put_back(cluster: &Cluster, node: &Node, old: &Path) -> anyhow::Result<PathBu
     copy(old, &data).map(|()| newest)
 }
 
-/// Starts a node on an old copy of its disk, and fails unless it exits with the reason. Then restores the newest disk.
+/// Starts a node on an old copy of its disk, and fails unless it exits with the reason. Then
+/// restores the newest disk.
 async fn check_refused(
     cluster: &Cluster,
     node: &Node,
@@ -171,7 +175,8 @@ async fn victim(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result
 }
 
 impl Others {
-    /// Returns the nodes that miss the last keys, and those that are dead when the old disk is put back.
+    /// Returns the nodes that miss the last keys, and those that are dead when the old disk is put
+    /// back.
     fn behind_and_dead<'a>(
         self,
         cluster: &'a Cluster,
@@ -183,7 +188,8 @@ impl Others {
             Self::AllUp => (Vec::new(), Vec::new()),
             Self::ZoneDead => (Vec::new(), far.collect()),
             Self::DeadOrBehind => {
-                // The leader must not be among the nodes that go down, or the round would be of another kind.
+                // The leader must not be among the nodes that go down, or the round would be of
+                // another kind.
                 let keeper = far.max_by_key(|node| node.name == victim.leader.name);
                 others.partition(|node| !node.witness && keeper.is_none_or(|k| k.name != node.name))
             }
@@ -246,8 +252,8 @@ async fn encrypt_at(cluster: &Cluster, node: &Node) -> anyhow::Result<v1::Encryp
     Ok(cluster.client_at("app", node)?.encrypt(request).await?)
 }
 
-/// Calls a node until it refuses the first key because of its disk, and has logged the remedy. Fails if the node uses
-/// the key.
+/// Calls a node until it refuses the first key because of its disk, and has logged the remedy.
+/// Fails if the node uses the key.
 async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
@@ -263,8 +269,8 @@ async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()>
     }
 }
 
-/// Only peers can detect an old disk. An isolated node must not count the grace period from the old disk's last lease,
-/// or it would use a key whose disable it had already confirmed.
+/// Only peers can detect an old disk. An isolated node must not count the grace period from the old
+/// disk's last lease, or it would use a key whose disable it had already confirmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn isolated_old_disk_uses_no_key_that_was_disabled_since() -> anyhow::Result<()> {
     let cluster = cluster_with_grace().await?;

@@ -1,4 +1,5 @@
-//! Both cores are saturated for a minute, by calls and by spinning threads, and leadership does not change.
+//! Both cores are saturated for a minute, by calls and by spinning threads, and leadership does not
+//! change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +17,8 @@ const BUSY: Duration = Duration::from_secs(60);
 const SPINNERS_PER_CORE: usize = 2;
 /// Calls in flight at each data node.
 const CALLERS: usize = 32;
-/// Enough responses to show that the load reached the nodes: about a dozen per caller. This is not a speed target.
+/// Enough responses to show that the load reached the nodes: about a dozen per caller. This is not
+/// a speed target.
 const RESPONSES_MIN: u64 = 1_500;
 
 /// Computes until told to stop.

@@ -139,8 +139,8 @@ fn served_by(client: &Client, node: &Node) -> u64 {
     found.map_or(0, |activity| activity.attempts.saturating_sub(activity.failures))
 }
 
-/// A call must leave a blocked disk without a hedge. Otherwise it waits for the hedge delay, or for the disk if the
-/// retry budget is empty.
+/// A call must leave a blocked disk without a hedge. Otherwise it waits for the hedge delay, or for
+/// the disk if the retry budget is empty.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_leave_a_blocked_disk_without_a_hedge_and_return_afterwards() -> anyhow::Result<()> {
     if !has_fuse() {

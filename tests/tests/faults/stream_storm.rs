@@ -1,4 +1,5 @@
-//! A million calls over streams, about one in a hundred cancelled, while nodes are killed: each call completes once.
+//! A million calls over streams, about one in a hundred cancelled, while nodes are killed: each
+//! call completes once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,8 @@ use twinkeep_tests::Cluster;
 const CALLS: u64 = 1_000_000;
 /// Calls in flight: a node's limit for one stream.
 const CALLERS: u64 = 256;
-/// One call in this many is cancelled at a random moment in its first two milliseconds. Half of those complete first.
+/// One call in this many is cancelled at a random moment in its first two milliseconds. Half of
+/// those complete first.
 const CANCELLED_ONE_IN: u32 = 50;
 /// Deadline of a call: longer than a failover takes on a busy machine.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
@@ -41,7 +43,8 @@ impl Outcomes {
 async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() -> anyhow::Result<()>
 {
     let cluster = Cluster::start().await?;
-    // The client starts with one node and discovers the rest, so that nearly all calls share one stream.
+    // The client starts with one node and discovers the rest, so that nearly all calls share one
+    // stream.
     let client = cluster.client("app")?.with_deadline(CALL_LIMIT);
     let key_id = cluster.first_key()?;
     let outcomes = Arc::new(Outcomes::default());

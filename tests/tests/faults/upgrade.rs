@@ -1,4 +1,5 @@
-//! A cluster of the previous release is upgraded node by node and rolled back, while clients use it.
+//! A cluster of the previous release is upgraded node by node and rolled back, while clients use
+//! it.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_tests::{Cluster, Node, program};
 
-/// The cluster version of the release that `scripts/test-upgrade` names. It may still be the newest.
+/// The cluster version of the release that `scripts/test-upgrade` names. It may still be the
+/// newest.
 const PREVIOUS_VERSION: u32 = 21;
 const PLAINTEXT: Bytes = Bytes::from_static(b"survives the upgrade");
 /// Longest wait for a node to exit, or for the others to learn its version.

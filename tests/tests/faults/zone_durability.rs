@@ -1,5 +1,6 @@
-//! The durability that a response reports matches the zones' disks. An unresponsive zone is marked unavailable, and is
-//! required again when it returns. Here unresponsive means paused with SIGSTOP, with its connections open.
+//! The durability that a response reports matches the zones' disks. An unresponsive zone is marked
+//! unavailable, and is required again when it returns. Here unresponsive means paused with SIGSTOP,
+//! with its connections open.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -162,7 +163,8 @@ async fn survive_silence_of(
 
     cluster.signal(silent, Signal::CONT)?;
     cluster.until_mode(ReplicationMode::Sync).await?;
-    // A resumed node may report its status from before the pause, so rely on the response to a write.
+    // A resumed node may report its status from before the pause, so rely on the response to a
+    // write.
     let went_on = Instant::now();
     let again = loop {
         let again = app.create_key(cluster.new_key()?).await?;

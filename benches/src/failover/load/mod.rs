@@ -1,4 +1,5 @@
-//! What is done to a cluster while it loses something: crypto calls and control writes, through the client library.
+//! What is done to a cluster while it loses something: crypto calls and control writes, through the
+//! client library.
 
 pub(crate) mod kinds;
 pub(crate) mod latencies;

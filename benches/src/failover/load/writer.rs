@@ -52,7 +52,8 @@ impl Writer {
         Self { task, stop, last }
     }
 
-    /// Waits until a write that was sent after a moment is acknowledged; tells whether one was in time.
+    /// Waits until a write that was sent after a moment is acknowledged; tells whether one was in
+    /// time.
     pub(crate) async fn until_acknowledged(&mut self, after: Instant, within: Duration) -> bool {
         let is_after = |last: &Option<LastWrite>| last.is_some_and(|last| last.sent >= after);
         matches!(timeout(within, self.last.wait_for(is_after)).await, Ok(Ok(_)))

@@ -1,8 +1,8 @@
-//! Each record in a node's log reaches the bucket once, each acknowledged change has a record there, and the bucket verifies
-//! (docs/reference/audit-delivery.md, "Backlogs").
+//! Each record in a node's log reaches the bucket once, each acknowledged change has a record
+//! there, and the bucket verifies (docs/reference/audit-delivery.md, "Backlogs").
 //!
-//! A node's disk holds the only copy of its undelivered records, so those of a replaced node may be missing. If its disk was rolled
-//! back first, its last manifests and records may also exist twice.
+//! A node's disk holds the only copy of its undelivered records, so those of a replaced node may be
+//! missing. If its disk was rolled back first, its last manifests and records may also exist twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -60,13 +60,15 @@ fn check_changes(history: &History, trail: &Trail, verdict: &mut Verdict) {
     }
 }
 
-/// Returns, for each replaced node, the time from the last call that it delivered to the end of the round that replaced it.
+/// Returns, for each replaced node, the time from the last call that it delivered to the end of the
+/// round that replaced it.
 fn possible_losses(history: &History, trail: &Trail) -> Vec<Range<Micros>> {
     let mut losses = Vec::new();
     for (before, after) in history.members.iter().zip(history.members.iter().skip(1)) {
         for id in before.ids.iter().filter(|id| !after.ids.contains(id)) {
             let delivered = trail.delivered.iter().filter(|record| record.node == *id);
-            // A disk that was rolled back in this round may have delivered later calls than those it lost.
+            // A disk that was rolled back in this round may have delivered later calls than those
+            // it lost.
             let last = delivered.map(|record| record.sent).max().unwrap_or(0).min(before.at);
             losses.push(last..after.at);
         }
@@ -79,7 +81,8 @@ fn is_expected(finding: &str, members: &[u64]) -> bool {
     let has = |phrases: [&str; 2]| phrases.iter().any(|phrase| finding.contains(phrase));
     let between = |start, end| finding.split_once(start)?.1.split_once(end)?.0.parse().ok();
     let node: Option<u64> = between(", node ", ':').or_else(|| between("_node-", '_'));
-    // These two compare wall clocks, which are skewed. The comparison with the logs covers what they would detect.
+    // These two compare wall clocks, which are skewed. The comparison with the logs covers what
+    // they would detect.
     has(["its manifests stop at", "its last manifest is missing"])
         || (node.is_some_and(|id| !members.contains(&id)) && !has([" is invalid", " was changed"]))
 }

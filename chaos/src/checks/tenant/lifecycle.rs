@@ -1,7 +1,8 @@
-//! Each change of a resource is applied once, and each read shows a state that its node was allowed to have.
+//! Each change of a resource is applied once, and each read shows a state that its node was allowed
+//! to have.
 //!
-//! A change may be visible from when it was first sent, whatever its outcome. Once acknowledged, it must be visible to
-//! (docs/internals/architecture.md, "Freshness"):
+//! A change may be visible from when it was first sent, whatever its outcome. Once acknowledged, it
+//! must be visible to (docs/internals/architecture.md, "Freshness"):
 //!
 //! - a read that requires its `state_index`;
 //! - a later use, if it was `effective_everywhere`;

@@ -14,7 +14,8 @@ const CHECKS: [(Resource, &str); 4] = [
     (Resource::Secret, "secrets"),
     (Resource::Instance, "instances"),
 ];
-/// Each resource's changes, with the second at which they are sent, which is also their log index. Each takes a second.
+/// Each resource's changes, with the second at which they are sent, which is also their log index.
+/// Each takes a second.
 const CHANGES: [(u64, Change); 5] = [
     (0, Change::Create),
     (10, Change::Advance),

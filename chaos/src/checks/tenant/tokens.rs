@@ -1,8 +1,8 @@
-//! A token from a login works at every node until its revocation is sent, and at none after that is acknowledged as
-//! effective everywhere (docs/guides/logins.md).
+//! A token from a login works at every node until its revocation is sent, and at none after that is
+//! acknowledged as effective everywhere (docs/guides/logins.md).
 //!
-//! If a response names nodes that may lack a secret id or a revocation, they get one more lease. After that, such a
-//! node may only be unavailable, or report that it relies on a grace period.
+//! If a response names nodes that may lack a secret id or a revocation, they get one more lease.
+//! After that, such a node may only be unavailable, or report that it relies on a grace period.
 
 use super::lifecycle::LEASE;
 use crate::checks::Verdict;

@@ -1,6 +1,7 @@
 //! Renews the agent's certificate at half its lifetime, and loads one that another program wrote.
 //!
-//! The private key stays, so a renewal replaces one file and a crash cannot leave a mismatched pair.
+//! The private key stays, so a renewal replaces one file and a crash cannot leave a mismatched
+//! pair.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,8 @@
 //! | [`system`]  | private files, signals, local sockets, sibling programs       |
 //! | [`ui`]      | output formats and the spelling of enum values                |
 
-/// Replaces the standard macro, which panics when standard error is closed: the work and its exit code matter more than a message.
+/// Replaces the standard macro, which panics when standard error is closed: the work and its exit
+/// code matter more than a message.
 #[macro_export]
 macro_rules! eprintln {
     () => { $crate::eprintln!("") };

@@ -108,7 +108,8 @@ enum Command {
     /// Record the region, VPCs and vSwitches that instances are enabled in.
     #[command(subcommand)]
     Network(network::Network),
-    /// Sign, generate MACs and data keys, and encrypt small values. For files, use `twinkeep encrypt`.
+    /// Sign, generate MACs and data keys, and encrypt small values. For files, use
+    /// `twinkeep encrypt`.
     #[command(subcommand)]
     Crypto(crypto::Crypto),
     Encrypt(file::Encrypt),
@@ -116,15 +117,16 @@ enum Command {
     Rewrap(file::Rewrap),
     /// Manage instances, each of which holds the keys and secrets of one team.
     ///
-    /// A new software instance serves at once. Give callers access to it with `twinkeep access grant`.
-    /// `enable` is optional, and limits the instance to callers in its VPCs.
+    /// A new software instance serves at once. Give callers access to it with
+    /// `twinkeep access grant`. `enable` is optional, and limits the instance to callers in its
+    /// VPCs.
     #[command(subcommand)]
     Instance(instance::Instance),
     /// Manage callers' roles, policies and credentials.
     ///
-    /// A caller is a name, such as `billing`, and need not be created. It needs a credential, such as a
-    /// certificate or a token, and a role or a policy. A call is allowed if a role or a policy allows it
-    /// and no policy denies it. The values of secrets need a policy.
+    /// A caller is a name, such as `billing`, and need not be created. It needs a credential, such
+    /// as a certificate or a token, and a role or a policy. A call is allowed if a role or a policy
+    /// allows it and no policy denies it. The values of secrets need a policy.
     #[command(subcommand)]
     Access(access::Access),
     /// Manage access points and client keys for Alibaba Cloud's instance API.
@@ -132,8 +134,8 @@ enum Command {
     AccessPoint(access::AccessPoint),
     /// Require several people to approve changes, and approve or reject them.
     ///
-    /// Under an approval rule, a change fails with a request id. After enough approvers have signed that
-    /// request, the same command succeeds once.
+    /// Under an approval rule, a change fails with a request id. After enough approvers have signed
+    /// that request, the same command succeeds once.
     #[command(subcommand)]
     Approval(approval::Approval),
     /// Copy keys and secrets from another key service.

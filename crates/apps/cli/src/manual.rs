@@ -1,4 +1,5 @@
-//! `twinkeep completions` and `twinkeep man`: what is generated from the arguments' own descriptions.
+//! `twinkeep completions` and `twinkeep man`: what is generated from the arguments' own
+//! descriptions.
 
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -117,7 +117,8 @@ impl Input {
             .collect()
     }
 
-    /// Compares a list with what it was when the form was opened, so that other users' changes stay: `(added, removed)`.
+    /// Compares a list with what it was when the form was opened, so that other users' changes
+    /// stay: `(added, removed)`.
     pub(crate) fn changes(now: Vec<String>, before: &[String]) -> (Vec<String>, Vec<String>) {
         let removed = before.iter().filter(|item| !now.contains(item)).cloned().collect();
         (now.into_iter().filter(|item| !before.contains(item)).collect(), removed)

@@ -1,9 +1,11 @@
 //! The web console: pages rendered on the server, over the Rust client.
 //!
-//! The console holds no keys and decides no access. Each page makes its calls as the signed-in caller.
+//! The console holds no keys and decides no access. Each page makes its calls as the signed-in
+//! caller.
 //!
-//! A request passes `server` (connections), `guard` (Host, Origin, size), `dispatch` (session and CSRF token) and one
-//! function in `pages`. Pages describe their content with the types in `view`, whose templates do all the escaping.
+//! A request passes `server` (connections), `guard` (Host, Origin, size), `dispatch` (session and
+//! CSRF token) and one function in `pages`. Pages describe their content with the types in `view`,
+//! whose templates do all the escaping.
 
 // First, so that every other module sees `t!`.
 #[macro_use]
@@ -76,8 +78,8 @@ pub struct Console {
     sessions: Sessions,
     provider: Option<sso::Provider>,
     sign_ins: RateLimiter<IpAddr, HashMapStateStore<IpAddr>, DefaultClock>,
-    /// The path of all pages and of the cookie. Browsers send a cookie to every port of a host, so on loopback the path is
-    /// random: another local user's server cannot ask for it.
+    /// The path of all pages and of the cookie. Browsers send a cookie to every port of a host, so
+    /// on loopback the path is random: another local user's server cannot ask for it.
     root: String,
 }
 

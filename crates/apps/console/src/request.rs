@@ -81,7 +81,8 @@ pub(crate) enum On<'a> {
 }
 
 impl Request<'_> {
-    /// Tells whether a role or policy may allow an action. It only greys out controls: the nodes decide each call.
+    /// Tells whether a role or policy may allow an action. It only greys out controls: the nodes
+    /// decide each call.
     pub(crate) fn may(&self, permission: Permission, on: On<'_>) -> bool {
         let covers = |grant: &&v1::Grant| match on {
             _ if grant.instance_id.is_empty() && grant.key_id.is_empty() => true,

@@ -25,7 +25,8 @@ const CONNECTIONS_OF_ADDRESS_MAX: usize = 64;
 const HEADER_BYTES_MAX: usize = 32 << 10;
 /// For the handshake, for a request's headers, and between requests.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-/// After this a connection takes no more requests. After twice this it is closed, even if its peer reads nothing.
+/// After this a connection takes no more requests. After twice this it is closed, even if its peer
+/// reads nothing.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the TLS configuration of a team console.

@@ -33,7 +33,8 @@ fn hashed(secret: &str) -> Vec<u8> {
     digest(&SHA256, secret.as_bytes()).as_ref().to_vec()
 }
 
-/// A time on both clocks: the steady one stops while a laptop sleeps, and the wall clock can be set back.
+/// A time on both clocks: the steady one stops while a laptop sleeps, and the wall clock can be set
+/// back.
 #[derive(Clone, Copy)]
 struct Moment(tokio::time::Instant, u64);
 

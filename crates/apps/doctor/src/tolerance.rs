@@ -22,7 +22,8 @@ pub struct Tolerance {
     pub slack: usize,
     /// Whether keys remain usable.
     pub keys: bool,
-    /// Connected hardware instances whose keys stop all the same, since no node that is left reaches their HSM.
+    /// Connected hardware instances whose keys stop all the same, since no node that is left
+    /// reaches their HSM.
     pub without_hsm: BTreeSet<String>,
     /// Whether nothing is lost that was acknowledged.
     pub durable: bool,
@@ -57,7 +58,8 @@ impl fmt::Display for Lost {
     }
 }
 
-/// Judges each loss: any node, each zone with data, the witness, each zone together with the witness.
+/// Judges each loss: any node, each zone with data, the witness, each zone together with the
+/// witness.
 pub(super) fn tolerances(facts: &Facts) -> Vec<Tolerance> {
     let mut all = vec![any_node(facts)];
     if facts.is_single_zone {
@@ -132,7 +134,8 @@ fn without_hsm(facts: &Facts, left: &[&Node]) -> BTreeSet<String> {
 
 /// Whether everything that was acknowledged is left.
 ///
-/// An acknowledged change is on disk at a majority of the voters. In sync it is in each zone besides.
+/// An acknowledged change is on disk at a majority of the voters. In sync it is in each zone
+/// besides.
 fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
     let lost_votes = facts.voters().filter(|node| is_lost(node)).count();
     if lost_votes < facts.majority() {

@@ -261,7 +261,8 @@ impl<'a> Fields<'a> {
         count.map_err(|_| Reason::InvalidField.error(format!("{tag:?} is negative")))
     }
 
-    /// Refuses all other fields. Ignoring a request for key wrapping, say, would be a false success.
+    /// Refuses all other fields. Ignoring a request for key wrapping, say, would be a false
+    /// success.
     pub fn only(self, tags: &[Tag]) -> Result<()> {
         let other = self.0.iter().find(|field| !tags.iter().any(|tag| *tag as u32 == field.tag));
         other.map_or(Ok(()), |field| Err(unsupported(field.tag)))

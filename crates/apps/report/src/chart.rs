@@ -98,7 +98,8 @@ impl XAxis {
         RangedCoordf64::from(self.values.clone()).map(&clamp(value, &self.values), ends).into()
     }
 
-    /// Returns a strip of the page from its left edge to the end of the axis, and where the axis starts.
+    /// Returns a strip of the page from its left edge to the end of the axis, and where the axis
+    /// starts.
     fn strip<'a>(&self, page: &Area<'a>, top: f64, height: f64) -> (Area<'a>, i32) {
         let (left, top) = pixel((self.pixels.start, top));
         (page.clone().shrink((0, top), pixel((self.pixels.end + 1.0, height + 1.0))), left)
@@ -119,7 +120,8 @@ pub enum Series {
     Line(Vec<Point>),
     /// Heights of adjacent columns that divide the horizontal axis evenly.
     Columns(Vec<f64>),
-    /// A rectangle from its lower left to its upper right corner, enlarged if it is too small to see.
+    /// A rectangle from its lower left to its upper right corner, enlarged if it is too small to
+    /// see.
     Block(Point, Point),
     /// One point.
     Dot(Point),

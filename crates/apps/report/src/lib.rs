@@ -1,7 +1,8 @@
 //! Reports of benchmarks and drills, as JSON and as text.
 //!
-//! A report is `{machine, commit, figures: [{name, value, unit, target, holds}]}`. An informational figure has the
-//! target `none`, and `holds` is true. The median of several rounds also has `range: [lowest, highest]`.
+//! A report is `{machine, commit, figures: [{name, value, unit, target, holds}]}`. An informational
+//! figure has the target `none`, and `holds` is true. The median of several rounds also has
+//! `range: [lowest, highest]`.
 
 pub mod chart;
 mod figure;
@@ -76,7 +77,8 @@ impl Report {
         &self.commit
     }
 
-    /// Writes `<command>.json` into a directory, which is created if necessary, and returns the file's path.
+    /// Writes `<command>.json` into a directory, which is created if necessary, and returns the
+    /// file's path.
     ///
     /// # Errors
     /// When the directory or the file cannot be written.

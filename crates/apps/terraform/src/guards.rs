@@ -7,8 +7,8 @@ use crate::connection::Session;
 use crate::model::plan::{Action, Change};
 use crate::resources::Resource;
 
-/// Checks one resource's change. `replaced` are the attributes that force a replacement. There is no
-/// session while the provider block has unknown values.
+/// Checks one resource's change. `replaced` are the attributes that force a replacement. There is
+/// no session while the provider block has unknown values.
 pub(crate) async fn check(
     resource: &dyn Resource,
     session: Option<&Session>,
@@ -35,7 +35,8 @@ pub(crate) async fn check(
     }
 }
 
-/// Terraform carries out a planned replacement even if the unknown value turns out to be the old one.
+/// Terraform carries out a planned replacement even if the unknown value turns out to be the old
+/// one.
 fn check_known(change: Change<'_>, replaced: &[&str]) -> Result<()> {
     ensure!(
         replaced.iter().any(|name| !change.new[name].has_unknown()),

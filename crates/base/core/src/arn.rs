@@ -1,7 +1,7 @@
 //! The names of instances and keys in the AWS KMS API (ADR 71).
 //!
-//! They are derived from ids and the instance's region. Clients store them beside their ciphertexts,
-//! so the derivation must never change.
+//! They are derived from ids and the instance's region. Clients store them beside their
+//! ciphertexts, so the derivation must never change.
 
 use std::fmt;
 use std::ops::RangeInclusive;

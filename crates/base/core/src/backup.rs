@@ -30,8 +30,8 @@ pub struct Plan {
     /// Number of snapshots to keep; 0 keeps all.
     #[n(3)]
     pub keep: u32,
-    /// `Some(true)` if the log is shipped too, which needs cluster version 18. Off is always `None`,
-    /// which keeps the earlier encoding.
+    /// `Some(true)` if the log is shipped too, which needs cluster version 18. Off is always
+    /// `None`, which keeps the earlier encoding.
     #[n(4)]
     pub continuous: Option<bool>,
 }
@@ -272,8 +272,8 @@ pub struct LogBackup {
     /// The end of the chain; `None` before the first object.
     #[n(0)]
     pub head: Option<LogHead>,
-    /// Every write that was acknowledged before this time can be restored. Until the first chain has
-    /// its snapshot, it is the time when continuous backup was enabled.
+    /// Every write that was acknowledged before this time can be restored. Until the first chain
+    /// has its snapshot, it is the time when continuous backup was enabled.
     #[n(1)]
     pub complete_ms: UnixMs,
     /// The latest gap.

@@ -1,7 +1,7 @@
 //! Generations of the cluster's three CAs, which rotate together. Needs cluster version 17.
 //!
-//! [`ClusterRecord::roots`] always holds the generation that issues certificates. During a rotation,
-//! [`CaRecord`] holds one other trusted generation. See ADR 65.
+//! [`ClusterRecord::roots`] always holds the generation that issues certificates. During a
+//! rotation, [`CaRecord`] holds one other trusted generation. See ADR 65.
 
 use std::time::Duration;
 

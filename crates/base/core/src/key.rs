@@ -164,7 +164,8 @@ impl KeySpec {
         }
     }
 
-    /// Returns the usage of a key that is created without one; `None` for RSA, which needs a choice.
+    /// Returns the usage of a key that is created without one; `None` for RSA, which needs a
+    /// choice.
     #[must_use]
     pub const fn default_usage(self) -> Option<KeyUsage> {
         if self.modulus_bytes().is_some() { None } else { Some(self.usages()[0]) }

@@ -275,7 +275,8 @@ pub fn check_voter_zones<'a>(
 
 /// Tells whether the cluster is in one zone by design, given the records of all nodes.
 ///
-/// A cluster that had several zones before a recovery or a restore is not: it has yet to be rebuilt.
+/// A cluster that had several zones before a recovery or a restore is not: it has yet to be
+/// rebuilt.
 #[must_use]
 pub fn is_single_zone(recorded: &[NodeRecord], current: Incarnation) -> bool {
     let mut zones = BTreeMap::new();

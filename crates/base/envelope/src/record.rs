@@ -10,7 +10,8 @@
 //! | 20     | 4    | epoch or version of the wrapping key, big-endian                      |
 //! | 24     | 76+n | salt, commitment, IV, ciphertext, tag                                 |
 //!
-//! Label `kms-record-v1`. Bound to `0x03 || cluster 16 || u16 kind || instance 16 || u16 length || record key
+//! Label `kms-record-v1`. Bound to `0x03 || cluster 16 || u16 kind || instance 16 || u16 length ||
+//! record key
 //! || u64 revision || u16 schema`: a record opens in its own place alone, not under another name, in another
 //! cluster, or at another revision.
 

@@ -12,7 +12,8 @@ pub fn parse(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(without_bom(str::from_utf8(json).ok()?)).ok()
 }
 
-/// Returns a string's text, or any other value as compact JSON. `None` if the string is not Unicode.
+/// Returns a string's text, or any other value as compact JSON. `None` if the string is not
+/// Unicode.
 #[must_use]
 pub fn text(value: &RawValue) -> Option<String> {
     if value.get().starts_with('"') {

@@ -1,13 +1,14 @@
 //! Limits the nesting of TOML before a tree is built from it.
 //!
-//! The `toml` crate allows 80 brackets with a key of 80 parts in each. Converting or dropping a tree
-//! of that depth overflows the stack.
+//! The `toml` crate allows 80 brackets with a key of 80 parts in each. Converting or dropping a
+//! tree of that depth overflows the stack.
 
 use toml_parser::decoder::Encoding;
 use toml_parser::parser::{EventReceiver, parse_document};
 use toml_parser::{ErrorSink, ParseError, Source, Span};
 
-/// Most key parts, arrays and inline tables on the way to a value. A table header counts separately.
+/// Most key parts, arrays and inline tables on the way to a value. A table header counts
+/// separately.
 const DEPTH_MAX: usize = 32;
 
 /// Fails if a text is nested too deeply. The error is the text's first, since an unclosed bracket

@@ -55,8 +55,8 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Connects with a configuration from [`twinkeep_pki::tls`]; `limit` bounds the time from looking up
-    /// the host to the end of the handshake.
+    /// Connects with a configuration from [`twinkeep_pki::tls`]; `limit` bounds the time from
+    /// looking up the host to the end of the handshake.
     #[must_use]
     pub fn new(config: Arc<ClientConfig>, limit: Duration) -> Self {
         Self {

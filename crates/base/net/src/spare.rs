@@ -1,7 +1,7 @@
 //! Spare slots, with which a full port still accepts operators and health checks (ADR 92).
 //!
-//! The sender of a connection is known only after its first call. So any connection may take a spare
-//! slot, and loses that slot to a newer connection unless an operator has called on it.
+//! The sender of a connection is known only after its first call. So any connection may take a
+//! spare slot, and loses that slot to a newer connection unless an operator has called on it.
 
 use std::io;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! The handout of a root key ceremony, as the file that share holders and operators confirm.
 //!
-//! The file is [`Handout::to_bytes`] in Base64, between two armor lines. It has no plaintext secret:
-//! each share and each part of the recovery bundle is encrypted to its holder.
+//! The file is [`Handout::to_bytes`] in Base64, between two armor lines. It has no plaintext
+//! secret: each share and each part of the recovery bundle is encrypted to its holder.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -17,7 +17,8 @@ const METADATA: [IpAddr; 2] = [
 
 /// One entry of the list: `HOST:PORT`, where the host is a name, `*.name`, an address or a CIDR.
 ///
-/// A name allows only public addresses, since whoever controls its DNS could point it at the node's own network.
+/// A name allows only public addresses, since whoever controls its DNS could point it at the node's
+/// own network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     host: Host,
@@ -170,7 +171,8 @@ impl AllowList {
         }
     }
 
-    /// Checks that a path stays under an allowed directory, also through symbolic links. The path need not exist. Blocks.
+    /// Checks that a path stays under an allowed directory, also through symbolic links. The path
+    /// need not exist. Blocks.
     ///
     /// # Errors
     /// [`Denied::Directory`].

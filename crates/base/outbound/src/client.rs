@@ -67,7 +67,8 @@ pub struct Limits {
     pub response_bytes: usize,
 }
 
-/// Returns a TLS configuration that trusts the certificates in `ca_pem`, or the system's if that is empty.
+/// Returns a TLS configuration that trusts the certificates in `ca_pem`, or the system's if that is
+/// empty.
 ///
 /// # Errors
 /// [`Error::Ca`].
@@ -114,13 +115,15 @@ struct Pool {
 }
 
 impl Client {
-    /// Creates a client. Without a guard it connects anywhere, which is for a user's own command line.
+    /// Creates a client. Without a guard it connects anywhere, which is for a user's own command
+    /// line.
     #[must_use]
     pub fn new(guard: Option<Arc<Guard>>, tls: ClientConfig) -> Self {
         Self::with_server_name(guard, tls, None)
     }
 
-    /// As [`Self::new`]. TLS requests and verifies `name`, if there is one, instead of the URL's host.
+    /// As [`Self::new`]. TLS requests and verifies `name`, if there is one, instead of the URL's
+    /// host.
     #[must_use]
     pub fn with_server_name(
         guard: Option<Arc<Guard>>,
@@ -135,8 +138,8 @@ impl Client {
         Self { guard, connector, pool: Arc::default() }
     }
 
-    /// Returns the pool of the current allow-list. Only dialing checks the list, so a busy connection
-    /// would otherwise outlast its entry.
+    /// Returns the pool of the current allow-list. Only dialing checks the list, so a busy
+    /// connection would otherwise outlast its entry.
     fn pool(&self) -> Arc<Pool> {
         let list = self.guard.as_deref().map(Guard::list);
         if let Some(pool) = self.pool.load_full().filter(|pool| pool.list == list) {

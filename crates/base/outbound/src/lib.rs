@@ -1,8 +1,9 @@
 //! Connections that leave the cluster, such as those to audit buckets and key proxies.
 //!
-//! Callers of the API choose these destinations, so a node connects only where its own configuration allows ([`AllowList`]). The
-//! check is made on the address that is dialed. [`Client`] has a deadline and a size limit for every response, and neither follows
-//! redirects nor uses a proxy.
+//! Callers of the API choose these destinations, so a node connects only where its own
+//! configuration allows ([`AllowList`]). The check is made on the address that is dialed.
+//! [`Client`] has a deadline and a size limit for every response, and neither follows redirects nor
+//! uses a proxy.
 
 mod allow;
 mod client;

@@ -19,8 +19,8 @@ use crate::client::{roots, tls_builder};
 /// A client's certificate chain and private key.
 pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// As [`trusting`](crate::trusting), but the server may also present one of the certificates in `pem`
-/// itself. Its names and dates are still checked.
+/// As [`trusting`](crate::trusting), but the server may also present one of the certificates in
+/// `pem` itself. Its names and dates are still checked.
 ///
 /// # Errors
 /// [`Ca`](crate::Error::Ca), or [`Tls`](crate::Error::Tls) for an unusable identity.

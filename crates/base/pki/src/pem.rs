@@ -83,7 +83,8 @@ pub fn read_private_key(text: &[u8]) -> Result<PrivateKey, NotPem> {
     PrivateKey::from_pkcs8(der.secret_pkcs8_der()).map_err(|_| NotPem::UnsupportedKey)
 }
 
-/// Reads the only block whose label ends with `label`, as `RSA PRIVATE KEY` does with `PRIVATE KEY`.
+/// Reads the only block whose label ends with `label`, as `RSA PRIVATE KEY` does with
+/// `PRIVATE KEY`.
 pub(crate) fn read_one<T: PemObject>(text: &[u8], label: &'static str) -> Result<T, NotPem> {
     let count = labels(&normalized(text)?).filter(|found| found.ends_with(label)).count();
     if count > 1 {

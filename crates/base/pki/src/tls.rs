@@ -82,8 +82,8 @@ impl PeerTls {
         Self { rules: Arc::new(PeerRules { cluster: self.rules.cluster, trust }), ..self.clone() }
     }
 
-    /// Replaces the roots of the node CA, also in all clones. Configurations that were built earlier
-    /// keep theirs.
+    /// Replaces the roots of the node CA, also in all clones. Configurations that were built
+    /// earlier keep theirs.
     pub fn set_roots(&self, roots: Vec<CertificateDer<'static>>) {
         self.roots.store(Arc::new(roots));
     }

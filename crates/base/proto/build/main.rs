@@ -2,8 +2,8 @@
 //!
 //! Beside what prost and tonic make, it writes a redacting `Debug` for each message with a field
 //! marked `secret` (`redaction.rs`) and the table of methods with their permissions (`methods.rs`).
-//! `rpc_lists.rs` writes the macros from which the server and the client generate their code for each RPC.
-//! A method without its `permission`, `audit` and `retry` options fails the build.
+//! `rpc_lists.rs` writes the macros from which the server and the client generate their code for
+//! each RPC. A method without its `permission`, `audit` and `retry` options fails the build.
 
 use std::error::Error;
 use std::fs;

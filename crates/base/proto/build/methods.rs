@@ -110,7 +110,8 @@ fn approval_mode(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<&'s
     Ok("Gated")
 }
 
-/// Returns the value of a method's enum option as a Rust variant: `CreateKey` for `PERMISSION_CREATE_KEY`.
+/// Returns the value of a method's enum option as a Rust variant: `CreateKey` for
+/// `PERMISSION_CREATE_KEY`.
 pub(crate) fn declared(
     pool: &DescriptorPool,
     method: &MethodDescriptor,

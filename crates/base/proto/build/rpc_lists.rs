@@ -1,4 +1,5 @@
-//! One macro for each service that lists its RPCs, so that other crates generate their code for each.
+//! One macro for each service that lists its RPCs, so that other crates generate their code for
+//! each.
 //!
 //! `key_service_rpcs!(callback { arguments })` expands to:
 //!
@@ -11,7 +12,8 @@
 //! }
 //! ```
 //!
-//! The last words of a unary row are its `audit` and `retry` options. RPCs that take a stream of requests are not listed.
+//! The last words of a unary row are its `audit` and `retry` options. RPCs that take a stream of
+//! requests are not listed.
 
 use protox::prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
 

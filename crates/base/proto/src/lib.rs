@@ -1,5 +1,5 @@
-//! Generated messages and stubs, see `proto/` and `build/`. Written by hand is [`metadata`] alone, which `.proto`
-//! files cannot declare.
+//! Generated messages and stubs, see `proto/` and `build/`. Written by hand is [`metadata`] alone,
+//! which `.proto` files cannot declare.
 //!
 //! - [`v1`]: the public services, and [`v1::method`], the table of their calls with the permission
 //!   that each declares;
@@ -13,8 +13,8 @@ pub mod metadata;
 
 include!(concat!(env!("OUT_DIR"), "/twinkeep.v1.rpcs.rs"));
 
-/// The public services, as gRPC reflection serves them: an encoded `google.protobuf.FileDescriptorSet`
-/// with comments and options. Peer services are not in it.
+/// The public services, as gRPC reflection serves them: an encoded
+/// `google.protobuf.FileDescriptorSet` with comments and options. Peer services are not in it.
 pub const FILE_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/twinkeep.v1.descriptors.bin"));
 

@@ -5,11 +5,11 @@ pub const LEADER: &str = "x-twinkeep-leader";
 /// `1` on a cryptographic call whose client can use another node. The node then fails the call with
 /// the reason `NODE_SLOW` instead of waiting for its own disk or for newer state.
 pub const MAY_SHED: &str = "x-twinkeep-may-shed";
-/// On an `UNAVAILABLE` that was decided before anything was proposed: nothing was changed, and even a call that
-/// must happen once may be sent again.
+/// On an `UNAVAILABLE` that was decided before anything was proposed: nothing was changed, and even
+/// a call that must happen once may be sent again.
 pub const NOT_DONE: &str = "x-twinkeep-not-done";
-/// Milliseconds after which a refused call may be sent again (gRFC A6); clients with gRPC's own retries heed
-/// it.
+/// Milliseconds after which a refused call may be sent again (gRFC A6); clients with gRPC's own
+/// retries heed it.
 pub const PUSHBACK_MS: &str = "grpc-retry-pushback-ms";
 /// The request's id, on every answer.
 pub const REQUEST_ID: &str = "x-twinkeep-request-id";

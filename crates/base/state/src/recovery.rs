@@ -28,9 +28,9 @@ use crate::apply::{self, NODE_ID_ROW, given_node_id, next_revision};
 /// node and its only voter, the other survivors are admitted, all former nodes are removed, and
 /// every key version may be used.
 ///
-/// `index` is the entry that the state will say it holds, from [`twinkeep_core::recovery::first_index`]. `now_ms` is the
-/// clock of the machine where this is done. Offline only: never call it on the state of a node that
-/// runs.
+/// `index` is the entry that the state will say it holds, from
+/// [`twinkeep_core::recovery::first_index`]. `now_ms` is the clock of the machine where this is
+/// done. Offline only: never call it on the state of a node that runs.
 ///
 /// # Errors
 /// [`Fault`] when the store fails; inside, [`InvalidOrder`] when the order is not fit. Nothing was
@@ -203,8 +203,9 @@ pub enum RestoreError {
 /// voter, and all former nodes are removed. The node's id is unused in the saved state. It may have
 /// been assigned after the snapshot, but certificates also name the incarnation.
 ///
-/// `index` is the entry that the state will say it holds, from [`twinkeep_core::recovery::first_index`]. `now_ms` is the
-/// clock of the machine where this is done. Offline only.
+/// `index` is the entry that the state will say it holds, from
+/// [`twinkeep_core::recovery::first_index`]. `now_ms` is the clock of the machine where this is
+/// done. Offline only.
 ///
 /// # Errors
 /// [`Fault`] when the store fails; inside, [`RestoreError`]. Nothing was written then.

@@ -22,9 +22,10 @@ use std::arch::asm;
 #[derive(Debug, Default)]
 pub struct Wiping<A>(pub A);
 
-// SAFETY: every call goes to the inner allocator unchanged; what is overwritten in between belongs to the
-// caller of `dealloc`, who gives it up. `realloc` stays the trait's own, which allocates, copies and
-// deallocates: an allocator that moved a block by itself would leave the old one unwiped.
+// SAFETY: every call goes to the inner allocator unchanged; what is overwritten in between belongs
+// to the caller of `dealloc`, who gives it up. `realloc` stays the trait's own, which allocates,
+// copies and deallocates: an allocator that moved a block by itself would leave the old one
+// unwiped.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for Wiping<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promises are the inner allocator's.
@@ -37,9 +38,9 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Wiping<A> {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller owns `layout.size()` bytes at `block` and has no more use for them. The empty
-        // assembly may read any memory, as far as the compiler knows, so that the writes before it stay
-        // although the memory is freed next.
+        // SAFETY: the caller owns `layout.size()` bytes at `block` and has no more use for them.
+        // The empty assembly may read any memory, as far as the compiler knows, so that the writes
+        // before it stay although the memory is freed next.
         unsafe {
             block.write_bytes(0, layout.size());
             asm!("/* {0} */", in(reg) block, options(nostack, preserves_flags));
@@ -98,7 +99,8 @@ mod tests {
     fn block_that_a_growing_one_leaves_behind_is_zero() {
         let layout = Layout::from_size_align(64, 8).unwrap();
         let block = kept(|heap| {
-            // SAFETY: the block is of this layout and written within its size; the new one is leaked.
+            // SAFETY: the block is of this layout and written within its size; the new one is
+            // leaked.
             unsafe {
                 let block = heap.alloc(layout);
                 block.write_bytes(0xa5, 64);

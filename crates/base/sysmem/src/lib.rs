@@ -4,9 +4,9 @@
 //!
 //! - [`process::harden`], the first call in `main`: no core dump, no reading through
 //!   `/proc/<pid>/mem` and no ptrace by a process of the same user.
-//! - [`Arena`], a few pages for the keys that open all others. They are never swapped, never dumped,
-//!   not inherited by a child, fenced by guard pages and wiped slot by slot. [`Protection`] says how
-//!   strongly: with `memfd_secret` not even the kernel maps them.
+//! - [`Arena`], a few pages for the keys that open all others. They are never swapped, never
+//!   dumped, not inherited by a child, fenced by guard pages and wiped slot by slot. [`Protection`]
+//!   says how strongly: with `memfd_secret` not even the kernel maps them.
 //!
 //! - [`heap::Wiping`], a global allocator that overwrites what is freed.
 //! - [`time_slice`], which is no matter of memory: how long the kernel lets a thread run at a time.

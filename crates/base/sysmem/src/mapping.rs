@@ -138,7 +138,8 @@ impl Mapping {
     fn back_with(&self, flags: libc::c_int, fd: libc::c_int) -> Result<(), MapError> {
         let access = libc::PROT_READ | libc::PROT_WRITE;
         let middle = self.start().as_ptr().cast();
-        // SAFETY: MAP_FIXED replaces exactly the middle of a reservation that nobody else knows yet.
+        // SAFETY: MAP_FIXED replaces exactly the middle of a reservation that nobody else knows
+        // yet.
         let got = unsafe { libc::mmap(middle, self.len, access, flags | libc::MAP_FIXED, fd, 0) };
         if got == libc::MAP_FAILED {
             return Err(self.failed("mmap", io::Error::last_os_error()));

@@ -63,7 +63,8 @@ fn get() -> io::Result<sched_attr> {
     // SAFETY: all fields are integers, for which zero is a value.
     let mut attributes: sched_attr = unsafe { std::mem::zeroed() };
     let this_thread = 0;
-    // SAFETY: the kernel writes at most `SIZE` bytes to the struct, which lives until the call returns.
+    // SAFETY: the kernel writes at most `SIZE` bytes to the struct, which lives until the call
+    // returns.
     let answer = unsafe {
         libc::syscall(libc::SYS_sched_getattr, this_thread, &raw mut attributes, SIZE, 0)
     };

@@ -38,7 +38,8 @@ enum Behavior {
     Stale,
     /// Fails at once, like a node whose HSM is unavailable.
     Degraded,
-    /// Has a slow disk: sheds the attempt at once if it may, and otherwise responds after the delay.
+    /// Has a slow disk: sheds the attempt at once if it may, and otherwise responds after the
+    /// delay.
     SlowDisk(Duration),
     /// Sheds the attempt at once.
     Sheds,

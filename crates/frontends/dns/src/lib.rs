@@ -1,4 +1,5 @@
-//! The authoritative DNS server for `{instance-id}.cryptoservice.kms.<domain>`. It never recurses, transfers or updates.
+//! The authoritative DNS server for `{instance-id}.cryptoservice.kms.<domain>`. It never recurses,
+//! transfers or updates.
 
 mod server;
 mod zone;

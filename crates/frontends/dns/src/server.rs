@@ -1,4 +1,5 @@
-//! The UDP and TCP listeners. Clients are not authenticated, so every resource that they can use is bounded.
+//! The UDP and TCP listeners. Clients are not authenticated, so every resource that they can use is
+//! bounded.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -15,8 +15,8 @@ const TTL: u32 = 3;
 /// Largest UDP response with EDNS; it is not fragmented on common paths.
 const UDP_BYTES_MAX: u16 = 1232;
 
-/// Returns an instance's addresses for a client IP address, in order, or `None` if that client may not resolve the
-/// name. The last argument counts queries, for round-robin.
+/// Returns an instance's addresses for a client IP address, in order, or `None` if that client may
+/// not resolve the name. The last argument counts queries, for round-robin.
 pub type Resolver = Box<dyn Fn(InstanceId, IpAddr, usize) -> Option<Vec<IpAddr>> + Send + Sync>;
 
 /// The transport of a query.
@@ -159,7 +159,8 @@ mod tests {
 
     const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-    /// Each byte of an instance's id is its number of IPv4 addresses. An instance with any also has an IPv6 address.
+    /// Each byte of an instance's id is its number of IPv4 addresses. An instance with any also has
+    /// an IPv6 address.
     fn zone() -> Zone {
         let resolver = |instance: InstanceId, _, _| {
             let count = instance.as_bytes()[0];

@@ -79,7 +79,8 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// Returns a body of `count` MiB that pauses before each, and a counter of those that were read.
+    /// Returns a body of `count` MiB that pauses before each, and a counter of those that were
+    /// read.
     fn body(count: usize, pause: Duration) -> (SharedBody, Arc<AtomicUsize>) {
         let read = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&read);

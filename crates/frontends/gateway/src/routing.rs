@@ -1,7 +1,7 @@
 //! The headers with which `twinkeep agent` routes requests whose bodies it does not parse (ADR 76).
 //!
-//! A request with [`MIN_STATE_INDEX`] waits for that state before its credential is checked, because
-//! the credential may be the new state. Only such a request gets the response headers.
+//! A request with [`MIN_STATE_INDEX`] waits for that state before its credential is checked,
+//! because the credential may be the new state. Only such a request gets the response headers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Files that are generated from the protos. `TWINKEEP_BLESS=1 cargo test -p twinkeep-gateway` rewrites them.
+//! Files that are generated from the protos. `TWINKEEP_BLESS=1 cargo test -p twinkeep-gateway`
+//! rewrites them.
 
 #![expect(clippy::unwrap_used, reason = "an unwrap that fails is a test that fails")]
 
@@ -39,7 +40,8 @@ fn option(method: &MethodDescriptor, name: &str) -> String {
 
 /// Returns the group of the service config that a method belongs to, if gRPC may retry it.
 ///
-/// Generic clients may not send an idempotency token. A change is therefore retried only if it takes access away, or is listed here.
+/// Generic clients may not send an idempotency token. A change is therefore retried only if it
+/// takes access away, or is listed here.
 fn retry_group(method: &MethodDescriptor) -> Option<&'static str> {
     let has = |field: &str| method.output().get_field_by_name(field).is_some();
     // A repeated change of a tag, an alias or a secret's value could undo a later one.

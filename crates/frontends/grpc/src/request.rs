@@ -19,7 +19,8 @@ pub(crate) trait Decode: Sized {
     fn from_frame(message: Bytes) -> Result<Self, DecodeError>;
 }
 
-/// The message's `bytes` fields share the connection's read buffer, which is wiped when it is freed.
+/// The message's `bytes` fields share the connection's read buffer, which is wiped when it is
+/// freed.
 impl<T: Message + Default> Decode for T {
     fn from_frame(message: Bytes) -> Result<Self, DecodeError> {
         T::decode(message)

@@ -105,7 +105,8 @@ impl Server {
     /// Serves connections until `stop` is cancelled, and then finishes the calls in progress. If
     /// `incoming` ends first, it returns immediately.
     ///
-    /// It is neither generic nor `async`, so that the HTTP/2 server is compiled once, in this crate.
+    /// It is neither generic nor `async`, so that the HTTP/2 server is compiled once, in this
+    /// crate.
     pub fn serve(
         self: Arc<Self>,
         mut incoming: Incoming,

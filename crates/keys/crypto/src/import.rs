@@ -191,7 +191,8 @@ pub fn fingerprint(identifying: &[u8]) -> SecretBytes {
     SecretBytes::copy_of(hash.finish().as_ref())
 }
 
-/// Returns the position of a fingerprint among concatenated ones. Each comparison takes constant time.
+/// Returns the position of a fingerprint among concatenated ones. Each comparison takes constant
+/// time.
 #[must_use]
 pub fn find_fingerprint(known: &[u8], wanted: &SecretBytes) -> Option<usize> {
     known

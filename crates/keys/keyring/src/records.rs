@@ -178,9 +178,9 @@ impl Keyring {
         record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 
-    /// Encrypts a record again with the current epoch key, or with its instance's key of the current
-    /// epoch. The location and the revision stay. The result is decrypted and compared, because it
-    /// will replace the only copy.
+    /// Encrypts a record again with the current epoch key, or with its instance's key of the
+    /// current epoch. The location and the revision stay. The result is decrypted and compared,
+    /// because it will replace the only copy.
     pub fn rewrap(
         &self,
         state: &(impl Read + ?Sized),

@@ -1,8 +1,9 @@
 //! The cryptography of a root key rotation (ADR 63).
 //!
-//! A data node generates a [`Keyring::successor`] and [packages](Keyring::package) it for the state.
-//! Each new operator and share holder [receives](Identity::receive) their secrets offline. The new
-//! root key is wrapped only by the new seals, so the current keys decrypt nothing of a package.
+//! A data node generates a [`Keyring::successor`] and [packages](Keyring::package) it for the
+//! state. Each new operator and share holder [receives](Identity::receive) their secrets offline.
+//! The new root key is wrapped only by the new seals, so the current keys decrypt nothing of a
+//! package.
 
 use std::collections::BTreeMap;
 use std::str::FromStr as _;

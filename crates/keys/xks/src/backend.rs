@@ -1,4 +1,5 @@
-//! The key backend of external instances. Every encryption and decryption is one request to the proxy; nothing is cached.
+//! The key backend of external instances. Every encryption and decryption is one request to the
+//! proxy; nothing is cached.
 //!
 //! A key version's material is its inner key of 32 bytes, followed by the external key's id.
 

@@ -1,4 +1,5 @@
-//! The proxy configuration file that vendors generate for AWS KMS, with optional fields for what that leaves out.
+//! The proxy configuration file that vendors generate for AWS KMS, with optional fields for what
+//! that leaves out.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The secret part of a connection, and its stored form: the AccessKey secret, a line feed, the client key in PEM.
+//! The secret part of a connection, and its stored form: the AccessKey secret, a line feed, the
+//! client key in PEM.
 
 use twinkeep_envelope::SecretBytes;
 use zeroize::Zeroizing;

@@ -1,4 +1,5 @@
-//! One endpoint of a proxy, with its circuit breaker. An open breaker passes no calls; a health check closes it.
+//! One endpoint of a proxy, with its circuit breaker. An open breaker passes no calls; a health
+//! check closes it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -87,7 +88,8 @@ impl Endpoint {
         }
     }
 
-    /// Notes a health check. A failed one counts like a call and is repeated soon, so an idle endpoint is found down too.
+    /// Notes a health check. A failed one counts like a call and is repeated soon, so an idle
+    /// endpoint is found down too.
     pub(crate) fn checked(&self, failure: Option<&External>, now: Instant) {
         let mut state = self.state.lock();
         match (state.problem.is_some(), failure) {

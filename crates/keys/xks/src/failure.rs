@@ -107,7 +107,8 @@ pub(crate) fn of_response(endpoint: impl Display, response: &Response<Bytes>) ->
     )
 }
 
-/// Returns the error if it is one of the endpoint rather than of the request, so that another endpoint may do better.
+/// Returns the error if it is one of the endpoint rather than of the request, so that another
+/// endpoint may do better.
 pub(crate) fn of_endpoint(error: &Error) -> Option<&External> {
     let Error::External(external) = error else { return None };
     match external.kind {

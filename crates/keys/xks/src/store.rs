@@ -162,7 +162,8 @@ impl Store {
                     ),
                 },
             });
-        // A disabled key store or a busy proxy is no reason to keep calls away: each gets the proxy's own response.
+        // A disabled key store or a busy proxy is no reason to keep calls away: each gets the
+        // proxy's own response.
         let is_down =
             |external: &&External| failure::of_endpoint(&(*external).clone().into()).is_some();
         endpoint.checked(result.as_ref().err().filter(is_down), Instant::now());
@@ -183,7 +184,8 @@ impl Store {
         self.timeout().max(Duration::from_secs(2))
     }
 
-    /// Sends a request to the first endpoint that works, and returns what `accept` makes of the response.
+    /// Sends a request to the first endpoint that works, and returns what `accept` makes of the
+    /// response.
     pub(crate) async fn call<R: DeserializeOwned, T>(
         &self,
         call: Call,
@@ -221,7 +223,8 @@ impl Store {
                 return Err(Error::DeadlineExceeded);
             }
             match failure {
-                // Some proxies report a forged ciphertext or one broken key like this. Their health check decides.
+                // Some proxies report a forged ciphertext or one broken key like this. Their health
+                // check decides.
                 Some(_) if has_responded => endpoint.check_soon(Instant::now()),
                 _ => endpoint.called(failure, Instant::now()),
             }
@@ -254,7 +257,8 @@ impl Store {
         let mut request = request.body(body).map_err(|_| unsigned)?;
         sigv4::sign(&mut request, &self.proxy.access_key_id, &self.secret, self.clock.unix_ms())
             .ok_or(unsigned)?;
-        // The request outlives its caller's wait, so that a slow handshake still leaves a connection in the pool.
+        // The request outlives its caller's wait, so that a slow handshake still leaves a
+        // connection in the pool.
         let (client, limits) = (
             self.client.clone(),
             Limits { time: self.patience(), response_bytes: RESPONSE_BYTES_MAX },

@@ -1,8 +1,9 @@
 //! Decides which certificate a proxy may show.
 //!
-//! A fingerprint of the proxy's own certificate accepts exactly that certificate, whatever its names and dates. A fingerprint of a CA
-//! certificate makes that the only trust anchor of an ordinary verification. The CA may be sent by the proxy, be among the
-//! connection's CA certificates, or be one of the system's roots.
+//! A fingerprint of the proxy's own certificate accepts exactly that certificate, whatever its
+//! names and dates. A fingerprint of a CA certificate makes that the only trust anchor of an
+//! ordinary verification. The CA may be sent by the proxy, be among the connection's CA
+//! certificates, or be one of the system's roots.
 
 use std::sync::{Arc, LazyLock};
 

@@ -236,9 +236,9 @@ impl Queue {
         }
     }
 
-    /// Queues entries, each with its time, in exchange for the promised places. Returns the position
-    /// of the last. They may outnumber the places even in a full queue: their work is done, so it
-    /// can no longer be refused.
+    /// Queues entries, each with its time, in exchange for the promised places. Returns the
+    /// position of the last. They may outnumber the places even in a full queue: their work is
+    /// done, so it can no longer be refused.
     pub(crate) fn push(
         &self,
         places: usize,

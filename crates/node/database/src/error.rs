@@ -64,7 +64,8 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Returns a server's message as one short line. Syntax errors quote the statement, so the line ends before any verifier.
+/// Returns a server's message as one short line. Syntax errors quote the statement, so the line
+/// ends before any verifier.
 pub(crate) fn sanitize(message: &str) -> String {
     let verifiers = ["SCRAM-SHA-256$", "'*"].into_iter().filter_map(|start| message.find(start));
     let end = verifiers.fold(message.floor_char_boundary(MESSAGE_BYTES_MAX), usize::min);

@@ -1,7 +1,7 @@
 //! Sets and tests the passwords of PostgreSQL and MariaDB accounts.
 //!
-//! Every connection passes the outbound allow-list and verifies the server's certificate. Statements contain a password's
-//! verifier, never the password, because servers log statements.
+//! Every connection passes the outbound allow-list and verifies the server's certificate.
+//! Statements contain a password's verifier, never the password, because servers log statements.
 
 mod check;
 mod error;
@@ -19,7 +19,8 @@ pub use self::session::Session;
 
 /// Deadline of each call of a [`Server`] or [`Session`].
 pub const CALL_MAX: Duration = Duration::from_secs(5);
-/// The server ends a session that is idle for this long, so a frozen node loses its lock and its session together.
+/// The server ends a session that is idle for this long, so a frozen node loses its lock and its
+/// session together.
 pub const IDLE_MAX: Duration = Duration::from_secs(15);
 /// Longest wait for a lock.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
@@ -36,7 +37,8 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// Rejects an account name that the server would truncate or trim, and so confuse with another account.
+    /// Rejects an account name that the server would truncate or trim, and so confuse with another
+    /// account.
     ///
     /// # Errors
     /// [`Error::Invalid`].

@@ -28,8 +28,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Checks the settings without connecting. `address` is `HOST:PORT`. An empty `database` selects `postgres`, or none in
-    /// MariaDB. An empty `ca_pem` selects the system's CAs.
+    /// Checks the settings without connecting. `address` is `HOST:PORT`. An empty `database`
+    /// selects `postgres`, or none in MariaDB. An empty `ca_pem` selects the system's CAs.
     ///
     /// # Errors
     /// [`Error::Invalid`].

@@ -53,10 +53,12 @@ impl Session {
         call!(&mut self.driver, lock(short_hash(name)))
     }
 
-    /// Atomically creates an account with the privileges of the account `like`. An existing account is left unchanged.
+    /// Atomically creates an account with the privileges of the account `like`. An existing account
+    /// is left unchanged.
     ///
     /// # Errors
-    /// [`Error::Rejected`] if this session cannot grant those privileges, or an existing PostgreSQL role lacks them.
+    /// [`Error::Rejected`] if this session cannot grant those privileges, or an existing PostgreSQL
+    /// role lacks them.
     pub async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
         self.engine.check_account(new.account)?;
         self.engine.check_account(like)?;

@@ -1,7 +1,7 @@
 //! Alibaba Cloud KMS's audit line: 16 fields between spaces, with `-` for an empty one.
 //!
-//! Alibaba publishes a sample and no specification. Fields whose meaning is unknown carry the source address (3), the first
-//! resource (7) and the outcome (15), or stay empty.
+//! Alibaba publishes a sample and no specification. Fields whose meaning is unknown carry the
+//! source address (3), the first resource (7) and the outcome (15), or stay empty.
 
 use std::io::Write as _;
 

@@ -109,7 +109,8 @@ impl Bucket {
         self.guarded.is_some()
     }
 
-    /// Returns the path of a name. In a node's directory, no link may lead it out of the allowed roots.
+    /// Returns the path of a name. In a node's directory, no link may lead it out of the allowed
+    /// roots.
     pub(crate) async fn checked(&self, name: &str) -> Result<Path, BucketError> {
         if let Some((directory, guard)) = &self.guarded {
             let (directory, path, list) = (directory.clone(), directory.join(name), guard.list());
@@ -130,7 +131,8 @@ impl Bucket {
         self.store.put(&self.checked(name).await?, bytes.into()).await.map(drop).map_err(explain)
     }
 
-    /// Writes an object whose name ends with its hash. If a write-once bucket has that name, an earlier attempt succeeded.
+    /// Writes an object whose name ends with its hash. If a write-once bucket has that name, an
+    /// earlier attempt succeeded.
     pub(crate) async fn put_once(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
         match self.put(name, bytes).await {
             Err(error) if error.0.starts_with(IMMUTABLE) => Ok(()),
@@ -271,7 +273,8 @@ impl HttpService for Transport {
     }
 }
 
-/// Explains an error response. Only its status and error code are passed on: the rest is another server's text.
+/// Explains an error response. Only its status and error code are passed on: the rest is another
+/// server's text.
 fn refusal(response: &http::Response<Bytes>) -> BucketError {
     let body = String::from_utf8_lossy(response.body());
     let code = body

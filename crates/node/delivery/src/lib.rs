@@ -4,11 +4,13 @@
 //! audit log ── spooler ── one spool per destination ── one uploader each ── bucket
 //! ```
 //!
-//! The spooler reads the node's log once and never waits for a bucket. A dead bucket therefore fills only its own spool, and
-//! retention of the log goes on. A period is uploaded only after its files and its signed manifest are on disk, so every retry
-//! writes the same bytes under the same name.
+//! The spooler reads the node's log once and never waits for a bucket. A dead bucket therefore
+//! fills only its own spool, and retention of the log goes on. A period is uploaded only after its
+//! files and its signed manifest are on disk, so every retry writes the same bytes under the same
+//! name.
 //!
-//! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store backups in the same kinds of bucket.
+//! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store
+//! backups in the same kinds of bucket.
 
 mod access_json;
 mod acknowledgement;

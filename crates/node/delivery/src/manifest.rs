@@ -20,7 +20,8 @@ pub(crate) struct Manifest {
     pub(crate) start_unix_ms: u64,
     pub(crate) end_unix_ms: u64,
     pub(crate) interval_s: u32,
-    /// The part of the node's log that the period covers. Empty if the first is greater than the last.
+    /// The part of the node's log that the period covers. Empty if the first is greater than the
+    /// last.
     pub(crate) first_sequence: u64,
     pub(crate) last_sequence: u64,
     /// The data nodes of the cluster.
@@ -61,7 +62,8 @@ pub(crate) struct Restored {
     pub(crate) at_unix_ms: u64,
     /// The id of the restore before it.
     pub(crate) previous: Option<String>,
-    /// The nodes that delivered the previous trail. Empty if the destination was enabled after the restore.
+    /// The nodes that delivered the previous trail. Empty if the destination was enabled after the
+    /// restore.
     pub(crate) former_nodes: Vec<u64>,
 }
 

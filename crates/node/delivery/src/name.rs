@@ -1,6 +1,8 @@
-//! Names of objects: `SCOPE/FOLDER/date=2026-12-29/20261229T190000Z_node-3_DESTINATION_NUMBER[-PART]_HASH.EXTENSION`.
+//! Names of objects:
+//! `SCOPE/FOLDER/date=2026-12-29/20261229T190000Z_node-3_DESTINATION_NUMBER[-PART]_HASH.EXTENSION`.
 //!
-//! A name ends with the beginning of the content's hash, so different bytes never replace an object.
+//! A name ends with the beginning of the content's hash, so different bytes never replace an
+//! object.
 
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
@@ -82,7 +84,8 @@ impl Period<'_> {
     }
 }
 
-/// Returns the time in a name: that of an object's first record, or the end of a manifest's period. It is rounded down to seconds.
+/// Returns the time in a name: that of an object's first record, or the end of a manifest's period.
+/// It is rounded down to seconds.
 pub(crate) fn unix_ms(name: &str) -> Option<u64> {
     let (time, _) = name.rsplit('/').next()?.split_once('_')?;
     let time = PrimitiveDateTime::parse(

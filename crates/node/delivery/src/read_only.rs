@@ -3,7 +3,8 @@
 use std::error::Error;
 use std::io;
 
-/// Returns the text to append to an error's message; empty unless a read-only file system caused the error.
+/// Returns the text to append to an error's message; empty unless a read-only file system caused
+/// the error.
 pub(crate) fn hint(error: &(dyn Error + 'static)) -> &'static str {
     let causes = std::iter::successors(Some(error), |cause| (*cause).source());
     let mut failures = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());

@@ -95,7 +95,8 @@ struct Open {
     lines: BufReader<MultiGzDecoder<Cursor<Bytes>>>,
 }
 
-/// Yields the matches of all objects by time. Only objects that overlap in time are in memory together.
+/// Yields the matches of all objects by time. Only objects that overlap in time are in memory
+/// together.
 pub struct Search<'a> {
     bucket: &'a Bucket,
     filter: Filter,

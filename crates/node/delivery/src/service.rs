@@ -62,7 +62,8 @@ pub struct Settings {
 /// What delivery needs from its node.
 #[async_trait::async_trait]
 pub trait Cluster: Signer + Send + Sync {
-    /// Returns the settings; `None` below cluster version 11, when nothing may be written that the previous release cannot read.
+    /// Returns the settings; `None` below cluster version 11, when nothing may be written that the
+    /// previous release cannot read.
     fn settings(&self) -> Option<Settings>;
 
     /// Returns a destination's bucket with its credential.
@@ -71,7 +72,8 @@ pub trait Cluster: Signer + Send + Sync {
     /// Why not, for people.
     fn access(&self, id: DestinationId) -> Result<Access, String>;
 
-    /// Tells the cluster that this node has nothing left for a disabled destination. Repeated while the destination exists.
+    /// Tells the cluster that this node has nothing left for a disabled destination. Repeated while
+    /// the destination exists.
     async fn report_drained(&self, id: DestinationId);
 }
 
@@ -85,7 +87,8 @@ pub struct Delivery {
     pub(crate) slots: Mutex<HashMap<DestinationId, Arc<Slot>>>,
     uploads: Arc<Uploads>,
     tests: Mutex<HashMap<InstanceId, Arc<Semaphore>>>,
-    /// Uploads have their own runtime, so that no bucket or mount can occupy a thread that serves calls.
+    /// Uploads have their own runtime, so that no bucket or mount can occupy a thread that serves
+    /// calls.
     runtime: OnceLock<Handle>,
     spooler: Mutex<Option<JoinHandle<()>>>,
     /// Set when the node stops, to whether it was removed.
@@ -254,10 +257,12 @@ impl Delivery {
         slot.map(|slot| slot.shared.lock().progress(self.clock.unix_ms())).unwrap_or_default()
     }
 
-    /// Ends the open period of a destination, and waits until it is uploaded. Otherwise the result has an error.
+    /// Ends the open period of a destination, and waits until it is uploaded. Otherwise the result
+    /// has an error.
     pub async fn flush(&self, id: DestinationId, deadline: Instant) -> Progress {
         let (flush_ms, mut failures) = (self.clock.unix_ms() + 1, None);
-        // The last period that was closed before this call. If the clock was set back, it may end after `flush_ms`.
+        // The last period that was closed before this call. If the clock was set back, it may end
+        // after `flush_ms`.
         let mut earlier = None;
         loop {
             let slot = self.slots.lock().get(&id).cloned();

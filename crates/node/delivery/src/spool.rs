@@ -1,7 +1,9 @@
-//! What one destination has on a node's disk: the open period, and closed ones that wait for their upload.
+//! What one destination has on a node's disk: the open period, and closed ones that wait for their
+//! upload.
 //!
-//! `state.json` says how far the log has been copied and how long each file of the open period is. Whatever a crash leaves beyond
-//! that is cut off, and copied from the log again. Only periods before the state's number may be uploaded.
+//! `state.json` says how far the log has been copied and how long each file of the open period is.
+//! Whatever a crash leaves beyond that is cut off, and copied from the log again. Only periods
+//! before the state's number may be uploaded.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -17,7 +19,8 @@ use crate::name::{Kind, sha256};
 
 const STATE: &str = "state.json";
 const STATE_FORMAT: u32 = 1;
-/// Lines are compressed once a buffer has this many bytes. Each piece becomes one member of a gzip file.
+/// Lines are compressed once a buffer has this many bytes. Each piece becomes one member of a gzip
+/// file.
 const BUFFER_BYTES: usize = 256 << 10;
 /// An object takes no further piece once it has this size.
 const OBJECT_BYTES: u64 = 4 << 20;
@@ -260,7 +263,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Closes the open period, filling in what the spool knows of `manifest`. `None` while the node is sealed.
+    /// Closes the open period, filling in what the spool knows of `manifest`. `None` while the node
+    /// is sealed.
     pub(crate) fn close(
         &mut self,
         mut manifest: Manifest,

@@ -25,13 +25,15 @@ use crate::spool::{Closed, manifest_path, part_path};
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How often an idle uploader looks whether its destination still exists, and repeats that it is drained.
+/// How often an idle uploader looks whether its destination still exists, and repeats that it is
+/// drained.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// What all uploaders of a node share.
 pub(crate) struct Uploads {
     pub(crate) guard: Arc<Guard>,
-    /// KiB of objects in memory. Destinations that are failing have their own share, so that they cannot hold up the others.
+    /// KiB of objects in memory. Destinations that are failing have their own share, so that they
+    /// cannot hold up the others.
     working: Semaphore,
     failing: Semaphore,
 }
@@ -90,7 +92,8 @@ impl Uploader<'_> {
         }
     }
 
-    /// Tells the cluster when a disabled destination has nothing left here, and returns when to look again.
+    /// Tells the cluster when a disabled destination has nothing left here, and returns when to
+    /// look again.
     async fn report_drained(&self) -> Duration {
         let (id, is_disabled, is_drained) = {
             let shared = self.slot.shared.lock();
@@ -118,7 +121,8 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    /// Waits for an operation on a mount, which can hang and cannot be cancelled. It is then reported, and `held` is released.
+    /// Waits for an operation on a mount, which can hang and cannot be cancelled. It is then
+    /// reported, and `held` is released.
     async fn watched<T>(&self, operation: impl Future<Output = T>, held: impl Sized) -> T {
         tokio::pin!(operation);
         tokio::select! {
@@ -149,7 +153,8 @@ impl Uploader<'_> {
             self.watched(bucket.put_once(&manifest.name(&sha256(bytes)), bytes.clone().into()), ())
                 .await?;
         }
-        // The manifest first: parts without one are deleted at the next start. Uploading again after a crash does no harm.
+        // The manifest first: parts without one are deleted at the next start. Uploading again
+        // after a crash does no harm.
         drop(fs::remove_file(manifest_path(directory, closed.number)));
         fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(text)?;
         (0..objects.len())
@@ -172,7 +177,8 @@ impl Uploader<'_> {
     }
 }
 
-/// Gives up a spool file that is gone or damaged, since later periods wait behind it. Verification reports what is missing.
+/// Gives up a spool file that is gone or damaged, since later periods wait behind it. Verification
+/// reports what is missing.
 fn unless_lost<T>(read: io::Result<T>) -> Result<Option<T>, BucketError> {
     match read {
         Ok(found) => Ok(Some(found)),

@@ -30,7 +30,8 @@ pub struct Remote {
     endpoint: Option<String>,
     /// Whether the bucket is part of the host name.
     pub(crate) is_virtual: bool,
-    /// Whether the endpoint is the bucket's own host name, such as a custom domain. Implies `is_virtual`.
+    /// Whether the endpoint is the bucket's own host name, such as a custom domain. Implies
+    /// `is_virtual`.
     is_cname: bool,
 }
 

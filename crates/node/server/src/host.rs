@@ -1,8 +1,8 @@
 //! The node's interface to its machine: clocks, stores, threads and signals.
 //!
 //! `twinkeepd` runs on [`System`]. Simulations run the same node on their own [`Host`], and replace
-//! the process's [network](twinkeep_net::transport). Keys, certificates and the admin socket are real
-//! files in both cases.
+//! the process's [network](twinkeep_net::transport). Keys, certificates and the admin socket are
+//! real files in both cases.
 
 use std::io;
 use std::path::Path;

@@ -2,9 +2,9 @@
 //! data folder.
 //!
 //! The identity pins what the node trusts before it has any state: the cluster id, the key that
-//! must sign the first command or snapshot, and the node that initialized the cluster. A join pass adds the
-//! certificates that a fresh node needs to connect to its peers. An operator copies the pass from
-//! `twinkeep cluster admit` to the node.
+//! must sign the first command or snapshot, and the node that initialized the cluster. A join pass
+//! adds the certificates that a fresh node needs to connect to its peers. An operator copies the
+//! pass from `twinkeep cluster admit` to the node.
 
 use std::fs::{File, TryLockError};
 use std::net::SocketAddr;

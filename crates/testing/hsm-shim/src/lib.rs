@@ -1,9 +1,11 @@
-//! A PKCS#11 module for tests: it forwards to another one, and fails as a file tells it to. Never shipped.
+//! A PKCS#11 module for tests: it forwards to another one, and fails as a file tells it to. Never
+//! shipped.
 //!
 //! A test holds a [`Shim`] and gives it rules, one on a line: `FUNCTION CALLS ACTION [NUMBER]`.
 //!
 //! - `FUNCTION` is a name such as `C_Encrypt`, or `*`.
-//! - `CALLS` is `3` for the third call since the rules were given, `3+` for that and all later ones; each process counts its own.
+//! - `CALLS` is `3` for the third call since the rules were given, `3+` for that and all later
+//!   ones; each process counts its own.
 //!
 //! | action           | does                                                                                     |
 //! |------------------|------------------------------------------------------------------------------------------|
@@ -70,7 +72,8 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Rewrites an endpoint's file, whose last table is `[environment]`, so that its next agent goes through the shim.
+    /// Rewrites an endpoint's file, whose last table is `[environment]`, so that its next agent
+    /// goes through the shim.
     pub fn insert(endpoint_file: &Path) -> io::Result<Self> {
         // Cargo leaves the library of a dependency beside the tests.
         let own = env::current_exe()?.with_file_name("libtwinkeep_hsm_shim.so");
@@ -85,7 +88,8 @@ impl Shim {
         Ok(Self { rules })
     }
 
-    /// Like [`Self::insert`], and makes both the token and the endpoint's `vendor` those of a vendor.
+    /// Like [`Self::insert`], and makes both the token and the endpoint's `vendor` those of a
+    /// vendor.
     pub fn imitate(endpoint_file: &Path, vendor: Vendor) -> io::Result<Self> {
         let (shim, name) = (Self::insert(endpoint_file)?, vendor.name());
         let text = fs::read_to_string(endpoint_file)?;

@@ -1,6 +1,7 @@
 //! Thales Luna 7 in FIPS mode, from the SDK reference's pages on `CKM_AES_GCM` and `CKM_AES_KW`.
 //!
-//! GCM is that of firmware 7.9.3. Key wrap needs the length, as before 7.9.3. The reference names no codes for these refusals.
+//! GCM is that of firmware 7.9.3. Key wrap needs the length, as before 7.9.3. The reference names
+//! no codes for these refusals.
 #![expect(unsafe_code, non_snake_case, reason = "a PKCS#11 module is a C interface")]
 
 use std::cell::RefCell;

@@ -1,6 +1,7 @@
 //! The module: the target's list of functions, with those replaced that an agent calls.
 //!
-//! Every pointer is the caller's, valid as PKCS#11 demands, and is handed on as it came or written where the target has just written.
+//! Every pointer is the caller's, valid as PKCS#11 demands, and is handed on as it came or written
+//! where the target has just written.
 #![expect(unsafe_code, non_snake_case, reason = "a PKCS#11 module is a C interface")]
 
 use std::sync::LazyLock;
@@ -60,7 +61,8 @@ macro_rules! module {
             code
         })+
 
-        // A failure of these ends the operation, so the target has to be called. Asking for the length counts as no call.
+        // A failure of these ends the operation, so the target has to be called. Asking for the
+        // length counts as no call.
         $(unsafe extern "C" fn $ending(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: *mut CK_ULONG) -> CK_RV {
             let call = || target!($ending(session, data, len, out, out_len));
             if out.is_null() {

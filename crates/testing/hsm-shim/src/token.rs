@@ -20,7 +20,8 @@ pub(crate) static FUNCTIONS: LazyLock<CK_FUNCTION_LIST> = LazyLock::new(|| {
 /// Calls the token, and returns its code as an [`Outcome`].
 macro_rules! call {
     ($name:ident($($argument:expr),*)) => {
-        // SAFETY: each pointer is the agent's, valid as PKCS#11 demands, or points to a local of the stated size.
+        // SAFETY: each pointer is the agent's, valid as PKCS#11 demands, or points to a local of
+        // the stated size.
         match unsafe { $crate::token::FUNCTIONS.$name.expect("a module has every function")($($argument),*) } {
             CKR_OK => Ok(()),
             code => Err(code),
@@ -28,7 +29,8 @@ macro_rules! call {
     };
 }
 
-/// Defines `functions()`: the token's list, with these functions replaced. Each body returns an [`Outcome`].
+/// Defines `functions()`: the token's list, with these functions replaced. Each body returns an
+/// [`Outcome`].
 macro_rules! replace {
     ($(fn $name:ident($($argument:ident: $type:ty),* $(,)?) $body:block)+) => {
         $(unsafe extern "C" fn $name($($argument: $type),*) -> CK_RV {
@@ -63,7 +65,8 @@ pub(crate) const unsafe fn array<'a, T>(first: *const T, count: CK_ULONG) -> &'a
     if first.is_null() { &[] } else { unsafe { slice::from_raw_parts(first, count as usize) } }
 }
 
-/// Serializes searching, creating and destroying objects. SoftHSM needs that, and a device's quirks do not ask for it.
+/// Serializes searching, creating and destroying objects. SoftHSM needs that, and a device's quirks
+/// do not ask for it.
 pub(crate) fn lock_objects() -> MutexGuard<'static, ()> {
     static OBJECTS: Mutex<()> = Mutex::new(());
     OBJECTS.lock().expect("a panic ends the process")

@@ -1,4 +1,5 @@
-//! Real PostgreSQL and MariaDB servers with TLS on loopback, driven through their own command-line clients.
+//! Real PostgreSQL and MariaDB servers with TLS on loopback, driven through their own command-line
+//! clients.
 
 use std::fs::{self, File};
 use std::io::{Seek as _, Write as _};
@@ -91,7 +92,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Starts a server with [`DATABASE`] and [`ADMIN`]. Reports a skip if the engine is not installed.
+    /// Starts a server with [`DATABASE`] and [`ADMIN`]. Reports a skip if the engine is not
+    /// installed.
     pub fn start(kind: Kind) -> Result<Option<Self>> {
         kind.environment().map(|environment| Self::start_in(kind, environment)).transpose()
     }

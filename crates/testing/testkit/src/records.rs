@@ -16,7 +16,8 @@ use twinkeep_state::command::{Command, CreateInstance, CreateKey};
 /// The instance that [`create_key`] makes keys for.
 pub const INSTANCE: InstanceId = InstanceId::from_bytes([0x20; 16]);
 
-/// Length of the freshness leases in [`cluster_record`], in milliseconds: the shortest that a cluster may have.
+/// Length of the freshness leases in [`cluster_record`], in milliseconds: the shortest that a
+/// cluster may have.
 pub const LEASE_MS: u32 = 1_000;
 
 /// A cluster as it begins, with one operator, who decides alone. The keys are public halves.

@@ -1,4 +1,5 @@
-//! The files that bootstrap writes on hosts. No node starts: each run stops where the first one would.
+//! The files that bootstrap writes on hosts. No node starts: each run stops where the first one
+//! would.
 
 use std::fs;
 

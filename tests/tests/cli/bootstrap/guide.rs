@@ -1,6 +1,8 @@
-//! Runs docs/operations/install-cluster.md against five containers. They have neither sshd nor systemd, so scripts replace `ssh` and `systemctl`.
+//! Runs docs/operations/install-cluster.md against five containers. They have neither sshd nor
+//! systemd, so scripts replace `ssh` and `systemctl`.
 //!
-//! A block marked `by=operator` is run for each operator, `by=operators` once, and `exit=N` must end with that code.
+//! A block marked `by=operator` is run for each operator, `by=operators` once, and `exit=N` must
+//! end with that code.
 
 use std::fs;
 
@@ -167,7 +169,8 @@ fn follow(shell: &Workstation, guide: &str) -> anyhow::Result<()> {
                 for line in text.lines() {
                     let run =
                         || shell.succeeds(&format!("{exports}{}", line.replace("key-…", &key_id)));
-                    // Unlike a person, this test can reach a follower before the previous command's change does.
+                    // Unlike a person, this test can reach a follower before the previous command's
+                    // change does.
                     let printed = if line.contains("app.toml") { eventually(run) } else { run() }?;
                     println!("$ {line}\n{printed}");
                     if line.starts_with("export ") {

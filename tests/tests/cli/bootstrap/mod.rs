@@ -1,4 +1,5 @@
-//! `twinkeep cluster bootstrap`: the install guide on containers, and failures with local processes.
+//! `twinkeep cluster bootstrap`: the install guide on containers, and failures with local
+//! processes.
 
 mod approval_rule;
 mod configure;

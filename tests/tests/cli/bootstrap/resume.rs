@@ -11,7 +11,8 @@ use super::Workstation;
 pub(super) const BOOTSTRAP: &str = "exec twinkeep cluster bootstrap prod.toml";
 pub(super) const OPS: &str = "twinkeep --config prod/ops/ops.toml";
 
-/// While the directory `interrupt` exists, kills bootstrap once before and once after each step that changes a host.
+/// While the directory `interrupt` exists, kills bootstrap once before and once after each step
+/// that changes a host.
 const HOST_SHELL: &str = r#"
 script=$(cat)
 read -r _ step node <<<"$script"
@@ -210,7 +211,8 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     shell.succeeds("rm -r Ann*/a2/data")?;
     shell.exits(BOOTSTRAP, 1, &["first run `twinkeep cluster remove 4`"])?;
 
-    // As in docs/operations/maintenance.md: a2 is replaced on its host, and the witness at a new address.
+    // As in docs/operations/maintenance.md: a2 is replaced on its host, and the witness at a new
+    // address.
     for (node, edit) in [("a2", ""), ("w", "/^w .*address/s/3[.]11/3.12/")] {
         shell.succeeds(&format!("{OPS} cluster remove {node} --yes"))?;
         shell.succeeds(&format!(

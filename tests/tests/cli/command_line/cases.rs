@@ -1,7 +1,8 @@
 //! One row for each command, ordered so that each can run twice: with JSON output, then with YAML.
 //!
-//! In arguments, `{name}` is replaced with that value of the [`Fixture`](super::fixture::Fixture); `{n}` is `json` or
-//! `yaml`. Node ids are assigned in order of admission, so `dev add-node` comes after `cluster admit`.
+//! In arguments, `{name}` is replaced with that value of the [`Fixture`](super::fixture::Fixture);
+//! `{n}` is `json` or `yaml`. Node ids are assigned in order of admission, so `dev add-node` comes
+//! after `cluster admit`.
 
 /// What a command prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,7 +11,8 @@ pub(crate) enum Prints {
     One,
     /// A document in each line.
     Stream,
-    /// A file's bytes, a script, or nothing within a test's time. Only the help and the error are checked.
+    /// A file's bytes, a script, or nothing within a test's time. Only the help and the error are
+    /// checked.
     Otherwise,
 }
 

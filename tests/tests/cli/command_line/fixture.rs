@@ -48,7 +48,8 @@ impl Fixture {
         Ok(own)
     }
 
-    /// Waits until every node has applied all changes: the next command is a new process, which may call any node.
+    /// Waits until every node has applied all changes: the next command is a new process, which may
+    /// call any node.
     pub(crate) async fn until_caught_up(&self) -> anyhow::Result<()> {
         self.cluster.until_caught_up().await
     }
@@ -105,7 +106,8 @@ impl Fixture {
             ("passphrase", self.cluster.path("passphrase")),
             ("bundle", self.cluster.path("callers").join("recovery-bundle")),
             ("audit", self.cluster.data(self.cluster.node("b1")?).join("audit")),
-            // A root that signed no endpoint certificate, and a node's certificate, which identifies no caller.
+            // A root that signed no endpoint certificate, and a node's certificate, which
+            // identifies no caller.
             ("no-root", self.cluster.path("callers").join("app.pem")),
             ("node-certificate", self.cluster.data(self.cluster.node("b1")?).join("node.pem")),
             ("node-key", self.cluster.data(self.cluster.node("b1")?).join("node.key")),
@@ -143,7 +145,8 @@ impl Fixture {
                 &self.printed(&format!("operator approve --key {key} --name {name} {{order}}"))?;
         }
         std::fs::write(approvals, approved)?;
-        // Node ids are sequential: five initial nodes, then one from `cluster admit`, and one from each `dev add-node`.
+        // Node ids are sequential: five initial nodes, then one from `cluster admit`, and one from
+        // each `dev add-node`.
         self.put("cidr-json", "10.1.0.0/24");
         self.put("cidr-yaml", "10.2.0.0/24");
         self.put("learner-json", "7");

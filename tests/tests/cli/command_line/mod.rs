@@ -1,6 +1,7 @@
 //! Every command of `twinkeep`, as its own `--help` lists them: the help, JSON, YAML and an error.
 //!
-//! The table in `cases.rs` is compared with the commands that `--help` names, so that none is left out.
+//! The table in `cases.rs` is compared with the commands that `--help` names, so that none is left
+//! out.
 
 mod cases;
 mod fixture;
@@ -102,7 +103,8 @@ fn subcommands(help: &str) -> Vec<String> {
     names.filter(|name| *name != "help").map(str::to_owned).collect()
 }
 
-/// With invalid arguments, a command exits with the expected code, and prints a one-line error and a hint.
+/// With invalid arguments, a command exits with the expected code, and prints a one-line error and
+/// a hint.
 fn refused(fixture: &Fixture, case: &Case) -> anyhow::Result<()> {
     let run = || fixture.twinkeep(&fixture.arguments(case.path, case.wrong));
     let mut output = run()?;
@@ -173,7 +175,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs a program in a directory, with no Twinkeep variable in its environment except the cluster's.
+/// Runs a program in a directory, with no Twinkeep variable in its environment except the
+/// cluster's.
 fn run(program: &Path, home: &Path, folder: &Path, arguments: &[String]) -> anyhow::Result<Output> {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(folder).stdin(Stdio::null());

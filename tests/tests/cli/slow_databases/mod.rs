@@ -99,7 +99,8 @@ impl Rig {
         Ok((account.into(), password.into()))
     }
 
-    /// On a busy machine a zone can lag, which queues the rotation. The version id makes it safe to ask again.
+    /// On a busy machine a zone can lag, which queues the rotation. The version id makes it safe to
+    /// ask again.
     fn rotate(&self, secret: &str, round: usize) -> Result<()> {
         let command = format!("twinkeep secret rotate {secret} --version-id round-{round}");
         let ran = eventually(|| {

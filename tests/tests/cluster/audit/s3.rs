@@ -117,7 +117,8 @@ async fn every_record_is_delivered_once_through_crashes_and_outages() -> anyhow:
         let partial = cluster.shell(&format!("{verify} {window}"))?;
         ensure!(partial.code == 1 && partial.out.contains("complete only until"), "{partial:?}");
         let report = cluster.succeeds(&verify)?;
-        // A search shows a record once, however often it is stored. The cluster's trail has each node's restart marks too.
+        // A search shows a record once, however often it is stored. The cluster's trail has each
+        // node's restart marks too.
         let (stored, marks) = (
             serde_json::from_str::<Value>(&report)?["trails"][0]["records"].clone(),
             if instance.is_some() { 0 } else { 4 },

@@ -116,7 +116,8 @@ async fn change_leaders(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.succeeds(&format!("twinkeep seal {}", leader.client_address)).map(drop)
 }
 
-/// Restores and bootstraps five nodes. Returns the time until which the restore says it is complete.
+/// Restores and bootstraps five nodes. Returns the time until which the restore says it is
+/// complete.
 fn rebuild(cluster: &Cluster, backup: &Backup<'_>) -> anyhow::Result<u64> {
     let configured =
         cluster.succeeds(&format!("{BOOTSTRAP} --configure-only --out restored --output json"))?;

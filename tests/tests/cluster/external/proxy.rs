@@ -1,4 +1,5 @@
-//! Twinkeep's own XKS proxy, against `curl --aws-sigv4` and as the key manager of `dev up --backend external`.
+//! Twinkeep's own XKS proxy, against `curl --aws-sigv4` and as the key manager of
+//! `dev up --backend external`.
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;

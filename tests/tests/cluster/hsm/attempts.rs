@@ -1,14 +1,17 @@
-//! An operation that changes the HSM is audited first: the record exists before the token's function starts.
+//! An operation that changes the HSM is audited first: the record exists before the token's
+//! function starts.
 
 use aho_corasick::AhoCorasick;
 
 use super::lifecycle::begin_import;
 use super::*;
 
-/// A record names its object within this many bytes of its operation. The next record's object is farther away.
+/// A record names its object within this many bytes of its operation. The next record's object is
+/// farther away.
 const OBJECT_WITHIN_BYTES: usize = 128;
 
-/// Counts the audit records of an operation on all nodes, for one object, or for any if the id is empty.
+/// Counts the audit records of an operation on all nodes, for one object, or for any if the id is
+/// empty.
 fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> {
     let (search, mut count) = (AhoCorasick::new([operation])?, 0);
     for node in site.cluster.data_nodes() {
@@ -27,10 +30,11 @@ fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> 
     Ok(count)
 }
 
-/// Blocks a token function for longer than the test waits, makes a call that reaches it, and counts the records once it
-/// is entered.
+/// Blocks a token function for longer than the test waits, makes a call that reaches it, and counts
+/// the records once it is entered.
 ///
-/// That shows the order. The sync is shown by the API's `hsm_is_not_called_until_the_attempt_is_synced`.
+/// That shows the order. The sync is shown by the API's
+/// `hsm_is_not_called_until_the_attempt_is_synced`.
 async fn is_recorded_before(
     site: &Site,
     function: &str,
@@ -73,8 +77,8 @@ async fn unwrapping_a_key_is_recorded_first() -> anyhow::Result<()> {
     is_recorded_before(&site, "C_UnwrapKey", || records(&site, "HsmUnwrapKey", ""), import).await
 }
 
-/// A failed import destroys its wrapping key. It also discards the key that was never created, whose record must not
-/// count.
+/// A failed import destroys its wrapping key. It also discards the key that was never created,
+/// whose record must not count.
 #[tokio::test(flavor = "multi_thread")]
 async fn destroying_a_key_is_recorded_first() -> anyhow::Result<()> {
     let site = Site::start().await?;

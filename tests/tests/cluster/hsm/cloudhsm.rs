@@ -1,4 +1,5 @@
-//! The built-in CloudHSM quirks from the command line, against the shim's imitation of AWS's documented rules.
+//! The built-in CloudHSM quirks from the command line, against the shim's imitation of AWS's
+//! documented rules.
 
 use twinkeep_hsm_shim::Vendor;
 

@@ -208,8 +208,8 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     Ok(())
 }
 
-/// If two processes create keys at the same moment, SoftHSM hides a key from one of them permanently. A hedged
-/// CreateKey can cause that.
+/// If two processes create keys at the same moment, SoftHSM hides a key from one of them
+/// permanently. A hedged CreateKey can cause that.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_concurrently_created_keys_become_usable_on_every_node() -> anyhow::Result<()> {
     let site = Site::start().await?;
@@ -294,14 +294,16 @@ async fn slow_login_outlives_a_stopped_node_for_a_limited_time() -> anyhow::Resu
         site.cluster.pid(node).is_none().then_some(()).context("the node is still running")
     })
     .await?;
-    // Longer than an agent takes to notice that its node has stopped, and well within its grace period.
+    // Longer than an agent takes to notice that its node has stopped, and well within its grace
+    // period.
     sleep(Duration::from_secs(2)).await;
     ensure!(parent_of(&agent).is_some(), "the agent was killed within its login");
     until(async || parent_of(&agent).is_none().then_some(()).context("the agent is still running"))
         .await
 }
 
-/// Takes a process's directory in /proc (`proc_pid_stat(5)`); returns `None` if the process has exited.
+/// Takes a process's directory in /proc (`proc_pid_stat(5)`); returns `None` if the process has
+/// exited.
 fn parent_of(process: &Path) -> Option<i32> {
     let stat = fs::read_to_string(process.join("stat")).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');

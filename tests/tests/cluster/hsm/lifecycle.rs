@@ -210,7 +210,8 @@ async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() 
     fs::write(&password_file, "a wrong one")?;
     let (_process, only) = (site.cluster.spawn(node)?, site.cluster.client_at("app", node)?);
     until(async || (shim.logins() > 0).then_some(()).context("the node does not log in")).await?;
-    // A sealed node tries every 3 s. Its neighbour's agent is older than the shim, and is not counted.
+    // A sealed node tries every 3 s. Its neighbour's agent is older than the shim, and is not
+    // counted.
     sleep(Duration::from_secs(7)).await;
     ensure!(shim.logins() == 1, "{} logins", shim.logins());
     ensure!(only.decrypt(before.clone()).await.is_err(), "the node is not sealed");

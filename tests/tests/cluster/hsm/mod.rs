@@ -1,5 +1,5 @@
-//! Hardware instances on a real cluster and SoftHSM: what callers see when HSMs fail, and the lifecycle of a
-//! connection.
+//! Hardware instances on a real cluster and SoftHSM: what callers see when HSMs fail, and the
+//! lifecycle of a connection.
 
 mod attempts;
 mod cloudhsm;

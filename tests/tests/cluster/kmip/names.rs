@@ -49,7 +49,8 @@ pub(super) fn races(clients: &mut [Connection]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Plays an agent that stalls between its claim and its object, and resumes after the name is taken.
+/// Plays an agent that stalls between its claim and its object, and resumes after the name is
+/// taken.
 pub(super) fn interrupted_writes(cluster: &Cluster, client: &mut Connection) -> anyhow::Result<()> {
     let (renamed, unwritten) = (client.create("old name")?, "0".repeat(32));
     for (wanted, id, commit, refusal) in [

@@ -14,7 +14,8 @@ fn unseal_themselves(cluster: &Cluster) -> anyhow::Result<()> {
         let node = cluster.node(name)?;
         cluster.kill([node])?;
         let served = eventually(|| {
-            // As under systemd. A node exits if its passphrase is newer than its state for too long.
+            // As under systemd. A node exits if its passphrase is newer than its state for too
+            // long.
             if cluster.pid(node).is_none() {
                 cluster.restart_after(node, "")?;
             }

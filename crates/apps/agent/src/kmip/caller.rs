@@ -103,7 +103,8 @@ impl Caller {
         placeholder: &mut Option<String>,
     ) -> Result<Vec<Item>> {
         use Operation::*;
-        // Cleared first: after a failed Create or Locate, a Destroy must not reach an earlier object.
+        // Cleared first: after a failed Create or Locate, a Destroy must not reach an earlier
+        // object.
         if matches!(item.operation(), Ok(Create | Register | Locate) | Err(_)) {
             *placeholder = None;
         }
@@ -151,7 +152,8 @@ impl Caller {
         version: Version,
         placeholder: &mut Option<String>,
     ) -> Result<Vec<Item>> {
-        // Offset Items belongs to KMIP 1.3, but Percona sends it in 1.0 and pages until it gets nothing.
+        // Offset Items belongs to KMIP 1.3, but Percona sends it in 1.0 and pages until it gets
+        // nothing.
         let offset = payload.count(Tag::OffsetItems)?.unwrap_or(0);
         let max = payload.count(Tag::MaximumItems)?.filter(|max| *max > 0).unwrap_or(usize::MAX);
         let ids = locate::matching(&self.store, payload).await?;

@@ -109,7 +109,8 @@ async fn exchange(stream: &mut Stream, first: u8, caller: &Caller) -> anyhow::Re
         // The start of the next request is unknown, so the connection ends.
         Err(error) => {
             send(stream, caller.reject(None, &error)).await?;
-            // Closing with unread input would reset the connection before the client reads the reason.
+            // Closing with unread input would reset the connection before the client reads the
+            // reason.
             let drain = async {
                 stream.shutdown().await?;
                 tokio::io::copy(stream, &mut tokio::io::sink()).await

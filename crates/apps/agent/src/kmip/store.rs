@@ -69,7 +69,8 @@ impl Store {
             let (new, response) = old.changed(operation, payload, now_unix())?;
             let mut names = new.names();
             names.retain(|name| !old.names().contains(name));
-            // Written even if nothing changed, so that the cluster authorizes and audits the operation.
+            // Written even if nothing changed, so that the cluster authorizes and audits the
+            // operation.
             if self.claim(names, id).await? && self.write(id, &new, revision).await? {
                 return Ok(response);
             }
@@ -127,7 +128,8 @@ impl Store {
             let (path, value) = (claim_path(name), Bytes::from(id.to_owned()));
             let is_claimed = match self.claimant(name).await? {
                 None => self.folder.create(&path, value, Vec::new()).await?,
-                // The object's own old claim is written again, since another writer may be taking it.
+                // The object's own old claim is written again, since another writer may be taking
+                // it.
                 Some((claimant, revision)) => {
                     (claimant == id || self.fence(&claimant, name).await?)
                         && self.folder.replace(&path, value, revision).await?

@@ -64,7 +64,8 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The parser of rustls refuses X.509 version 1, which `openssl x509 -req` writes before OpenSSL 3.2.
+/// The parser of rustls refuses X.509 version 1, which `openssl x509 -req` writes before OpenSSL
+/// 3.2.
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
     Ok(x509_parser::parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?.1)
 }

@@ -1,7 +1,8 @@
 //! Chooses the `key_id` of a key version, from the history in `kubernetes.state-file`.
 //!
 //! Kubernetes requires that a `key_id` never returns after another one was reported. A version is
-//! `KEY/VERSION` if it is newer than all that were reported of its key, and otherwise `KEY/VERSION/N`.
+//! `KEY/VERSION` if it is newer than all that were reported of its key, and otherwise
+//! `KEY/VERSION/N`.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

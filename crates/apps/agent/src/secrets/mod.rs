@@ -191,7 +191,8 @@ impl Module for SecretFiles {
         })
     }
 
-    /// An old value is not a problem here: an outage of the cluster must not make applications unready.
+    /// An old value is not a problem here: an outage of the cluster must not make applications
+    /// unready.
     fn problem(&self) -> Option<String> {
         let missing = self.entries.iter().find(|entry| !entry.file.path.exists())?;
         Some(format!("{} has not been written; see the agent's log", missing.file.path.display()))

@@ -11,8 +11,8 @@ use twinkeep_proto::local::v1::{InitRequest, InitResponse};
 use crate::system::admin_socket;
 use crate::system::private::{private_folder, write_private};
 
-/// Bytes that have to fit into the folder of what is shown once: some files of a few hundred bytes each, and 255 shares
-/// at most.
+/// Bytes that have to fit into the folder of what is shown once: some files of a few hundred bytes
+/// each, and 255 shares at most.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Parses the lifetime of new CAs.
@@ -67,7 +67,8 @@ pub async fn initialize(
     Ok(response)
 }
 
-/// Refuses a folder inside the node's data folder: shares beside the state that they unseal protect nothing.
+/// Refuses a folder inside the node's data folder: shares beside the state that they unseal protect
+/// nothing.
 fn check_outside_data_dir(out: &Path, socket: &Path) -> anyhow::Result<()> {
     let out = std::path::absolute(out)?;
     // A path that does not exist yet cannot be a symlink.

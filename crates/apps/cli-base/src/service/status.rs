@@ -49,8 +49,8 @@ async fn from_data_member(
     None
 }
 
-/// Returns a member's host name with its client port. A node that moved while sealed is reachable only by name, because its
-/// certificate lacks the new IP address.
+/// Returns a member's host name with its client port. A node that moved while sealed is reachable
+/// only by name, because its certificate lacks the new IP address.
 pub fn named_address(place: &v1::Placement) -> Option<String> {
     let (_, port) = place.client_address.rsplit_once(':')?;
     (!place.peer_host.is_empty()).then(|| format!("{}:{port}", place.peer_host))

@@ -10,7 +10,8 @@ use crate::ui::output::shown;
 
 const COPIES_MAX: u32 = 1000;
 
-/// Copies a file to the first unused name `FILE.~N~`, and says so. Skips a missing or empty file, a device and a pipe.
+/// Copies a file to the first unused name `FILE.~N~`, and says so. Skips a missing or empty file, a
+/// device and a pipe.
 pub fn keep_copy(path: &Path) -> anyhow::Result<()> {
     if !path.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) {
         return Ok(());

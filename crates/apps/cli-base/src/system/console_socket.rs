@@ -1,4 +1,5 @@
-//! The Unix socket through which a personal console's owner gets links and stops it. A request is one byte.
+//! The Unix socket through which a personal console's owner gets links and stops it. A request is
+//! one byte.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};

@@ -63,8 +63,8 @@ impl Interrupts {
     }
 }
 
-/// Runs work to its end. On SIGINT, SIGTERM or SIGHUP it is dropped, which removes unfinished files, and the
-/// process ends with 128 and the signal's number, as shells expect.
+/// Runs work to its end. On SIGINT, SIGTERM or SIGHUP it is dropped, which removes unfinished
+/// files, and the process ends with 128 and the signal's number, as shells expect.
 pub async fn until<T>(work: impl Future<Output = T>) -> T {
     let mut signals = Interrupts::listen();
     let number = tokio::select! {

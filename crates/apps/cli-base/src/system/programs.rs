@@ -12,8 +12,8 @@ use anyhow::{Context as _, bail};
 use crate::ui::failure::Failure;
 use crate::ui::output::{Format, document};
 
-/// Runs `twinkeepd` and hands on what it printed and how it ended. A document for programs has the text
-/// in a field of the name `what`.
+/// Runs `twinkeepd` and hands on what it printed and how it ended. A document for programs has the
+/// text in a field of the name `what`.
 pub fn twinkeepd(
     format: Format,
     what: &'static str,

@@ -2,7 +2,8 @@
 
 use twinkeep_client::v1;
 
-/// Names that AWS KMS and Alibaba Cloud KMS use for the same thing: the enum's prefix, their name, ours.
+/// Names that AWS KMS and Alibaba Cloud KMS use for the same thing: the enum's prefix, their name,
+/// ours.
 const ALIASES: [(&str, &str, &str); 8] = [
     ("KEY_SPEC_", "SYMMETRIC_DEFAULT", "AES_256"),
     ("KEY_SPEC_", "ALIYUN_AES_256", "AES_256"),

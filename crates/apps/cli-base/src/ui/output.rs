@@ -107,7 +107,8 @@ pub fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// Escapes the characters that JSON allows in strings and a terminal would act on. The value stays the same.
+/// Escapes the characters that JSON allows in strings and a terminal would act on. The value stays
+/// the same.
 pub fn safe_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {

@@ -70,7 +70,8 @@ fn begin(index: usize, depth: usize, place: Place, out: &mut String) {
     }
 }
 
-/// Writes a string plainly where nothing else can be meant, else in double quotes with JSON's escapes.
+/// Writes a string plainly where nothing else can be meant, else in double quotes with JSON's
+/// escapes.
 fn text(string: &str) -> String {
     let first = |c: char| c.is_ascii_alphabetic() || c == '/';
     let rest = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
@@ -84,7 +85,8 @@ fn quoted(string: &str) -> String {
     let json = Value::from(string).to_string();
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
-        // JSON leaves these as they are; YAML takes them for breaks, or for nothing that can be printed.
+        // JSON leaves these as they are; YAML takes them for breaks, or for nothing that can be
+        // printed.
         if twinkeep_files::text::is_unsafe(c) || matches!(c, '\u{fffe}'..='\u{ffff}') {
             out += &format!("\\u{:04x}", u32::from(c));
         } else {

@@ -117,7 +117,8 @@ impl Status {
         })
     }
 
-    /// Returns the status once all nodes are served or the instance is not connected, or when that takes too long.
+    /// Returns the status once all nodes are served or the instance is not connected, or when that
+    /// takes too long.
     pub async fn settled(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
         let began = Instant::now();
         loop {

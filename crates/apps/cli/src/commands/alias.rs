@@ -39,7 +39,8 @@ pub(crate) enum Alias {
 /// An alias and its key.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// Up to 255 letters, digits, `-`, `_`, `.` and `/`, with or without `alias/`. `INSTANCE/alias/NAME` requires the key to be in that instance.
+    /// Up to 255 letters, digits, `-`, `_`, `.` and `/`, with or without `alias/`.
+    /// `INSTANCE/alias/NAME` requires the key to be in that instance.
     alias: String,
     /// The key's id or alias.
     #[arg(long)]

@@ -269,7 +269,8 @@ fn has_address(member: &v1::Member, place: &Prepared) -> bool {
     is_there && member.standing() != v1::Standing::Removed
 }
 
-/// Returns what the new node becomes. A learner, or nobody, may be what an earlier try has left of a voter: that is not guessed.
+/// Returns what the new node becomes. A learner, or nobody, may be what an earlier try has left of
+/// a voter: that is not guessed.
 fn standing_of(asked: Option<Standing>, member: Option<&v1::Member>) -> Result<Standing, Usage> {
     let votes = member.is_some_and(|member| member.standing() == v1::Standing::Voter);
     asked.or(votes.then_some(Standing::Voter)).ok_or_else(|| {

@@ -134,7 +134,8 @@ impl Init {
             }
             anyhow::Ok(initialized.cluster_id)
         };
-        // Ended between the node's beginning and the last file, it would leave a cluster that nobody can unseal.
+        // Ended between the node's beginning and the last file, it would leave a cluster that
+        // nobody can unseal.
         let why = "initialization is in progress; exiting once the one-time output is written";
         let cluster_id = Interrupts::listen().hold(why, ceremony).await?;
         show(format, &Initialized { cluster_id, folder })

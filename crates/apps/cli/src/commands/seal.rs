@@ -1,4 +1,5 @@
-//! `twinkeep unseal` and `twinkeep seal`. Shares and passphrases are read without echo or from a file.
+//! `twinkeep unseal` and `twinkeep seal`. Shares and passphrases are read without echo or from a
+//! file.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
@@ -219,7 +220,8 @@ async fn sealed_id(client: &Client, (address, result): &CallResult) -> Option<u6
     status.sealed.then_some(status.node_id)
 }
 
-/// Merges the results of nodes that were called at several addresses. `sealed` has the [`sealed_id`] of each result.
+/// Merges the results of nodes that were called at several addresses. `sealed` has the
+/// [`sealed_id`] of each result.
 fn one_per_node(
     results: Vec<CallResult>,
     sealed: &[Option<u64>],

@@ -30,7 +30,8 @@ impl CallerFiles<'_> {
         self.folder.join(format!("{}.{extension}", self.caller))
     }
 
-    /// Writes `NAME.toml` with relative paths, so that the directory can be moved. Returns `None`, and keeps the file, if it exists.
+    /// Writes `NAME.toml` with relative paths, so that the directory can be moved. Returns `None`,
+    /// and keeps the file, if it exists.
     pub(crate) fn write_context(
         &self,
         endpoints: Vec<Endpoint>,
@@ -49,8 +50,8 @@ impl CallerFiles<'_> {
         Ok(Some(path))
     }
 
-    /// Adds the `current` endpoints to `NAME.toml`, and drops the `removed` addresses. A file that was
-    /// moved away is left alone.
+    /// Adds the `current` endpoints to `NAME.toml`, and drops the `removed` addresses. A file that
+    /// was moved away is left alone.
     pub(crate) fn update_endpoints(
         &self,
         current: &[Endpoint],

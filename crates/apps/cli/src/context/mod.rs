@@ -76,7 +76,8 @@ pub(crate) struct Context {
     /// The caller's private key, PEM.
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     private_key: Option<PathBuf>,
-    /// File with a bearer token or JWT to call with, instead of a certificate. Default: $TWINKEEP_TOKEN_FILE.
+    /// File with a bearer token or JWT to call with, instead of a certificate. Default:
+    /// $TWINKEEP_TOKEN_FILE.
     #[arg(long, global = true, value_name = "FILE", conflicts_with_all = ["certificate", "as"])]
     token_file: Option<PathBuf>,
     #[arg(skip)]
@@ -105,8 +106,8 @@ pub(crate) enum Source {
 }
 
 impl Context {
-    /// Takes from the environment what the command line does not say. clap would do so too, and then show `--config` in
-    /// each example of usage as if it had to be given.
+    /// Takes from the environment what the command line does not say. clap would do so too, and
+    /// then show `--config` in each example of usage as if it had to be given.
     pub(crate) fn with_environment(mut self) -> Self {
         let named = |name| env::var_os(name).filter(|value| !value.is_empty());
         self.config = self.config.or_else(|| named("TWINKEEP_CONFIG").map(PathBuf::from));
@@ -122,8 +123,8 @@ impl Context {
         self.output
     }
 
-    /// Returns the options that chose the cluster and the caller, each behind a space: a command that is printed to be typed
-    /// next needs them too.
+    /// Returns the options that chose the cluster and the caller, each behind a space: a command
+    /// that is printed to be typed next needs them too.
     pub(crate) fn options(&self) -> String {
         let file = |option: &str, path: &Option<PathBuf>| {
             path.as_ref().map(|path| format!(" --{option} {}", shell_word(&path.to_string_lossy())))
@@ -273,8 +274,8 @@ impl Context {
         Ok(config.certificate.zip(config.private_key))
     }
 
-    /// Returns the development cluster of this machine that commands use, or the one in `home`; refuses any other
-    /// cluster. `to_do` is what is asked for, as it is typed.
+    /// Returns the development cluster of this machine that commands use, or the one in `home`;
+    /// refuses any other cluster. `to_do` is what is asked for, as it is typed.
     pub(crate) fn development(
         &self,
         home: Option<&Path>,
@@ -307,7 +308,8 @@ impl Context {
         }
     }
 
-    /// Returns the configuration of a context, or of the one that commands use, and where it comes from.
+    /// Returns the configuration of a context, or of the one that commands use, and where it comes
+    /// from.
     pub(crate) fn load(&self, name: Option<&str>) -> anyhow::Result<(Option<Source>, Config)> {
         let source = match name {
             Some(name) => Some(self.named(name)?),
@@ -469,8 +471,8 @@ fn not_development(named_by: &str, to_do: &str) -> anyhow::Error {
     )
 }
 
-/// Says why there is no client. A certificate that is not valid now would be refused by every node, so it ends the
-/// command as that does.
+/// Says why there is no client. A certificate that is not valid now would be refused by every node,
+/// so it ends the command as that does.
 fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
     use CredentialError::Validity;
     let BuildError::Identity(Validity { not_before_unix, not_after_unix, now_unix }) = error else {

@@ -9,7 +9,8 @@ use twinkeep_dev::CONSOLE_SOCKET;
 use super::file::{Config, DEFAULT, DEV};
 use super::{Context, Source};
 
-/// The contexts as they were at the start: a later `twinkeep context use` must not redirect an open page.
+/// The contexts as they were at the start: a later `twinkeep context use` must not redirect an open
+/// page.
 pub(crate) struct Selection {
     /// The current one first.
     pub(crate) names: Vec<String>,

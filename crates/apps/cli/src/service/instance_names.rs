@@ -19,7 +19,8 @@ type Names = BTreeMap<String, Option<String>>;
 /// A process runs one command against one cluster, so all its tables share the names.
 static NAMES: OnceLock<Names> = OnceLock::new();
 
-/// Fetches the names for [`label`], if the output is a table. After a failure, tables show only ids.
+/// Fetches the names for [`label`], if the output is a table. After a failure, tables show only
+/// ids.
 pub(crate) async fn load(client: &Client, format: Format) {
     if format == Format::Table
         && let Ok(Ok(names)) = tokio::time::timeout(LOOKUP_MAX, Box::pin(known(client))).await

@@ -55,7 +55,8 @@ impl Draft {
         self.hidden.as_file()
     }
 
-    /// Syncs the file, gives it its name and syncs the folder. Nobody sees it before it is on the disk.
+    /// Syncs the file, gives it its name and syncs the folder. Nobody sees it before it is on the
+    /// disk.
     pub(crate) async fn finish(self, writer: File) -> anyhow::Result<()> {
         let Self { hidden, target, force } = self;
         let cannot = || format!("cannot write {}", shown(&target));

@@ -11,7 +11,8 @@ use crate::ui::output::time;
 #[derive(Debug, Serialize)]
 pub(crate) struct Effect {
     effective_everywhere: bool,
-    /// Empty when effective everywhere: a document has the same fields whatever the cluster is doing.
+    /// Empty when effective everywhere: a document has the same fields whatever the cluster is
+    /// doing.
     pending_in: Vec<Pending>,
     /// Absent for commands whose response names no nodes.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
@@ -96,7 +97,8 @@ impl Effect {
     }
 }
 
-/// Writes where a change was on disk when it was acknowledged, the last line of a table; nothing for what is no change.
+/// Writes where a change was on disk when it was acknowledged, the last line of a table; nothing
+/// for what is no change.
 pub(crate) fn durable(out: &mut dyn Write, durability: Option<&str>) -> io::Result<()> {
     durability.map_or(Ok(()), |durability| writeln!(out, "durable      {durability}"))
 }

@@ -59,7 +59,8 @@ pub(crate) fn report(
     format: Format,
     command_hint: impl FnOnce(&Error) -> Option<String>,
 ) -> ExitCode {
-    // The reader of a stream has seen enough. Results that decide the exit code ignore a closed pipe instead (`output::show`).
+    // The reader of a stream has seen enough. Results that decide the exit code ignore a closed
+    // pipe instead (`output::show`).
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }

@@ -34,7 +34,8 @@ impl Listing {
         })
     }
 
-    /// Checks the page that was just added to `entries`, and tells whether they have reached the limit.
+    /// Checks the page that was just added to `entries`, and tells whether they have reached the
+    /// limit.
     pub(crate) fn is_full<T>(
         self,
         entries: &mut Vec<T>,

@@ -73,7 +73,8 @@ pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
     Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
 }
 
-/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding, line breaks and a byte order mark.
+/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding, line breaks
+/// and a byte order mark.
 pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     const ANY_PADDING: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,

@@ -110,7 +110,8 @@ impl<'a> Listing<'a> {
         if let Some(instance) = &self.instance {
             return self.fill(instance, token, PAGE_SIZE, &fetch).await;
         }
-        // Instances follow each other by name. A token is a name and the token within that instance.
+        // Instances follow each other by name. A token is a name and the token within that
+        // instance.
         let (start, inner) = token.split_once(' ').unwrap_or_default();
         let (mut entries, mut next, mut is_sorted) = (Vec::new(), String::new(), true);
         for v1::Instance { name, instance_id, .. } in &self.directory.0 {
@@ -189,7 +190,8 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Returns a table of rows with their instance's id. A list of all instances gets a column for it.
+    /// Returns a table of rows with their instance's id. A list of all instances gets a column for
+    /// it.
     pub(super) fn table<'i>(
         &self,
         headings: &[&'static str],

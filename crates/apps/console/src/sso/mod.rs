@@ -81,7 +81,8 @@ impl Provider {
         Ok(Self { registration, http, attempt_key })
     }
 
-    /// Starts an attempt. Returns the provider's sign-in page, and the value of the browser's cookie.
+    /// Starts an attempt. Returns the provider's sign-in page, and the value of the browser's
+    /// cookie.
     pub(crate) async fn start(&self, redirect_uri: &str) -> Result<(Url, String)> {
         let discovery = self.discover().await.map_err(failed)?;
         let mut url = https(&discovery.authorization_endpoint).map_err(failed)?;

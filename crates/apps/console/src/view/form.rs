@@ -1,4 +1,5 @@
-//! Forms. A page describes one form for both GET and POST, so an error comes back beside its field with what was typed.
+//! Forms. A page describes one form for both GET and POST, so an error comes back beside its field
+//! with what was typed.
 
 use askama::Template;
 use futures::future::BoxFuture;
@@ -268,7 +269,8 @@ impl Form {
         Self { confirmation: Some(name.to_owned()), ..self.with([field]) }
     }
 
-    /// Shows the form, or on a valid POST runs `action`. The cards of a page that `action` returns appear below the form.
+    /// Shows the form, or on a valid POST runs `action`. The cards of a page that `action` returns
+    /// appear below the form.
     pub(crate) fn run<'a>(
         self,
         request: &'a Request<'a>,

@@ -66,7 +66,8 @@ pub(crate) fn sentence(text: &str) -> String {
     start + if text.is_empty() || text.ends_with(['.', '?']) { "" } else { "." }
 }
 
-/// Returns the message named after a protobuf constant, or else the constant's words after `prefix`.
+/// Returns the message named after a protobuf constant, or else the constant's words after
+/// `prefix`.
 pub(crate) fn words(constant: &str, prefix: &str) -> String {
     let spelled =
         || capitalized(&constant.trim_start_matches(prefix).replace('_', " ").to_lowercase());
@@ -91,7 +92,8 @@ pub(crate) fn tag_texts(tags: &[v1::Tag]) -> Vec<String> {
     tags.iter().map(text).collect()
 }
 
-/// Returns a link relative to the context, without empty fields. Names go in the query, where `/` and `..` mean nothing.
+/// Returns a link relative to the context, without empty fields. Names go in the query, where `/`
+/// and `..` mean nothing.
 pub(crate) fn url(path: &str, fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();

@@ -1,4 +1,5 @@
-//! Credentials for Alibaba Cloud's SDKs: an AccessKey of the first caller, and a client key for the first key's instance.
+//! Credentials for Alibaba Cloud's SDKs: an AccessKey of the first caller, and a client key for the
+//! first key's instance.
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -26,7 +27,8 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
     };
     let (admin, password) = (client(layout, ADMIN)?, format!("Dev-{}", random_hex()?));
     let instance_id = std::fs::read_to_string(layout.path("first-instance"))?;
-    // `dev up` must still start a cluster whose version is old or whose first instance was released.
+    // `dev up` must still start a cluster whose version is old or whose first instance was
+    // released.
     let (access_key, client_key) = match create(&admin, instance_id, password.clone()).await {
         Ok(created) => created,
         Err(error) => {

@@ -19,7 +19,8 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
         return Ok(());
     };
     let instance_id = std::fs::read_to_string(layout.path("first-instance"))?;
-    // `dev up` must still start a cluster whose version is old or whose first instance was released.
+    // `dev up` must still start a cluster whose version is old or whose first instance was
+    // released.
     let created = match create(&client(layout, ADMIN)?, &instance_id).await {
         Ok(created) => created,
         Err(error) => {

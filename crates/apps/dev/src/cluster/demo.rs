@@ -107,8 +107,8 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kills zone a and creates keys through zone b. Returns the writes from the first one that was acknowledged on, and
-/// the time to that.
+/// Kills zone a and creates keys through zone b. Returns the writes from the first one that was
+/// acknowledged on, and the time to that.
 async fn without_zone_a<'l>(
     layout: &'l Layout,
     b: &twinkeep_client::Client,

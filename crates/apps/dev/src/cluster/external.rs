@@ -1,5 +1,6 @@
-//! `twinkeep dev up --backend external`: the cluster is its own key manager. The instance `external` reaches the keys of the software
-//! instance `key-manager` through the XKS proxy of one node in each zone.
+//! `twinkeep dev up --backend external`: the cluster is its own key manager. The instance
+//! `external` reaches the keys of the software instance `key-manager` through the XKS proxy of one
+//! node in each zone.
 
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,8 @@ async fn find_or_create(
     Ok(created.instance.context("the response has no instance")?.instance_id)
 }
 
-/// Creates both instances and connects them. Returns the external instance's id and that of a new key at its proxy.
+/// Creates both instances and connects them. Returns the external instance's id and that of a new
+/// key at its proxy.
 pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<(String, String)> {
     progress("enabling the XKS proxy and connecting an external instance");
     let manager = find_or_create(layout, admin, KEY_MANAGER, v1::InstanceType::Software).await?;

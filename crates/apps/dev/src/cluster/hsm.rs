@@ -31,7 +31,8 @@ const LIBRARIES: [&str; 2] =
     ["/usr/lib/softhsm/libsofthsm2.so", "/usr/lib64/pkcs11/libsofthsm2.so"];
 const ZONES: [&str; 2] = ["a", "b"];
 
-/// Creates the token and the instance if they are missing, and connects them. Returns the instance's id.
+/// Creates the token and the instance if they are missing, and connects them. Returns the
+/// instance's id.
 pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<String> {
     progress("preparing SoftHSM and connecting a hardware instance");
     let folder = &layout.path("hsm");
@@ -111,7 +112,8 @@ fn prepare(folder: &Path) -> anyhow::Result<()> {
     write_private(&folder.join("password"), password.as_bytes())
 }
 
-/// Uses pkcs11-tool, because SoftHSM's tool takes PINs only as arguments. The SO PIN equals the user PIN.
+/// Uses pkcs11-tool, because SoftHSM's tool takes PINs only as arguments. The SO PIN equals the
+/// user PIN.
 fn make_token(library: &str, config: &Path, password: &str) -> anyhow::Result<()> {
     for step in [
         "--init-token --label twinkeep",

@@ -191,7 +191,8 @@ impl Writer {
         Self { task, stop: StopOnDrop(stop), last }
     }
 
-    /// Waits until a write that was sent after a moment is acknowledged; tells whether one was in time.
+    /// Waits until a write that was sent after a moment is acknowledged; tells whether one was in
+    /// time.
     pub(crate) async fn until_acknowledged(&mut self, after: Instant, within: Duration) -> bool {
         let is_after = |last: &Option<Instant>| last.is_some_and(|sent| sent >= after);
         matches!(timeout(within, self.last.wait_for(is_after)).await, Ok(Ok(_)))
@@ -332,8 +333,8 @@ pub(crate) fn first_write_after(
     writes.iter().filter(counts).map(|write| write.ended).min()
 }
 
-/// Returns the smallest time, in milliseconds, that so many of a thousand do not exceed; no number if there is none, or
-/// if it is one of those that never came.
+/// Returns the smallest time, in milliseconds, that so many of a thousand do not exceed; no number
+/// if there is none, or if it is one of those that never came.
 pub(crate) fn percentile_ms(
     times: impl IntoIterator<Item = Option<Duration>>,
     per_mille: usize,

@@ -42,7 +42,8 @@ enum Command {
     Up {
         #[command(flatten)]
         settings: Settings,
-        /// Also write credentials for Alibaba Cloud, AWS and Vault clients to `alibaba/`, `aws/` and `vault/` in the cluster's directory.
+        /// Also write credentials for Alibaba Cloud, AWS and Vault clients to `alibaba/`, `aws/`
+        /// and `vault/` in the cluster's directory.
         #[arg(long)]
         sdk_credentials: bool,
     },

@@ -81,9 +81,9 @@ pub(crate) fn signal_only(layout: &Layout, node: &DevNode, signal: Signal) -> an
 
 /// Returns the id of a node's process while it runs.
 ///
-/// An id that was written down may belong to another process by now, so its command line has to name
-/// this node's configuration. A process that ends loses its command line before it closes its files and ports, and until
-/// its last thread has done so it cannot be started again.
+/// An id that was written down may belong to another process by now, so its command line has to
+/// name this node's configuration. A process that ends loses its command line before it closes its
+/// files and ports, and until its last thread has done so it cannot be started again.
 pub(crate) fn running(layout: &Layout, node: &DevNode) -> Option<Pid> {
     let folder = layout.folder(node);
     let id: i32 = std::fs::read_to_string(folder.join("pid")).ok()?.trim().parse().ok()?;

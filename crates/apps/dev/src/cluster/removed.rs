@@ -21,8 +21,8 @@ const EXIT_MAX: Duration = Duration::from_secs(15);
 /// How long to wait for a node before printing a notice.
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
-/// Waits until every data node among those that were `started` serves or turns out to have been removed. Returns the removed
-/// ones.
+/// Waits until every data node among those that were `started` serves or turns out to have been
+/// removed. Returns the removed ones.
 pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result<Vec<DevNode>> {
     let (mut serving, mut failed) = (Vec::new(), Vec::new());
     for node in started.iter().filter(|node| !node.witness) {
@@ -74,7 +74,8 @@ pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyho
     Ok(())
 }
 
-/// Waits until a node serves, and says so when that takes long: a removed one needs more than ten seconds to give up.
+/// Waits until a node serves, and says so when that takes long: a removed one needs more than ten
+/// seconds to give up.
 async fn wait_with_notice(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
     let mut serving = pin!(up::wait_until_serving(layout, node));
     if let Ok(outcome) = timeout(NOTICE_AFTER, &mut serving).await {

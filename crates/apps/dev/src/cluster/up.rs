@@ -109,7 +109,8 @@ pub(super) async fn allow_secrets(admin: &Client, caller: &str) -> anyhow::Resul
     }
 }
 
-/// Adds the addresses of local callers to the nodes' VPC, so that they can use an instance that is enabled there.
+/// Adds the addresses of local callers to the nodes' VPC, so that they can use an instance that is
+/// enabled there.
 async fn cover_loopback(layout: &Layout, admin: &Client) -> anyhow::Result<()> {
     let request = v1::UpdateVpcRequest {
         vpc: "vpc-dev".to_owned(),

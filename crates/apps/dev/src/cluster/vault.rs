@@ -8,7 +8,8 @@ use crate::layout::Layout;
 
 /// Vault's standard environment variables.
 pub(super) const ENV_FILE: &str = "vault/env";
-/// The first caller's roles are cluster-wide, so it would need a namespace once there are two instances.
+/// The first caller's roles are cluster-wide, so it would need a namespace once there are two
+/// instances.
 const CALLER: &str = "vault-app";
 const TOKEN_LIFETIME_S: u64 = 365 * 24 * 60 * 60;
 
@@ -20,7 +21,8 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
         return Ok(());
     };
     let instance_id = std::fs::read_to_string(layout.path("first-instance"))?;
-    // `dev up` must still start a cluster whose version is old or whose first instance was released.
+    // `dev up` must still start a cluster whose version is old or whose first instance was
+    // released.
     let token = match create_token(&client(layout, ADMIN)?, instance_id).await {
         Ok(token) => token,
         Err(error) => {

@@ -14,7 +14,8 @@ const CONCURRENCY: usize = 16;
 /// The deadline for checking one key. It includes the time that a restarted node needs to catch up.
 const CHECK_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Uses every key that was acknowledged on every data node; returns those that do not work, with the reason.
+/// Uses every key that was acknowledged on every data node; returns those that do not work, with
+/// the reason.
 pub(crate) async fn lost_keys(
     layout: &Layout,
     keys: &[&CreatedKey],

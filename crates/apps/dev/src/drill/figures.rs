@@ -11,7 +11,8 @@ use crate::cluster::load::{ms, percentile_ms};
 
 /// 99.9 % of the calls of the event, in milliseconds.
 const CALLS_P999_MS: f64 = 60.0;
-/// Longest time without control writes when the leader's zone is lost, and when the other one is, in milliseconds.
+/// Longest time without control writes when the leader's zone is lost, and when the other one is,
+/// in milliseconds.
 const LEADER_MAX_MS: f64 = 1000.0;
 const OTHER_MAX_MS: f64 = 1100.0;
 /// The same for either zone with the wide-area timing profile.

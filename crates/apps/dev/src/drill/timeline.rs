@@ -88,7 +88,8 @@ impl Timeline {
         self.leaders().into_iter().find(|(at, _)| *at >= self.lost.0)
     }
 
-    /// Returns the replication modes and since when, as those nodes say that are not in the lost zone.
+    /// Returns the replication modes and since when, as those nodes say that are not in the lost
+    /// zone.
     pub(super) fn modes(&self) -> Vec<(Instant, ReplicationMode)> {
         let mut revision = None;
         let mut modes = Vec::new();

@@ -57,7 +57,8 @@ pub(crate) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Topology>,
     /// Key backend of the first instance. `hsm` prepares SoftHSM and adds a hardware instance if
-    /// the cluster has none. `external` adds an external instance, with the cluster's own XKS proxy as its key manager.
+    /// the cluster has none. `external` adds an external instance, with the cluster's own XKS proxy
+    /// as its key manager.
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip)]
     pub(crate) backend: Backend,
@@ -183,7 +184,8 @@ pub struct DevNode {
     pub(crate) peer_address: SocketAddr,
     /// The metrics address; absent in clusters that an older version created.
     pub(crate) metrics_address: Option<SocketAddr>,
-    /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version created.
+    /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version
+    /// created.
     pub(crate) https_address: Option<SocketAddr>,
     /// The DNS address; absent in clusters that an older version created.
     pub(crate) dns_address: Option<SocketAddr>,
@@ -444,7 +446,8 @@ impl Layout {
         self.path("hsm/ready").exists()
     }
 
-    /// Returns the id of the hardware instance. Earlier versions noted it only as the first instance.
+    /// Returns the id of the hardware instance. Earlier versions noted it only as the first
+    /// instance.
     pub(crate) fn hardware_instance(&self) -> std::io::Result<String> {
         let id = std::fs::read_to_string(self.path("hsm/ready"))?;
         if id.is_empty() { std::fs::read_to_string(self.path("first-instance")) } else { Ok(id) }

@@ -37,7 +37,8 @@ impl Topology {
         self.b == 0
     }
 
-    /// Returns the zone that holds a majority of the voters, which has to be said: without a third place one has to.
+    /// Returns the zone that holds a majority of the voters, which has to be said: without a third
+    /// place one has to.
     pub(crate) fn preferred_zone(self) -> Option<&'static str> {
         (!self.has_witness && !self.is_single_zone()).then_some(if self.a > self.b {
             "a"

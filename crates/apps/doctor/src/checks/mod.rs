@@ -548,7 +548,8 @@ fn instance(found: &v1::InstanceWarning, now_unix: u64) -> Finding {
     warning("instance-expires", format!("instance {name} expires at {end}"), renew)
 }
 
-/// Returns for each pair of nodes the smallest of what either read of the other: one reading may have met a pause.
+/// Returns for each pair of nodes the smallest of what either read of the other: one reading may
+/// have met a pause.
 fn pairs(facts: &Facts, read: impl Fn(&super::facts::Peer) -> u64) -> Vec<(u64, u64, u64)> {
     let mut pairs = std::collections::BTreeMap::new();
     for node in &facts.nodes {

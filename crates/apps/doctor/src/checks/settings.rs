@@ -80,7 +80,8 @@ mod tests {
     use super::super::tests::{facts, two_two_one};
     use super::*;
 
-    /// Each row has a key and the values of the first nodes, separated by commas. Other nodes report nothing.
+    /// Each row has a key and the values of the first nodes, separated by commas. Other nodes
+    /// report nothing.
     fn found(rows: &[(&str, &[&str])]) -> Vec<Finding> {
         let mut nodes = two_two_one();
         for (key, by_node) in rows {

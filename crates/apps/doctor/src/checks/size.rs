@@ -1,9 +1,11 @@
-//! Findings about small clusters: what the size does not survive, and what a lost host would take with it.
+//! Findings about small clusters: what the size does not survive, and what a lost host would take
+//! with it.
 
 use super::super::facts::Facts;
 use super::{Finding, Remedy, note, warning};
 
-/// Describes a cluster that is in one zone by design. Two voters get the warning `no-slack` instead.
+/// Describes a cluster that is in one zone by design. Two voters get the warning `no-slack`
+/// instead.
 pub(super) fn limit(facts: &Facts) -> Option<Finding> {
     let (code, text, action) = match facts.voters().count() {
         1 => (

@@ -177,7 +177,8 @@ fn healthy_cluster_has_topology_notes_and_no_warning() {
     assert_eq!(codes(&healthy()), INHERENT);
     let text = text(&healthy(), "survivor-no-slack");
     assert!(text.starts_with("without zone a, no further failure can be tolerated"), "{text}");
-    // Of three voters in each zone and a witness, a zone that is lost leaves just as many as are needed, too.
+    // Of three voters in each zone and a witness, a zone that is lost leaves just as many as are
+    // needed, too.
     let mut nodes = two_two_one();
     nodes.extend([data(6, "a"), data(7, "b")]);
     assert_eq!(codes(&facts(nodes)), INHERENT);
@@ -599,7 +600,8 @@ fn single_zone_writes_may_be_lost_with_that_zone_and_the_witness() {
     assert!(lost(&tolerances, "zone b and the witness").durable, "zone a is whole");
 }
 
-/// Zone a came back after b had gone on without it, and said that b and the witness had nothing of their own.
+/// Zone a came back after b had gone on without it, and said that b and the witness had nothing of
+/// their own.
 #[test]
 fn mode_unconfirmed_by_a_leader_guarantees_nothing() {
     let doubts: [fn(&mut Facts); 3] = [

@@ -42,8 +42,9 @@ pub(crate) const ALL: &[(&str, &dyn Resource)] = &[
     ("twinkeep_default_instances", &default_instances::DefaultInstances),
 ];
 
-/// Serializes changes of roles, policies, aliases and database connections. They compete for the record of
-/// their caller, key or instance, and a creation must see a duplicate from the same apply.
+/// Serializes changes of roles, policies, aliases and database connections. They compete for the
+/// record of their caller, key or instance, and a creation must see a duplicate from the same
+/// apply.
 static SHARED_RECORDS: Mutex<()> = Mutex::const_new(());
 
 #[async_trait::async_trait]

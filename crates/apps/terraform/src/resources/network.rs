@@ -121,7 +121,8 @@ pub(crate) async fn find_vpc(session: &Session, name: &str) -> Result<Option<v1:
     Ok(vpcs(session).await?.into_iter().find(|vpc| vpc.name == name))
 }
 
-/// Turns a refused deletion into a warning if every instance that `uses` the record is being released.
+/// Turns a refused deletion into a warning if every instance that `uses` the record is being
+/// released.
 async fn leave_if_held(
     session: &Session,
     error: Error,

@@ -123,8 +123,8 @@ async fn move_off(session: &Session, secret: &v1::Secret, key: &v1::Key) -> Resu
     Ok(false)
 }
 
-/// Returns the key for a secret that must leave `key`: its current version's, else the one for later
-/// versions, else `""` for the default key. Returns `None` if the secret does not use `key`.
+/// Returns the key for a secret that must leave `key`: its current version's, else the one for
+/// later versions, else `""` for the default key. Returns `None` if the secret does not use `key`.
 fn destination(described: &v1::DescribeSecretResponse, key: &str) -> Option<String> {
     let (secret, versions) = (described.secret.as_ref()?, &described.versions);
     if secret.key_id != key && versions.iter().all(|version| version.key_id != key) {

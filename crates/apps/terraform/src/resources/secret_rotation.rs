@@ -1,5 +1,5 @@
-//! `twinkeep_secret_rotation`. It is not part of `twinkeep_secret`, so that a connection's administrator secret can
-//! rotate without a dependency cycle.
+//! `twinkeep_secret_rotation`. It is not part of `twinkeep_secret`, so that a connection's
+//! administrator secret can rotate without a dependency cycle.
 
 use anyhow::{Result, ensure};
 use twinkeep_client::v1;

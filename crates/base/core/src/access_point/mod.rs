@@ -100,8 +100,8 @@ pub struct NetworkRule {
     pub sources: Vec<Cidr>,
 }
 
-/// All definitions of a cluster, or a part that includes whatever its entries use. Row of the cluster
-/// table before cluster version 16: `access-points`.
+/// All definitions of a cluster, or a part that includes whatever its entries use. Row of the
+/// cluster table before cluster version 16: `access-points`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Catalog {
     /// The access points.

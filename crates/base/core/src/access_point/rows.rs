@@ -159,8 +159,8 @@ impl<T: Definition> Indexed for DefinitionRow<T::Name, T> {
 }
 
 impl Catalog {
-    /// Reads the part that an edit concerns: the definition that it names, those that depend on that
-    /// one, and all that these and the edit use.
+    /// Reads the part that an edit concerns: the definition that it names, those that depend on
+    /// that one, and all that these and the edit use.
     pub fn around(state: &dyn Read, edit: &AccessPointEdit) -> Result<Self, Fault> {
         let mut points = BTreeSet::<CallerName>::new();
         let mut policies = BTreeSet::<PolicyName>::new();

@@ -17,8 +17,8 @@ use crate::record::{Pages, Record as _};
 use crate::state::{Fault, Read, Rows, Write};
 
 impl Credential {
-    /// Reads up to `limit` credentials in the order of their ids. With a `caller`, the credentials of
-    /// others are skipped from cluster version 23; before that, the result includes them.
+    /// Reads up to `limit` credentials in the order of their ids. With a `caller`, the credentials
+    /// of others are skipped from cluster version 23; before that, the result includes them.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.

@@ -16,7 +16,8 @@ impl Assignment {
         Self { sites, user: access.user.clone() }
     }
 
-    /// Returns an endpoint on which both have the same user. Some HSMs ignore the case of user names.
+    /// Returns an endpoint on which both have the same user. Some HSMs ignore the case of user
+    /// names.
     #[must_use]
     pub fn shared_endpoint(&self, other: &Self) -> Option<&EndpointName> {
         if !self.user.eq_ignore_ascii_case(&other.user) {

@@ -12,7 +12,8 @@ pub struct AliasTargets {
     #[n(0)]
     pub name: AliasName,
     /// At most one key for each instance. With
-    /// [`SHARED_NAME_LISTED_MAX`](crate::record::SHARED_NAME_LISTED_MAX) of them, there may be more.
+    /// [`SHARED_NAME_LISTED_MAX`](crate::record::SHARED_NAME_LISTED_MAX) of them, there may be
+    /// more.
     #[n(1)]
     pub keys: Vec<(InstanceId, KeyId)>,
 }

@@ -231,7 +231,8 @@ impl LoginRole {
     /// Most roles of an instance.
     pub const MAX: u64 = 4096;
 
-    /// Finds the role of a login. `scope` is [`InstanceId::CLUSTER`] if the login names no instance.
+    /// Finds the role of a login. `scope` is [`InstanceId::CLUSTER`] if the login names no
+    /// instance.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.

@@ -95,8 +95,8 @@ pub enum Via {
     /// A secret id's accessor and id.
     #[n(1)]
     Secret(#[n(0)] Accessor, #[n(1)] TokenId),
-    /// A JWT: when the trust in its issuer last changed, and the digest of the key that signed it, if
-    /// the issuer's keys are stored.
+    /// A JWT: when the trust in its issuer last changed, and the digest of the key that signed it,
+    /// if the issuer's keys are stored.
     #[n(2)]
     Jwt(#[n(0)] UnixMs, #[n(1)] Option<Digest>),
     /// The AccessKey of a source caller.

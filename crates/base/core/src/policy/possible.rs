@@ -27,8 +27,8 @@ impl Permission {
 }
 
 impl Request<'_> {
-    /// Returns a request that is allowed if any call with this action and subject is. It may also be
-    /// allowed if conditions contradict each other.
+    /// Returns a request that is allowed if any call with this action and subject is. It may also
+    /// be allowed if conditions contradict each other.
     #[must_use]
     pub fn at_best(self) -> Self {
         // The key may be only the destination of ReEncrypt.
@@ -56,8 +56,8 @@ impl Request<'_> {
 }
 
 impl Binding {
-    /// Tells whether an Allow in the caller's own policies covers an existing key or secret, for any
-    /// action. Much cheaper than a decision, because it compiles no policy.
+    /// Tells whether an Allow in the caller's own policies covers an existing key or secret, for
+    /// any action. Much cheaper than a decision, because it compiles no policy.
     #[must_use]
     pub fn has_allow_on(&self, subject: Subject<'_>) -> bool {
         self.attached

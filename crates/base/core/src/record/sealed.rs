@@ -53,8 +53,8 @@ impl SealedBlob {
         &self.0
     }
 
-    /// Returns the version of the wrapping key, from the envelope's header. Under an epoch key or an
-    /// instance key, that is the epoch. `None` if the envelope is too short.
+    /// Returns the version of the wrapping key, from the envelope's header. Under an epoch key or
+    /// an instance key, that is the epoch. `None` if the envelope is too short.
     #[must_use]
     pub fn epoch(&self) -> Option<u32> {
         self.0.get(20..)?.first_chunk().copied().map(u32::from_be_bytes)

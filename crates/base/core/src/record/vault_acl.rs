@@ -35,8 +35,8 @@ pub struct VaultAcl {
     /// Its engine.
     #[n(1)]
     pub engine: MountEngine,
-    /// Capabilities by pattern; none for `deny`. A pattern includes the mount's path. `+` matches one
-    /// segment, and a final `*` any text.
+    /// Capabilities by pattern; none for `deny`. A pattern includes the mount's path. `+` matches
+    /// one segment, and a final `*` any text.
     #[n(2)]
     pub rules: BTreeMap<String, BTreeSet<Capability>>,
 }

@@ -1,5 +1,5 @@
-//! The steps of a root key rotation, and their refusals. Numbers are stored and signed; they are not
-//! reused.
+//! The steps of a root key rotation, and their refusals. Numbers are stored and signed; they are
+//! not reused.
 
 use super::{Handover, RootLabel, Staged, Starter, Wrapped};
 use crate::approval::Approval;

@@ -7,7 +7,8 @@ use std::str::FromStr;
 use crate::id::{Epoch, hex_into, unhex};
 use crate::record::CommandKey;
 
-/// Names a root key, such as `2-9fb2a169`. It is not secret, and too short to authenticate anything.
+/// Names a root key, such as `2-9fb2a169`. It is not secret, and too short to authenticate
+/// anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RootLabel {
     /// The epoch that began with the root key.

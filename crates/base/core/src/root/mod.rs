@@ -2,8 +2,8 @@
 //!
 //! Operators approve a [`RootOrder`]. A data node generates the new keys and stores them as
 //! [`Staged`]. Once enough people have confirmed their part of the [`Handout`], the switch makes
-//! the keys current and records a [`RootRotationRecord`]. The leader then re-wraps every [`Wrapped`] record,
-//! and retires the old keys.
+//! the keys current and records a [`RootRotationRecord`]. The leader then re-wraps every
+//! [`Wrapped`] record, and retires the old keys.
 //!
 //! Staging and re-wrapping are independent, so a re-wrap that is stuck blocks no ceremony.
 

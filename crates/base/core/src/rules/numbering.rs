@@ -1,7 +1,8 @@
 //! The ranges of log indexes and version numbers that each incarnation uses.
 //!
-//! A restore or a forced recovery can lose the newest versions of a key or secret, while ciphertexts
-//! and callers still name them. From cluster version 18, their numbers are not used again (ADR 68).
+//! A restore or a forced recovery can lose the newest versions of a key or secret, while
+//! ciphertexts and callers still name them. From cluster version 18, their numbers are not used
+//! again (ADR 68).
 
 use crate::id::{Incarnation, KeyVersionNumber};
 use crate::record::{ClusterRecord, ClusterVersion, KeyVersionRecord};
@@ -50,8 +51,8 @@ pub fn next_key_version(
     Some(primary.number.next()?.max(first_free.unwrap_or(KeyVersionNumber::FIRST)))
 }
 
-/// Tells whether a version that has no record may have existed in an earlier incarnation. `first` is
-/// the key's oldest version.
+/// Tells whether a version that has no record may have existed in an earlier incarnation. `first`
+/// is the key's oldest version.
 #[must_use]
 pub fn may_be_lost(
     cluster: &ClusterRecord,

@@ -243,8 +243,8 @@ pub enum SecretEdit {
         /// The key of the new values.
         #[n(0)]
         key: KeyId,
-        /// For each version in order, its value and the replacement. A version has none if it or its
-        /// key is destroyed, or if another command re-encrypts it.
+        /// For each version in order, its value and the replacement. A version has none if it or
+        /// its key is destroyed, or if another command re-encrypts it.
         #[n(1)]
         values: Vec<(ValueId, Option<Value>)>,
     },

@@ -14,8 +14,8 @@ pub struct SecretInstances {
     /// The name.
     #[n(0)]
     pub name: SecretName,
-    /// The instances. With [`SHARED_NAME_LISTED_MAX`](crate::record::SHARED_NAME_LISTED_MAX) of them,
-    /// there may be more.
+    /// The instances. With [`SHARED_NAME_LISTED_MAX`](crate::record::SHARED_NAME_LISTED_MAX) of
+    /// them, there may be more.
     #[n(1)]
     pub instances: Vec<InstanceId>,
 }

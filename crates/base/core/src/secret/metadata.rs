@@ -41,7 +41,8 @@ impl InstanceRecord {
             true => !name.as_str().starts_with('@'),
             false => name.as_str().starts_with(&prefix),
         };
-        // Defaults outlive their mount, so one path can be inside another. The longer one sorts last.
+        // Defaults outlive their mount, so one path can be inside another. The longer one sorts
+        // last.
         let mut all = self.settings.properties.secret_defaults.iter();
         all.rfind(|(mount, _)| covers(mount.secret_prefix()))
             .map(|(_, settings)| *settings)

@@ -19,7 +19,8 @@ pub enum RotationChange {
         /// The new settings; `None` deletes the connection.
         #[n(2)]
         database: Option<Database>,
-        /// The revision of the instance's [`SecretCount`](super::SecretCount) that the proposer saw.
+        /// The revision of the instance's [`SecretCount`](super::SecretCount) that the proposer
+        /// saw.
         #[n(3)]
         expected: Revision,
     },

@@ -55,8 +55,8 @@ impl Apply<'_> {
         Ok(Applied::Cluster)
     }
 
-    /// Stores the leader's progress. The revision of [`Backups`] stays, so that reports never conflict
-    /// with an operator's change.
+    /// Stores the leader's progress. The revision of [`Backups`] stays, so that reports never
+    /// conflict with an operator's change.
     pub(super) fn log_shipped(
         &mut self,
         LogReport { credential, backup }: LogReport,

@@ -133,7 +133,8 @@ impl Apply<'_> {
         self.save_credential(&Credential { id, details: Some(details), revoked_ms: None })
     }
 
-    /// Grants the cluster-wide admin role, and deletes the cluster-wide policies that could deny it.
+    /// Grants the cluster-wide admin role, and deletes the cluster-wide policies that could deny
+    /// it.
     pub(super) fn restore_admin(&mut self, caller: &CallerName) -> Result<(), Fault> {
         let scope = InstanceId::CLUSTER;
         let old = Binding::load(self.state, caller)?;

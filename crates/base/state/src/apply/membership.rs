@@ -19,7 +19,8 @@ impl Apply<'_> {
         if found != expected {
             return Err(Refusal::RevisionMismatch { expected, found }.into());
         }
-        // Only operators admit nodes. A removed node keeps its record, and leaves in a later change.
+        // Only operators admit nodes. A removed node keeps its record, and leaves in a later
+        // change.
         for node in approval.target.nodes.keys() {
             let node = NodeId::new(*node).map_err(|_| Refusal::Malformed)?;
             NodeRecord::load(self.state, &node)?.ok_or(Refusal::NoNode(node))?;

@@ -111,7 +111,8 @@ pub fn apply_entry(
 }
 
 /// Returns when the batch in a log entry was signed, by its signer's clock. Returns `None` for a
-/// payload that [`apply_entry`] would refuse as malformed or unsigned, because anyone can date that.
+/// payload that [`apply_entry`] would refuse as malformed or unsigned, because anyone can date
+/// that.
 ///
 /// # Errors
 /// [`Fault`] when the store fails.

@@ -382,8 +382,8 @@ impl Command {
         }
     }
 
-    /// Tells whether an idle cluster proposes the command by itself, and a restore can do without it.
-    /// Continuous backup uploads no object only for such commands.
+    /// Tells whether an idle cluster proposes the command by itself, and a restore can do without
+    /// it. Continuous backup uploads no object only for such commands.
     #[must_use]
     pub fn is_routine(&self) -> bool {
         match self {

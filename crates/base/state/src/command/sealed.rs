@@ -1,8 +1,8 @@
 //! The sealed records inside each command.
 //!
-//! After a root key rotation, `apply` refuses a command if one of them is under an old key. A record
-//! that is missing here could be stored behind the re-wrap, and would be lost when that key is
-//! retired. No match has a wildcard, so a new variant does not compile until it is listed.
+//! After a root key rotation, `apply` refuses a command if one of them is under an old key. A
+//! record that is missing here could be stored behind the re-wrap, and would be lost when that key
+//! is retired. No match has a wildcard, so a new variant does not compile until it is listed.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 

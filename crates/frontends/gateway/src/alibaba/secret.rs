@@ -12,7 +12,8 @@ use zeroize::Zeroize as _;
 
 pub(super) const GENERIC: &str = "Generic";
 pub(super) const RDS: &str = "Rds";
-/// A member of values that were created as Rds. They keep that shape even if their rotation is removed.
+/// A member of values that were created as Rds. They keep that shape even if their rotation is
+/// removed.
 pub(super) const RDS_MARKER: &str = "twinkeep_alibaba_rds";
 
 /// The `ExtendedConfig` of an Rds secret.
@@ -74,7 +75,8 @@ pub(super) fn secret_data(secret: &v1::GetSecretValueResponse) -> (&'static str,
     }
 }
 
-/// Gives a credential the members that Alibaba's clients read. A secret that was Generic before keeps its own too.
+/// Gives a credential the members that Alibaba's clients read. A secret that was Generic before
+/// keeps its own too.
 fn rds_account(value: &str, rotates: bool) -> Option<String> {
     if !rotates && !value.contains(RDS_MARKER) {
         return None;

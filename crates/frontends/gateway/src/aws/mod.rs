@@ -72,7 +72,8 @@ pub fn parse_errors(action: &Action, body: &[u8]) -> Vec<String> {
     errors.flatten().map(|error| error.message).collect()
 }
 
-/// Parses a body as each STS action that has parameters, and returns the error messages. For fuzzing.
+/// Parses a body as each STS action that has parameters, and returns the error messages. For
+/// fuzzing.
 #[doc(hidden)]
 #[must_use]
 pub fn sts_parse_errors(body: &[u8]) -> Vec<String> {

@@ -22,7 +22,8 @@ pub(super) const NO_KEY_STORES: &str =
 pub(super) const NO_REGIONS: &str =
     "there are no multi-Region keys; every key is in both zones of its cluster";
 
-/// AWS's parameters that no action accepts, with an error type that their actions declare, and the reason.
+/// AWS's parameters that no action accepts, with an error type that their actions declare, and the
+/// reason.
 const REFUSED: [(&str, Code, &str); 5] = [
     ("CustomKeyStoreId", Code::UNSUPPORTED, NO_KEY_STORES),
     ("XksKeyId", Code::UNSUPPORTED, NO_KEY_STORES),

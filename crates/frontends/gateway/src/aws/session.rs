@@ -101,8 +101,8 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Refuses a client that is configured for another region than its account. It could encrypt, but
-    /// would later reject the ARNs in its own messages.
+    /// Refuses a client that is configured for another region than its account. It could encrypt,
+    /// but would later reject the ARNs in its own messages.
     fn check_region(&self) -> Result<(), Error> {
         let (directory, signed) = (self.operations().directory(), self.signer.region);
         let key = KEY_PARAMS.iter().find_map(|param| self.params.text(param).ok()?);

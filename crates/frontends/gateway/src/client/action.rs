@@ -1,7 +1,8 @@
 //! The RPCs of one action: a request to the AWS, Alibaba or Vault API.
 //!
-//! Their clients send no `min_state_index`. So that they read their own writes through any node, the
-//! node catches up with the leader as the action's [`Kind`] and the front end's [`CatchUp`] say.
+//! Their clients send no `min_state_index`. So that they read their own writes through any node,
+//! the node catches up with the leader as the action's [`Kind`] and the front end's [`CatchUp`]
+//! say.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -59,8 +60,8 @@ impl ActionCalls {
         Self { rpcs, catch_up, request: Mutex::new(None) }
     }
 
-    /// Calls an RPC, with retries. Its messages are encoded so that this crate does not compile each
-    /// handler again.
+    /// Calls an RPC, with retries. Its messages are encoded so that this crate does not compile
+    /// each handler again.
     pub(crate) async fn call(
         &self,
         client: &LocalClient<'_>,

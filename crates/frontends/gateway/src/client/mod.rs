@@ -157,8 +157,8 @@ impl<'a> LocalClient<'a> {
         self
     }
 
-    /// Declares the changes that follow the next write, so that one approval covers them all. Settings
-    /// without a value are left out.
+    /// Declares the changes that follow the next write, so that one approval covers them all.
+    /// Settings without a value are left out.
     pub(crate) fn plan(&self, tags: &[Tag], settings: &[(&str, Option<String>)]) {
         let tags = tags.iter().map(|tag| (format!("tag[{:?}]", tag.key), tag.value.clone()));
         let settings =

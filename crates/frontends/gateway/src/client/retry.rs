@@ -15,7 +15,8 @@ use crate::routing::is_outcome_unknown;
 /// Half of the default timeout of Alibaba's SDKs.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
-/// A retry needs this much of the agent's time, because a write that times out has an unknown outcome.
+/// A retry needs this much of the agent's time, because a write that times out has an unknown
+/// outcome.
 const TIME_LEFT_MIN: Duration = Duration::from_secs(1);
 
 /// Decides which failures of a call are retried.

@@ -1,8 +1,8 @@
 //! Converts between proto3 JSON and protobuf bytes.
 //!
-//! `direct` reads the usual requests and `write` all responses. `typed` skips the protobuf bytes for
-//! crypto RPCs. prost-reflect's general parser reads the other requests, and tests compare all three
-//! modules with that library.
+//! `direct` reads the usual requests and `write` all responses. `typed` skips the protobuf bytes
+//! for crypto RPCs. prost-reflect's general parser reads the other requests, and tests compare all
+//! three modules with that library.
 
 mod direct;
 mod schema;

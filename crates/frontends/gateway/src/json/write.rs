@@ -41,7 +41,8 @@ pub(super) fn from_values(schema: &Schema, values: &[Wire<'_>]) -> Option<Vec<u8
     Some(out)
 }
 
-/// Returns what `serde_json::to_vec` does, but is much faster for an object with long base64 members.
+/// Returns what `serde_json::to_vec` does, but is much faster for an object with long base64
+/// members.
 pub(crate) fn from_object(object: &Value) -> Vec<u8> {
     let members = || object.as_object().expect("a response is an object").iter();
     let room = members().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len) + 16);

@@ -9,8 +9,8 @@ use super::{DATE, lower_case};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Returns the SHA-256 of the canonical request in hex. The header `names` must be sorted. `None` if
-/// one of the headers is missing or not text.
+/// Returns the SHA-256 of the canonical request in hex. The header `names` must be sorted. `None`
+/// if one of the headers is missing or not text.
 pub(super) fn hash(head: &Parts, names: &[&str], body: &[u8]) -> Option<[u8; 64]> {
     let (target, mut out) = (head.uri.path_and_query()?, Vec::with_capacity(512));
     out.extend_from_slice(head.method.as_str().as_bytes());

@@ -1,7 +1,8 @@
 //! HashiCorp Vault's HTTP API: the transit and KV engines, sign-in, and parts of `sys/`.
 //!
 //! A request authenticates only with its token. A TLS client certificate is ignored, so a web page
-//! cannot make calls with one that the browser holds, although Vault's clients send no content type.
+//! cannot make calls with one that the browser holds, although Vault's clients send no content
+//! type.
 //!
 //! | module                        | contents                                         |
 //! |-------------------------------|--------------------------------------------------|

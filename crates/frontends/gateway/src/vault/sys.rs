@@ -133,7 +133,8 @@ async fn mount(call: &Call<'_>) -> Outcome {
         ("kv-v1", _) | ("kv" | "generic", None | Some(0 | 1)) => MountEngine::Kv1,
         _ => return Err(Error::invalid("type must be `transit`, or `kv` with version 1 or 2")),
     };
-    // An older cluster ignores the description, and this request must keep working during an upgrade.
+    // An older cluster ignores the description, and this request must keep working during an
+    // upgrade.
     let is_stored =
         call.client.operations().cluster_version() >= Some(ClusterVersion::VAULT_MIGRATION);
     let description = call.params.text("description")?.filter(|text| is_stored && !text.is_empty());

@@ -67,8 +67,8 @@ pub(super) fn respond(
 
 macro_rules! dispatch {
     ($($operation:ident)+) => {
-        /// Starts the call of one message, and of the `following` ones that join its group, and adds
-        /// them to `calls`. Returns the result of a message that does not become a call.
+        /// Starts the call of one message, and of the `following` ones that join its group, and
+        /// adds them to `calls`. Returns the result of a message that does not become a call.
         pub(super) fn start<'a>(
             shared: &Shared,
             options: CallOptions,

@@ -1,8 +1,8 @@
 //! The calls of a stream that did not finish immediately.
 //!
 //! Each is a task, so that it continues while its caller is not reading. At
-//! [`STREAM_CALLS_MAX`](twinkeep_pipeline::limits::STREAM_CALLS_MAX) calls, the driver stops reading. Dropping
-//! the set aborts the tasks, and each leaves its audit record.
+//! [`STREAM_CALLS_MAX`](twinkeep_pipeline::limits::STREAM_CALLS_MAX) calls, the driver stops
+//! reading. Dropping the set aborts the tasks, and each leaves its audit record.
 
 use std::collections::HashMap;
 use std::task::{Context, Poll};

@@ -88,25 +88,26 @@ pub struct Health {
 ///
 /// # What an implementation must do
 /// - Answer or fail by the deadline of the [`Call`]; a call whose deadline is over is not begun.
-/// - Refuse a size that is over a limit before it does any work, with an [`InvalidInput`] that names
-///   the field, the limit and a hint.
+/// - Refuse a size that is over a limit before it does any work, with an [`InvalidInput`] that
+///   names the field, the limit and a hint.
 /// - Refuse an algorithm that is not in `template.spec.algorithms(template.usage)`, even where the
 ///   material could do it: one key, one usage.
-/// - Give [`Error::InvalidCiphertext`] for every ciphertext that does not open, whatever the cause, and
-///   [`Verdict::Invalid`] for every signature or MAC that does not hold. Neither tells which step failed.
+/// - Give [`Error::InvalidCiphertext`] for every ciphertext that does not open, whatever the cause,
+///   and [`Verdict::Invalid`] for every signature or MAC that does not hold. Neither tells which
+///   step failed.
 /// - Test every asymmetric pair it generates or imports, by use, before it returns it.
-/// - Draw every random bit from a generator seeded by the operating system or the device, and take no
-///   nonce from a caller.
+/// - Draw every random bit from a generator seeded by the operating system or the device, and take
+///   no nonce from a caller.
 /// - Put nothing secret into an error, a log line or a `Debug` output.
 ///
 /// # What it may do
-/// - Answer at once ([`Reply::ready`]) where the work takes microseconds, later where it does not. It
-///   never keeps the thread that polls for more than 0.2 ms.
-/// - Keep material to itself ([`Custody::Kept`]): then [`Material`] holds the name under which it is
-///   found again, and a handle holds no more than that.
-/// - Fail any call with [`Error::Unavailable`], after which the same call may be sent again, here or
-///   through another node. `generate` and `import` of kept material look for the version id first, so
-///   that sending them again makes no second key.
+/// - Answer at once ([`Reply::ready`]) where the work takes microseconds, later where it does not.
+///   It never keeps the thread that polls for more than 0.2 ms.
+/// - Keep material to itself ([`Custody::Kept`]): then [`Material`] holds the name under which it
+///   is found again, and a handle holds no more than that.
+/// - Fail any call with [`Error::Unavailable`], after which the same call may be sent again, here
+///   or through another node. `generate` and `import` of kept material look for the version id
+///   first, so that sending them again makes no second key.
 ///
 /// # What a caller may rely on
 /// - Calls are independent and may run concurrently, also on one handle.

@@ -53,8 +53,9 @@ impl Directory<'_> {
         Some(self.caches.records.instance(instance).ok()??.aws_region().to_owned())
     }
 
-    /// Tells whether an instance, or with `None` any instance, serves clients that sign for a region.
-    /// Instances from before cluster version 25 have always accepted the cluster's region too.
+    /// Tells whether an instance, or with `None` any instance, serves clients that sign for a
+    /// region. Instances from before cluster version 25 have always accepted the cluster's region
+    /// too.
     pub fn serves_region(
         &self,
         instance: Option<InstanceId>,

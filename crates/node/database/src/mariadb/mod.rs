@@ -1,5 +1,5 @@
-//! MariaDB. A user name has one account for each host pattern, and an administrator changes all of them.
-//! A login proves the password of only one, so they must all have the same password.
+//! MariaDB. A user name has one account for each host pattern, and an administrator changes all of
+//! them. A login proves the password of only one, so they must all have the same password.
 
 mod checks;
 mod parse;
@@ -39,7 +39,8 @@ impl Session {
             LOCK_WAIT.as_secs()
         );
         connection.query(&settings).await?;
-        // An anonymous account accepts any user name, so its password proves nothing about that name.
+        // An anonymous account accepts any user name, so its password proves nothing about that
+        // name.
         let matched = connection.query("SELECT CURRENT_USER()").await?;
         if matched.iter().any(|account| account.rfind('@') == Some(0)) {
             return Err(Error::Rejected(format!(
@@ -55,7 +56,8 @@ impl Session {
         if self.connection.query(&query).await? == ["1"] { Ok(()) } else { Err(Error::Locked) }
     }
 
-    /// Account statements are not transactional, so the account has a temporary name until it has every privilege.
+    /// Account statements are not transactional, so the account has a temporary name until it has
+    /// every privilege.
     pub(crate) async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
         if !self.hosts(new.account, "TRUE").await?.is_empty() {
             return Ok(());
@@ -85,7 +87,8 @@ impl Session {
             let mut grant = grant.ok_or_else(|| {
                 failed("a grant is not supported; create the second account yourself")
             })?;
-            // This line only carries TLS requirements and limits. As a GRANT, it would need the global grant option.
+            // This line only carries TLS requirements and limits. As a GRANT, it would need the
+            // global grant option.
             if let Some(options) = grant.strip_prefix("GRANT USAGE ON *.* TO ") {
                 grant = format!("ALTER USER {options}");
             }

@@ -30,7 +30,8 @@ pub(crate) struct Greeting {
     pub(crate) nonce: Vec<u8>,
 }
 
-/// Parses protocol 10's handshake. This packet precedes TLS, so anyone on the network can have sent it.
+/// Parses protocol 10's handshake. This packet precedes TLS, so anyone on the network can have sent
+/// it.
 pub(crate) fn greeting(packet: &[u8]) -> Option<Greeting> {
     let mut parts = packet.strip_prefix(&[10])?.splitn(2, |byte| *byte == 0);
     let version = String::from_utf8_lossy(parts.next()?);
@@ -73,7 +74,8 @@ pub(crate) fn first_column(row: &[u8]) -> Option<String> {
     String::from_utf8(rest.get(..usize::try_from(length).ok()?)?.to_vec()).ok()
 }
 
-/// Rewrites a line of SHOW GRANTS for another account, without the credential. Both accounts are quoted as by [`account`].
+/// Rewrites a line of SHOW GRANTS for another account, without the credential. Both accounts are
+/// quoted as by [`account`].
 pub(crate) fn regrant(line: &str, from: &str, to: &str) -> Option<String> {
     // A table's name can contain anything, so only a match outside backticks is the grantee.
     let mut opening = line.match_indices('`').step_by(2).map(|(at, _)| line.split_at(at));

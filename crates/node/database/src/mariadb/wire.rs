@@ -1,4 +1,5 @@
-//! The part of MariaDB's protocol that rotation needs: TLS, `mysql_native_password` and text queries. See ADR 80.
+//! The part of MariaDB's protocol that rotation needs: TLS, `mysql_native_password` and text
+//! queries. See ADR 80.
 
 use bytes::{Buf as _, BytesMut};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, digest};

@@ -18,8 +18,8 @@ use crate::error::sanitize;
 use crate::server::Socket;
 use crate::{CALL_MAX, Error, IDLE_MAX, LOCK_WAIT, Login, Server};
 
-/// An acknowledged password must survive a crash of the server. Only `remote_apply` is stronger than
-/// `on`: synchronous standbys then accept the password at once.
+/// An acknowledged password must survive a crash of the server. Only `remote_apply` is stronger
+/// than `on`: synchronous standbys then accept the password at once.
 const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') <> 'remote_apply'";
 
@@ -34,7 +34,8 @@ pub(crate) async fn probe(server: &Server) -> Result<(), Error> {
     Ok(server.start_tls(request_tls(server).await?).await?.shutdown().await?)
 }
 
-/// Sends the SSLRequest. tokio-postgres would report any other kind of server as PostgreSQL without TLS.
+/// Sends the SSLRequest. tokio-postgres would report any other kind of server as PostgreSQL without
+/// TLS.
 async fn request_tls(server: &Server) -> Result<Socket, Error> {
     let (mut socket, mut request) = (server.dial().await?, BytesMut::new());
     postgres_protocol::message::frontend::ssl_request(&mut request);
@@ -106,7 +107,8 @@ impl Session {
         Ok(self.client.batch_execute(&statements.join(";")).await?)
     }
 
-    /// Returns statements that copy a role's settings, such as `search_path`. Members do not inherit them.
+    /// Returns statements that copy a role's settings, such as `search_path`. Members do not
+    /// inherit them.
     async fn copy_settings(&self, from: &str, to_quoted: &str) -> Result<Vec<String>, Error> {
         let query = "SELECT coalesce('IN DATABASE ' || quote_ident(datname), ''), unnest(setconfig)
             FROM pg_db_role_setting JOIN pg_roles r ON r.oid = setrole

@@ -190,7 +190,8 @@ impl Report {
         }
     }
 
-    /// Returns the folder of the newest snapshot's log, and whether nothing follows the snapshot yet.
+    /// Returns the folder of the newest snapshot's log, and whether nothing follows the snapshot
+    /// yet.
     async fn check_newest(
         &mut self,
         bucket: &Bucket,

@@ -1,7 +1,7 @@
 //! Receipts: signed records that tell a backup's expiry from its loss (ADR 89).
 //!
-//! Each scheduled snapshot has a [`Receipt`]. Receipts and log objects hold [`Reference`]s to earlier
-//! objects, so that every object except the newest is named by another.
+//! Each scheduled snapshot has a [`Receipt`]. Receipts and log objects hold [`Reference`]s to
+//! earlier objects, so that every object except the newest is named by another.
 
 mod catalog;
 mod document;

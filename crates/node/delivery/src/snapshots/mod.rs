@@ -1,4 +1,5 @@
-//! Saved snapshots in a bucket. A node writes them with a [`Writer`]; [`list`] and [`read`] need no cluster.
+//! Saved snapshots in a bucket. A node writes them with a [`Writer`]; [`list`] and [`read`] need no
+//! cluster.
 
 mod name;
 mod writer;
@@ -31,7 +32,8 @@ pub struct Stored {
     pub bytes: u64,
 }
 
-/// Returns the snapshots of one cluster or of all, oldest first within a cluster. Other objects are left out.
+/// Returns the snapshots of one cluster or of all, oldest first within a cluster. Other objects are
+/// left out.
 ///
 /// # Errors
 /// When the bucket cannot be listed, or the folder has too many objects.
@@ -67,8 +69,8 @@ fn finish_hash(hash: Context) -> [u8; 32] {
 
 /// Returns the snapshots to delete after `newest` was saved, oldest first. A `keep` of 0 keeps all.
 ///
-/// Only earlier snapshots of the same cluster and incarnation are counted or deleted. Another incarnation may hold keys that a
-/// restore left out.
+/// Only earlier snapshots of the same cluster and incarnation are counted or deleted. Another
+/// incarnation may hold keys that a restore left out.
 #[must_use]
 pub fn expired(listed: &[Stored], newest: Name, keep: u32) -> Vec<Name> {
     let Some(others) = keep.checked_sub(1) else { return Vec::new() };

@@ -15,7 +15,8 @@ pub(crate) fn folder(cluster: ClusterId) -> String {
     format!("{ROOT}/{cluster}")
 }
 
-/// The name of a snapshot. Names are ordered by log position, which a wrong clock cannot change. `Display` omits the folder.
+/// The name of a snapshot. Names are ordered by log position, which a wrong clock cannot change.
+/// `Display` omits the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     /// The cluster.
@@ -31,7 +32,8 @@ pub struct Name {
 }
 
 impl Name {
-    /// Parses exactly what [`Self::path`] returns, so that a renamed copy is never taken for a scheduled snapshot.
+    /// Parses exactly what [`Self::path`] returns, so that a renamed copy is never taken for a
+    /// scheduled snapshot.
     #[must_use]
     pub fn parse(path: &str) -> Option<Self> {
         let (cluster, file) = path.strip_prefix(ROOT)?.strip_prefix('/')?.split_once('/')?;

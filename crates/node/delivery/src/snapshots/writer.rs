@@ -28,11 +28,13 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const DELETED_MAX: usize = 500;
 const DELETIONS_MAX: usize = 8;
 
-/// Limits the threads that a hung mount can hold. Separate limits let an operator switch to a remote bucket.
+/// Limits the threads that a hung mount can hold. Separate limits let an operator switch to a
+/// remote bucket.
 static DIRECTORY_THREADS: Semaphore = Semaphore::const_new(8);
 static REMOTE_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// A runtime on its own thread. Directory access blocks, and must delay neither Raft nor audit delivery.
+/// A runtime on its own thread. Directory access blocks, and must delay neither Raft nor audit
+/// delivery.
 struct Worker {
     runtime: Handle,
     _stop: oneshot::Sender<()>,
@@ -68,7 +70,8 @@ fn timed_out(_: tokio::time::error::Elapsed) -> BucketError {
     text("the bucket did not respond in time")
 }
 
-/// Uploads, lists and deletes snapshots and log objects under the node's allow-list. Every step has a deadline.
+/// Uploads, lists and deletes snapshots and log objects under the node's allow-list. Every step has
+/// a deadline.
 pub struct Writer {
     worker: Worker,
     bucket: Arc<Bucket>,
@@ -98,7 +101,8 @@ impl Writer {
         Ok(Self { bucket: Arc::new(worker.run(open).await?), worker })
     }
 
-    /// Writes a test object named after `id`, and checks listing and deletion if `has_retention`. Creates a missing directory.
+    /// Writes a test object named after `id`, and checks listing and deletion if `has_retention`.
+    /// Creates a missing directory.
     ///
     /// # Errors
     /// What is wrong with the bucket, the credential or the allow-list.
@@ -127,7 +131,8 @@ impl Writer {
         tokio::time::timeout_at(deadline.into(), test).await.map_err(timed_out)?
     }
 
-    /// Writes a test object named after `id` beside the cluster's log folders. Creates a missing directory.
+    /// Writes a test object named after `id` beside the cluster's log folders. Creates a missing
+    /// directory.
     ///
     /// # Errors
     /// What is wrong with the bucket, the credential or the allow-list.

@@ -24,13 +24,15 @@ use crate::spool::{self, Spool};
 const CURSOR: &str = "cursor";
 /// How often the cursor is saved, retention runs on a quiet log, and a failed spool is tried again.
 const SLOW_TICK: Duration = Duration::from_secs(2);
-/// How long a disabled destination goes on, so that it takes the record of the call that disabled it.
+/// How long a disabled destination goes on, so that it takes the record of the call that disabled
+/// it.
 const SETTLE: Duration = Duration::from_secs(1);
 /// Most batches of one tick, so that retention has its turn.
 const BATCHES_MAX: usize = 16;
 /// Most memory in the buffers of all spools.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
-/// With less free disk space, no backlog may grow beyond [`LOW_DISK_BOUND`]: the bounds may add up to more than the disk has.
+/// With less free disk space, no backlog may grow beyond [`LOW_DISK_BOUND`]: the bounds may add up
+/// to more than the disk has.
 const LOW_DISK_BYTES: u64 = 1 << 30;
 const LOW_DISK_BOUND: u64 = 16 << 20;
 
@@ -42,7 +44,8 @@ pub(crate) struct Spooler {
     failed: HashMap<DestinationId, (Duration, u64)>,
     /// When a destination was seen to be disabled.
     disabled_since: HashMap<DestinationId, Duration>,
-    /// The log's head when the node last knew all destinations. A new one takes the records after it.
+    /// The log's head when the node last knew all destinations. A new one takes the records after
+    /// it.
     looked: u64,
     looked_saved: u64,
     tail: Tail,
@@ -51,7 +54,8 @@ pub(crate) struct Spooler {
     /// A time, and the newest record then.
     mark: Option<(u64, u64)>,
     retainer: Retainer,
-    /// The limits and the log's written bytes at the last step of retention; `None` if another step is due.
+    /// The limits and the log's written bytes at the last step of retention; `None` if another step
+    /// is due.
     retained: Option<(Retention, u64)>,
     slow_tick: Option<Duration>,
 }
@@ -79,7 +83,8 @@ impl Spooler {
         }
     }
 
-    /// Does what is due, and tells whether more is due at once. If the node `is_removed`, every destination gets its last manifest.
+    /// Does what is due, and tells whether more is due at once. If the node `is_removed`, every
+    /// destination gets its last manifest.
     pub(crate) fn tick(&mut self, is_removed: bool) -> bool {
         catch_unwind(AssertUnwindSafe(|| self.do_due_work(is_removed))).unwrap_or_else(|_| {
             // Each trail continues from what it has saved, as after a failed write.
@@ -220,7 +225,8 @@ impl Spooler {
             None => is_removed.then_some(Last::NodeRemoved),
         };
         if let Some(last) = last {
-            // The head, not the queue: a crash would give the sequence of a queued record to another.
+            // The head, not the queue: a crash would give the sequence of a queued record to
+            // another.
             let end = delivery.log.status().head.sequence;
             trail.spool.state.end = Some((end, last));
             trail.spool.save()?;
@@ -229,7 +235,8 @@ impl Spooler {
         Ok(())
     }
 
-    /// Opens a destination's spool. A node with old state creates none: the destination may be finished and its spool deleted.
+    /// Opens a destination's spool. A node with old state creates none: the destination may be
+    /// finished and its spool deleted.
     fn open(&mut self, destination: &Destination, settings: &Settings) -> io::Result<bool> {
         let slot = self.delivery.slot(destination, &self.cluster);
         let is_new = !Spool::exists(&slot.directory);

@@ -96,7 +96,8 @@ impl Trail {
         !self.spool.state.is_ended && self.spool.state.position < self.last_sequence()
     }
 
-    /// Notes that no record up to a sequence is left for it. `are_missing` if the log did not have them.
+    /// Notes that no record up to a sequence is left for it. `are_missing` if the log did not have
+    /// them.
     pub(super) fn advance(&mut self, to: u64, are_missing: bool) {
         let (position, to) = (self.spool.state.position, to.min(self.last_sequence()));
         if self.is_reading() && position < to {
@@ -139,7 +140,8 @@ impl Trail {
                 return Ok(());
             }
         }
-        // Refusing stops key use, but other calls still leave records. Those must not fill the disk.
+        // Refusing stops key use, but other calls still leave records. Those must not fill the
+        // disk.
         let policy = self.destination.policy;
         if self.backlog() >= if policy.drops { self.bound } else { 2 * policy.backlog_bytes } {
             self.spool.note_gap(gap(GapReason::BacklogFull, 1));
@@ -160,7 +162,8 @@ impl Trail {
         Ok(())
     }
 
-    /// Ends the period if its time is over or it is large. Every record before `unix_ms` has been taken.
+    /// Ends the period if its time is over or it is large. Every record before `unix_ms` has been
+    /// taken.
     ///
     /// With a full backlog the period goes on instead, so that empty manifests do not add to it.
     fn close_if_due(&mut self, unix_ms: u64, context: Context<'_>) -> io::Result<()> {

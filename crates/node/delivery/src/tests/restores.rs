@@ -55,7 +55,8 @@ async fn acknowledge(world: &World, lost: &LostNode) -> String {
     store_acknowledgement(&world.bucket("a"), &signed::sign(&body, world).unwrap()).await.unwrap()
 }
 
-/// Deletes the files whose paths in the bucket contain one of the texts. Returns what puts them back.
+/// Deletes the files whose paths in the bucket contain one of the texts. Returns what puts them
+/// back.
 fn delete(world: &World, texts: &[&str]) -> impl FnOnce() + use<> {
     let (root, mut deleted) = (world.path("a"), Vec::new());
     for path in files(&root) {

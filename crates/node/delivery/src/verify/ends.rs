@@ -137,7 +137,8 @@ impl Evidence<'_> {
         })
     }
 
-    /// Decides whether a problem with the end of a node's chain is a finding or an acknowledged gap.
+    /// Decides whether a problem with the end of a node's chain is a finding or an acknowledged
+    /// gap.
     pub(super) fn judge(&self, id: &TrailId, node: u64, problem: Problem) -> Verdict {
         let last = self.chain(id, node).last();
         let matches_end = |lost: &LostNode| match last {

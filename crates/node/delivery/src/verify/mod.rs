@@ -1,8 +1,10 @@
 //! Checks a bucket with nothing but the cluster's public keys.
 //!
-//! Every manifest's signature and name, every object's hash, each node's chain of manifests, and that every node named in a manifest
-//! has a chain that is as recent as the others. Removing the newest manifests of *all* nodes looks like a trail that is not
-//! delivered yet; [`Range::until_ms`] detects that. A restore begins a new trail, which requires the one before it.
+//! Every manifest's signature and name, every object's hash, each node's chain of manifests, and
+//! that every node named in a manifest has a chain that is as recent as the others. Removing the
+//! newest manifests of *all* nodes looks like a trail that is not delivered yet;
+//! [`Range::until_ms`] detects that. A restore begins a new trail, which requires the one before
+//! it.
 
 mod ends;
 
@@ -71,11 +73,13 @@ pub struct Trail {
     pub records: u64,
     /// Start of the first period.
     pub from_unix_ms: u64,
-    /// Every record of every node from the start to this time is present and unchanged. The time is before the first gap.
+    /// Every record of every node from the start to this time is present and unchanged. The time is
+    /// before the first gap.
     pub complete_until_unix_ms: u64,
     /// Who disabled delivery, and when.
     pub disabled: Option<String>,
-    /// Gaps that nodes declared and signed, and acknowledged losses of nodes. They are not tampering.
+    /// Gaps that nodes declared and signed, and acknowledged losses of nodes. They are not
+    /// tampering.
     pub gaps: Vec<String>,
 }
 
@@ -171,7 +175,8 @@ impl Check<'_> {
     }
 
     async fn scope(&mut self, scope: &str) -> Result<(), BucketError> {
-        // Manifests before objects: nodes write them in the other order, so every listed manifest has its objects.
+        // Manifests before objects: nodes write them in the other order, so every listed manifest
+        // has its objects.
         let manifests = self.bucket.list(&Kind::Manifests.folder(scope)).await?;
         let mut objects = BTreeMap::new();
         for kind in [Kind::Records, Kind::Alibaba] {
@@ -285,7 +290,8 @@ impl Check<'_> {
         Ok(None)
     }
 
-    /// Checks a manifest's objects and takes them out of `unclaimed`. Returns their records if all are intact.
+    /// Checks a manifest's objects and takes them out of `unclaimed`. Returns their records if all
+    /// are intact.
     async fn objects(
         &mut self,
         manifest: &Manifest,
@@ -445,7 +451,8 @@ impl Check<'_> {
                 _ => None,
             };
             let gaps = &link.manifest.gaps;
-            // A crash is marked at the next start. If that mark begins a period, the crash may lie in the previous one.
+            // A crash is marked at the next start. If that mark begins a period, the crash may lie
+            // in the previous one.
             let is_late_mark = |gap: &Gap| {
                 gap.reason == GapReason::Crash && gap.first_sequence == link.manifest.first_sequence
             };

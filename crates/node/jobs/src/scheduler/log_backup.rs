@@ -2,7 +2,8 @@
 //!
 //! Each object names the hash of the one before it. The leader replicates the chain's head only
 //! every few seconds, so its successor uploads some entries again, on a branch of the chain. So
-//! does a leader that got no response to an upload. Readers follow the branch that reaches furthest.
+//! does a leader that got no response to an upload. Readers follow the branch that reaches
+//! furthest.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -310,8 +311,8 @@ impl<'a> Shipper<'a> {
         newest.filter(|_| newest != self.named_receipt)
     }
 
-    /// Returns what an object names apart from its parent: a new receipt, where earlier chains ended,
-    /// and the branches that it abandons. `None` before cluster version 23.
+    /// Returns what an object names apart from its parent: a new receipt, where earlier chains
+    /// ended, and the branches that it abandons. `None` before cluster version 23.
     async fn requires(
         &self,
         header: &Header,

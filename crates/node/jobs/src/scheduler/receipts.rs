@@ -1,7 +1,8 @@
 //! Writes a snapshot's receipt, and decides which earlier objects it names (ADR 89).
 //!
 //! The replicated state knows every object that a leader reported, even if it was deleted since. A
-//! listing adds those that nobody reported. It may fail: the credential may only be allowed to write.
+//! listing adds those that nobody reported. It may fail: the credential may only be allowed to
+//! write.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

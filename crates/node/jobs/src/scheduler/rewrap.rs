@@ -1,4 +1,5 @@
-//! After a switch of the root key, re-wraps every record under the new keys and retires the old ones.
+//! After a switch of the root key, re-wraps every record under the new keys and retires the old
+//! ones.
 //!
 //! `apply` accepts no record under an earlier epoch, so the set of outdated records only shrinks,
 //! and one scan that finds none permits retirement. Every command is bound to the epoch in which

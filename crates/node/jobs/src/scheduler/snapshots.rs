@@ -1,8 +1,8 @@
 //! Saves a snapshot to the bucket in each interval, and deletes old snapshots.
 //!
 //! The leader uploads the snapshot and its receipt, commits the result, and only then deletes what
-//! the receipt declares expired. A node that loses leadership abandons its upload. If a leader fails
-//! between upload and commit, its successor finds the object in the bucket and commits that.
+//! the receipt declares expired. A node that loses leadership abandons its upload. If a leader
+//! fails between upload and commit, its successor finds the object in the bucket and commits that.
 //!
 //! A snapshot is also due after a root key rotation, and when the continuous backup starts a chain.
 
@@ -356,8 +356,8 @@ impl Scheduler {
     }
 }
 
-/// Returns the index of the oldest snapshot that retention keeps. It is 0 while there are fewer than
-/// `keep`, because the oldest may then be lost, which must not be declared as expiry.
+/// Returns the index of the oldest snapshot that retention keeps. It is 0 while there are fewer
+/// than `keep`, because the oldest may then be lost, which must not be declared as expiry.
 fn expired_before(own: &[Stored], newest: Name, keep: u32) -> u64 {
     let earlier: Vec<_> = own.iter().filter(|stored| stored.name < newest).collect();
     if keep == 0 || earlier.len() + 1 < keep as usize {

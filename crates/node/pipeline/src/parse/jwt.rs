@@ -158,7 +158,8 @@ impl KeySet {
     }
 }
 
-/// Tells whether an issuer still has the stored key that signed a token. Fetched keys are not tracked.
+/// Tells whether an issuer still has the stored key that signed a token. Fetched keys are not
+/// tracked.
 pub(crate) fn keeps_key(issuer: &JwtIssuer, stored_key: Option<Digest>) -> bool {
     let KeySource::Static(json) = &issuer.keys else { return stored_key.is_none() };
     KeySet::parse(json.as_bytes())

@@ -39,7 +39,8 @@ pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
 pub(super) const CONTEXT_KEYS: &str = "kms:EncryptionContextKeys";
 const SOURCE: &str = "acs:SourceIp";
 const DESTINATION: &str = "kms:DestinationInstance";
-/// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are capabilities.
+/// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are
+/// capabilities.
 const VAULT: &str = "Vault:";
 /// The template whose resources must be transit keys.
 const TRANSIT_ADMIN: &str = "transit-admin";

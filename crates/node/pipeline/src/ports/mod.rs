@@ -11,7 +11,8 @@
 //!
 //! The server implements the traits, and the tests of this crate implement them in memory.
 //! [`Ports`] bundles the implementations with [`Backends`], which selects an instance's key
-//! backend, with the [`InstanceTable`], and with the audit log, which is [`twinkeep_audit::Log`] itself.
+//! backend, with the [`InstanceTable`], and with the audit log, which is [`twinkeep_audit::Log`]
+//! itself.
 
 mod backends;
 mod cluster;

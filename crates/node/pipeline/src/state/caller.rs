@@ -92,8 +92,9 @@ fn with_patch(all: PermissionSet) -> PermissionSet {
     all.union(may_patch.into_iter().collect())
 }
 
-/// Returns the name under which limits count a caller's calls. Any instance's admin can give a login
-/// role any caller, so the tokens that are confined to an instance must not count as that caller.
+/// Returns the name under which limits count a caller's calls. Any instance's admin can give a
+/// login role any caller, so the tokens that are confined to an instance must not count as that
+/// caller.
 pub(crate) fn account(name: &CallerName, only: Option<InstanceId>) -> CallerName {
     let Some(instance) = only else { return name.clone() };
     format!("{instance}.{:x}", FixedState::default().hash_one(name.as_str()))

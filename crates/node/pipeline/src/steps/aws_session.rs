@@ -78,8 +78,8 @@ impl Gate {
         Ok(checked)
     }
 
-    /// The request continues with a bearer token that never leaves this node, so that every rule for
-    /// short-lived tokens applies to it.
+    /// The request continues with a bearer token that never leaves this node, so that every rule
+    /// for short-lived tokens applies to it.
     fn session_of(
         &self,
         bearer: Zeroizing<String>,

@@ -155,8 +155,8 @@ impl Changes {
         if call.roles_unchanged()? { call.reauthorize() } else { Err(CallError::ConcurrentChange) }
     }
 
-    /// Checks that the caller is still authorized and that no approval is missing, proposes a change
-    /// on its behalf, and waits for the outcome.
+    /// Checks that the caller is still authorized and that no approval is missing, proposes a
+    /// change on its behalf, and waits for the outcome.
     pub async fn propose(
         &self,
         call: &AdmittedCall,

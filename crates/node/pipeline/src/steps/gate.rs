@@ -46,8 +46,8 @@ use crate::state::records::Cached;
 /// Runs one operation. The gate may call it again with the same request if state that it depends on
 /// changed meanwhile ([`CallError::ConcurrentChange`]).
 pub trait Handle<O: Operation>: Send + Sync {
-    /// Whether [`Self::handle_now`] is implemented. Logins and calls that may need an approval cannot
-    /// have a short path.
+    /// Whether [`Self::handle_now`] is implemented. Logins and calls that may need an approval
+    /// cannot have a short path.
     const HAS_SHORT_PATH: bool = false;
 
     /// As [`Self::handle`], without waiting, and also for the followers that can share the work.

@@ -72,8 +72,9 @@ impl<'a, O: Operation> Followers<'a, O> {
         count
     }
 
-    /// Computes the selected requests, each at `cost`, until one has no response or exceeds a limit.
-    /// `compute` must check another context than the call's with [`Authorized::allows_context`].
+    /// Computes the selected requests, each at `cost`, until one has no response or exceeds a
+    /// limit. `compute` must check another context than the call's with
+    /// [`Authorized::allows_context`].
     pub fn run(
         &mut self,
         key: &Authorized<'_, Cached<KeyRecord>>,

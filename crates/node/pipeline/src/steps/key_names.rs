@@ -35,16 +35,16 @@ impl AdmittedCall {
         Ok(instance)
     }
 
-    /// Authorizes the removal of an alias. That takes the permission on the instance, except for the
-    /// last step of deleting a transit key.
+    /// Authorizes the removal of an alias. That takes the permission on the instance, except for
+    /// the last step of deleting a transit key.
     pub fn on_removed_alias(&self, key: &KeyRecord, alias: &AliasName) -> Result<(), CallError> {
         let is_transit = key.lifecycle.transit.is_some() && key.state == KeyState::PendingDeletion;
         self.on_instance_as(key.instance.into(), |id| self.name(id, Some(alias), is_transit))
             .map(drop)
     }
 
-    /// Authorizes a name for key material that is known outside the cluster. Otherwise a caller that
-    /// is denied the name's use could use the material offline.
+    /// Authorizes a name for key material that is known outside the cluster. Otherwise a caller
+    /// that is denied the name's use could use the material offline.
     pub fn may_name_known_material(
         &self,
         instance: InstanceId,
@@ -85,8 +85,8 @@ impl Authorized<'_, Cached<KeyRecord>> {
         Ok(matches!(origin, Some(Origin::External | Origin::KeyManager)))
     }
 
-    /// Authorizes new imported material for a key that is in use. Its importer can decrypt all later
-    /// data offline, so it must have that access already, or be able to give it to itself.
+    /// Authorizes new imported material for a key that is in use. Its importer can decrypt all
+    /// later data offline, so it must have that access already, or be able to give it to itself.
     pub fn may_choose_material(&self, has_secrets: bool) -> Result<(), CallError> {
         let call = self.call();
         let request = call.request(Subject::Key(self.resource()));

@@ -245,7 +245,8 @@ impl Gate {
         record: &PendingRecord,
     ) -> Result<Option<Via>, CallError> {
         let records = &self.caches.records;
-        // First, so that an issuer that is replaced meanwhile gives a token that is already revoked.
+        // First, so that an issuer that is replaced meanwhile gives a token that is already
+        // revoked.
         let trust_ms = JwtIssuers::trust_changed_ms(&*records.control().view(), &role.issuer)?;
         let Some(all) = records.jwt_issuers()? else { return Ok(None) };
         let signed = match self.caches.jwts.verify_for(jwt, &role.issuer, &all).await {

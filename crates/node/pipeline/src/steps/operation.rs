@@ -39,8 +39,8 @@ impl OperationSpec {
     }
 }
 
-/// Tells whether a method is a cryptographic call or a batch of them. Such calls change nothing, and
-/// any data node serves them.
+/// Tells whether a method is a cryptographic call or a batch of them. Such calls change nothing,
+/// and any data node serves them.
 pub(super) fn is_cryptographic(method: Method) -> bool {
     method == method::GET_SECRET_VALUE
         || (matches!(method.service, "CryptoService" | "DataKeyService")

@@ -72,8 +72,8 @@ pub(super) fn count_for_caller(
 }
 
 impl AdmittedCall {
-    /// Counts the write of a counted login, a renewal or a logout. The caller's limit is not enough,
-    /// because a tenant can name any number of callers.
+    /// Counts the write of a counted login, a renewal or a logout. The caller's limit is not
+    /// enough, because a tenant can name any number of callers.
     pub fn count_login_write(&self, tenant: InstanceId) -> Result<(), CallError> {
         let per_s = self.records().rate_limits()?.instance_writes;
         self.caches.rate_limiter.login_writes.take(

@@ -17,8 +17,8 @@ impl AdmittedCall {
     /// Authorizes and returns the source and the destination. `keeps_parameters` tells whether the
     /// algorithm and the derivation context stay the same, and the version is not an older one.
     ///
-    /// A caller who may not use the destination learns nothing about the source, not even that it is
-    /// invalid.
+    /// A caller who may not use the destination learns nothing about the source, not even that it
+    /// is invalid.
     pub fn on_re_encryption(
         &self,
         (source, context): (Result<KeyRef, CallError>, &Context<'_>),

@@ -99,8 +99,8 @@ impl AdmittedCall {
             dependency.check(self, &self.caches.open_keys)?;
             self.caches.usage.note(&dependency.key);
         }
-        // No key grants a grace period for this secret. Random bytes reveal nothing, and a short-lived
-        // token is checked whenever it is used.
+        // No key grants a grace period for this secret. Random bytes reveal nothing, and a
+        // short-lived token is checked whenever it is used.
         if dependencies.is_empty()
             && self.operation.method.returns_secret
             && !matches!(

@@ -89,8 +89,8 @@ impl AdmittedCall {
         if own.len() > 1 { Err(CallError::AmbiguousSecret(name.clone())) } else { Ok(own.pop()) }
     }
 
-    /// Returns the only one of the instances whose secrets the caller reaches, or else the first two
-    /// in which the call is allowed.
+    /// Returns the only one of the instances whose secrets the caller reaches, or else the first
+    /// two in which the call is allowed.
     fn meant_among(&self, name: &SecretName, instances: &[InstanceId]) -> Vec<InstanceId> {
         let reached = instances.iter().copied().filter(|id| self.reaches_secrets_of(*id));
         if reached.clone().nth(1).is_none() {

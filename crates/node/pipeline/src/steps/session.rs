@@ -50,9 +50,9 @@ pub enum StreamCall {
 }
 
 impl Session {
-    /// Starts a call, together with the following messages that can share its work, and adds them to
-    /// `calls` in that order. `following` returns the message at a position behind this one, if it
-    /// has arrived and has the same operation and `may_shed`.
+    /// Starts a call, together with the following messages that can share its work, and adds them
+    /// to `calls` in that order. `following` returns the message at a position behind this one, if
+    /// it has arrived and has the same operation and `may_shed`.
     pub fn start<'a, O, H>(
         &self,
         handler: &Arc<H>,

@@ -1,4 +1,5 @@
-//! The short path: runs the steps of a call as plain function calls while none has to wait (ADR 104).
+//! The short path: runs the steps of a call as plain function calls while none has to wait (ADR
+//! 104).
 //!
 //! The steps are those of the general path in `gate`. At the first one that would wait, the call
 //! moves to the heap and continues there.

@@ -70,8 +70,9 @@ impl Backlog {
     }
 }
 
-/// Returns the applied index if the log holds that very entry, which proves that all earlier entries
-/// in the log are committed. Between a snapshot's installation and the purge, they need not be.
+/// Returns the applied index if the log holds that very entry, which proves that all earlier
+/// entries in the log are committed. Between a snapshot's installation and the purge, they need not
+/// be.
 pub(super) fn applied_in_log(log: &LogDb, state: &StateDb) -> io::Result<Option<u64>> {
     let Some(marker) = state.applied().map_err(io::Error::other)? else { return Ok(None) };
     let applied = Applied::decode(&marker.meta).map_err(io::Error::other)?;

@@ -3,8 +3,8 @@
 //! A revocation (a key disabled, a role revoked) is *effective everywhere* when every node that may
 //! use keys has applied it or has certainly lost its freshness lease. The leader determines this:
 //! it asks each node, and for a node that does not respond, it waits out the longest lease that the
-//! node can hold. It does not wait for a node that has returned its lease. Concurrent barriers share
-//! their requests and syncs ([`crate::confirmations`]).
+//! node can hold. It does not wait for a node that has returned its lease. Concurrent barriers
+//! share their requests and syncs ([`crate::confirmations`]).
 //!
 //! A lease from a later read index request is harmless. Its index is determined after the
 //! revocation was committed, and the node must apply that index first. So the requests that this

@@ -20,8 +20,8 @@ use crate::types::TypeConfig;
 
 /// How long a due marker waits for a batch while writes overlap.
 const MARKER_DELAY: Duration = Duration::from_millis(3);
-/// The longest that a batch waits for the next marker. No marker becomes due while a zone is silent,
-/// and that must not keep a revocation out of the log.
+/// The longest that a batch waits for the next marker. No marker becomes due while a zone is
+/// silent, and that must not keep a revocation out of the log.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Locked while a marker is in flight.

@@ -26,8 +26,9 @@ impl PeerServer {
     /// whether it did. The leader learns how many entries were accepted and sends the rest again.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` for the rest of its term, once a witness has sent a membership without an
-    /// approval. Its heartbeats would otherwise keep the data nodes from electing another leader.
+    /// `PERMISSION_DENIED` for the rest of its term, once a witness has sent a membership without
+    /// an approval. Its heartbeats would otherwise keep the data nodes from electing another
+    /// leader.
     pub(super) fn check_memberships(
         &self,
         request: &mut AppendEntriesRequest<TypeConfig>,

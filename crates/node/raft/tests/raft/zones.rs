@@ -212,7 +212,8 @@ async fn overlapping_writes_get_their_own_outcomes_and_usable_keys() {
                 signed_as(&KEY, node, "admin", vec![create_key(number), create_key(number + 100)]);
             let deadline = soon();
             let done = match cluster.node(node).propose(batch, deadline).await {
-                // An election leaves the outcome unknown. A lost marker would last until the deadline.
+                // An election leaves the outcome unknown. A lost marker would last until the
+                // deadline.
                 Err(ProposeError::Timeout)
                     if Instant::now() + Duration::from_secs(1) < deadline =>
                 {

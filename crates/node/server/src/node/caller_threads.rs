@@ -3,7 +3,8 @@
 //! Raft, its heartbeats and control work run on the process's main runtime, so a flood of calls
 //! does not delay them. A connection stays on one thread from handshake to close. On a
 //! multi-threaded runtime, each response would cross threads from the task that produced it to the
-//! task that writes it, which costs a unary call a third of its time (docs/internals/benchmarks.md).
+//! task that writes it, which costs a unary call a third of its time
+//! (docs/internals/benchmarks.md).
 
 use std::thread;
 

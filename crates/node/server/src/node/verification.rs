@@ -2,8 +2,8 @@
 //! has touched (ADR 18).
 //!
 //! A node reads a fixed amount before it starts, and the rest while it serves. Corrupt data is not
-//! used meanwhile: every read of a row or chunk verifies its checksum, and no snapshot is built from
-//! a state that has not been read to its end.
+//! used meanwhile: every read of a row or chunk verifies its checksum, and no snapshot is built
+//! from a state that has not been read to its end.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

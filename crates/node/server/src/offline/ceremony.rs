@@ -114,8 +114,8 @@ fn confirm(
     Ok(identity.confirm(name, handout))
 }
 
-/// Returns the other root keys that have a bundle in `folder` and the epoch of `label`. The files do
-/// not show whether such a key was ever used, so only their owner can delete them.
+/// Returns the other root keys that have a bundle in `folder` and the epoch of `label`. The files
+/// do not show whether such a key was ever used, so only their owner can delete them.
 fn labels_of_same_epoch(folder: &Path, label: RootLabel) -> impl Iterator<Item = RootLabel> {
     let files = folder.read_dir().into_iter().flatten().flatten();
     files

@@ -115,7 +115,8 @@ fn mounts(table: &str) -> Vec<(PathBuf, bool)> {
     table.lines().filter_map(mount).collect()
 }
 
-/// Returns the settings that usually agree on all data nodes, without the parts that are specific to this node.
+/// Returns the settings that usually agree on all data nodes, without the parts that are specific
+/// to this node.
 pub(crate) fn comparable_settings(config: &Config) -> Vec<(&'static str, Vec<String>)> {
     let flag = |is_set: bool| if is_set { vec!["set".to_owned()] } else { Vec::new() };
     let https_port =

@@ -59,7 +59,8 @@ pub(super) async fn serve(listener: TcpListener, scrape: Arc<Scrape>) {
                     open.remove(0).abort();
                 }
                 open.push(tokio::spawn(serve_connection(stream, Arc::clone(&scrape))));
-                // Serves the requests that have arrived, before a burst can close their connections.
+                // Serves the requests that have arrived, before a burst can close their
+                // connections.
                 yield_now().await;
             }
             Err(error) => {

@@ -32,7 +32,8 @@ impl SnapshotStore {
     where
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        // A node may serve before it has read its whole state, but must not sign what it has not read.
+        // A node may serve before it has read its whole state, but must not sign what it has not
+        // read.
         state.verify()?;
         // RocksDB creates the checkpoint's folder itself.
         let work = self.work_dir();

@@ -42,7 +42,8 @@ impl StateDb {
             for table in SCRUBBED_TABLES {
                 erasure_rewrote("state", store.db.scrub(table.name()).map_err(failed)?);
             }
-            // The credential of an HSM or key proxy is replaced in place, which leaves no tombstone.
+            // The credential of an HSM or key proxy is replaced in place, which leaves no
+            // tombstone.
             let (first, last) = (credential_bound(0), credential_bound(u8::MAX));
             store.db.compact(Table::Sealed.name(), &first, &last);
         }

@@ -1,7 +1,9 @@
-//! AWS CloudHSM with Client SDK 5, from the user guide: attribute tables, mechanisms and their data limits, known issues.
+//! AWS CloudHSM with Client SDK 5, from the user guide: attribute tables, mechanisms and their data
+//! limits, known issues.
 //!
-//! The guide names no code for a wrong tag or for too much data. Both get `CKR_FUNCTION_FAILED` here, which is the hardest case
-//! because it also means throttling. A test throttles with a `fail` rule. Mechanisms that no agent uses are refused.
+//! The guide names no code for a wrong tag or for too much data. Both get `CKR_FUNCTION_FAILED`
+//! here, which is the hardest case because it also means throttling. A test throttles with a `fail`
+//! rule. Mechanisms that no agent uses are refused.
 #![expect(unsafe_code, non_snake_case, reason = "a PKCS#11 module is a C interface")]
 
 mod attributes;
@@ -168,7 +170,8 @@ unsafe fn begin(mechanism: CK_MECHANISM_PTR) -> Outcome<Option<CK_GCM_PARAMS>> {
     Ok(gcm)
 }
 
-/// Refuses too much data once the token has ended the operation, which a request for the length does not.
+/// Refuses too much data once the token has ended the operation, which a request for the length
+/// does not.
 fn check_limit(len: CK_ULONG, out: *mut u8) -> Outcome {
     require(out.is_null() || len <= DATA_BYTES_MAX.get(), CKR_FUNCTION_FAILED)
 }

@@ -1,4 +1,5 @@
-//! Answers the kernel from the model. Nothing is cached by the kernel, so the model sees each change.
+//! Answers the kernel from the model. Nothing is cached by the kernel, so the model sees each
+//! change.
 
 use std::ffi::OsStr;
 use std::sync::Arc;

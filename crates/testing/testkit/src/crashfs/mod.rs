@@ -1,8 +1,9 @@
 //! A file system that knows what was synced, and can lose the rest.
 //!
-//! Mounted by FUSE (the crate `fuser`, no libfuse), it keeps files in memory. [`CrashFs::cut_after`]
-//! sets the moment at which the power goes: every change from then on fails. [`CrashFs::crash`] then
-//! makes of the disk what a power cut may leave, drawn from a seed, and mounts it again.
+//! Mounted by FUSE (the crate `fuser`, no libfuse), it keeps files in memory.
+//! [`CrashFs::cut_after`] sets the moment at which the power goes: every change from then on fails.
+//! [`CrashFs::crash`] then makes of the disk what a power cut may leave, drawn from a seed, and
+//! mounts it again.
 //!
 //! | what was done                     | what a crash leaves of it                                   |
 //! |-----------------------------------|-------------------------------------------------------------|
@@ -12,10 +13,11 @@
 //! | the same without `fsync`          | any prefix of what was done in that directory               |
 //!
 //! Stricter than usual file systems in one point: `fsync` of a new file does not make its entry
-//! durable, as POSIX has it. A rename within a directory is atomic; between two directories it is an
-//! entry added to one and an entry removed from the other.
+//! durable, as POSIX has it. A rename within a directory is atomic; between two directories it is
+//! an entry added to one and an entry removed from the other.
 //!
-//! It can also be slow, full or fail its syncs ([`DiskFaults`]), flip a bit, and go back to an older copy of itself.
+//! It can also be slow, full or fail its syncs ([`DiskFaults`]), flip a bit, and go back to an
+//! older copy of itself.
 //!
 //! Not modelled: a device that lies about a flush, and the reordering of synced data.
 
@@ -46,7 +48,8 @@ const NAME_PREFIX: &str = "twinkeep-crashfs-";
 pub struct DiskFaults {
     /// How long each sync takes.
     pub sync_takes: Duration,
-    /// Whether syncs block. They continue once this is cleared; until then not even SIGKILL ends their process.
+    /// Whether syncs block. They continue once this is cleared; until then not even SIGKILL ends
+    /// their process.
     pub syncs_hang: bool,
     /// Whether syncs fail with `EIO`, and make nothing durable.
     pub syncs_fail: bool,
@@ -96,7 +99,8 @@ impl CrashFs {
         self.disk.lock().faults = faults;
     }
 
-    /// Flips one of the eight bits of a byte of a file, which is named from the root of this file system. No write is seen.
+    /// Flips one of the eight bits of a byte of a file, which is named from the root of this file
+    /// system. No write is seen.
     ///
     /// # Errors
     /// When there is no such file, or it is shorter.
@@ -113,7 +117,8 @@ impl CrashFs {
         DiskCopy(self.disk.lock().clone())
     }
 
-    /// Puts a copy in the disk's place, of which is left what a power cut at that moment would have left. Close all files before.
+    /// Puts a copy in the disk's place, of which is left what a power cut at that moment would have
+    /// left. Close all files before.
     ///
     /// # Errors
     /// When it cannot be unmounted or mounted again.
@@ -147,8 +152,8 @@ impl CrashFs {
         self.disk.lock().is_cut()
     }
 
-    /// Loses and tears what was not synced, as `seed` says, and mounts what is left. Close all files
-    /// before.
+    /// Loses and tears what was not synced, as `seed` says, and mounts what is left. Close all
+    /// files before.
     ///
     /// # Errors
     /// When it cannot be unmounted or mounted again.
@@ -162,7 +167,8 @@ impl CrashFs {
     fn unmount(&mut self) -> io::Result<()> {
         let Some(session) = self.session.take() else { return Ok(()) };
         match session.umount_and_join() {
-            // Its thread may end with an error after the mount is gone, and then there is nothing to do.
+            // Its thread may end with an error after the mount is gone, and then there is nothing
+            // to do.
             Err(_) if is_mounted(&self.folder)? => detach(&self.folder),
             _ => Ok(()),
         }

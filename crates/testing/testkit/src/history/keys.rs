@@ -1,6 +1,7 @@
 //! A key as its callers see it, one call after the other.
 //!
-//! Written from what the interface promises, not from the code that applies commands: two accounts of the same thing.
+//! Written from what the interface promises, not from the code that applies commands: two accounts
+//! of the same thing.
 
 use twinkeep_core::id::Revision;
 use twinkeep_core::key::{KeyEvent, KeyState};

@@ -1,9 +1,11 @@
-//! Whether a history is linearizable: whether each call can have taken effect at one moment between its begin and its
-//! answer (Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects", 1990).
+//! Whether a history is linearizable: whether each call can have taken effect at one moment between
+//! its begin and its answer (Herlihy and Wing, "Linearizability: A Correctness Condition for
+//! Concurrent Objects", 1990).
 //!
-//! The search is that of Wing and Gong with the memory of Lowe ("Testing for linearizability", 2017): calls are tried as the
-//! next one to take effect, and a set of calls that led to a state once is not tried again. Judge each object for itself:
-//! a history is linearizable if that of each object is, and the search grows with the calls that overlap.
+//! The search is that of Wing and Gong with the memory of Lowe ("Testing for linearizability",
+//! 2017): calls are tried as the next one to take effect, and a set of calls that led to a state
+//! once is not tried again. Judge each object for itself: a history is linearizable if that of each
+//! object is, and the search grows with the calls that overlap.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -13,8 +15,8 @@ use std::hash::Hash;
 pub struct Call<O, R> {
     /// When it was sent.
     pub called: u64,
-    /// When its answer came, and what it said; `None` where nobody knows what became of it: it may have taken effect at
-    /// any time since it was sent, or never.
+    /// When its answer came, and what it said; `None` where nobody knows what became of it: it may
+    /// have taken effect at any time since it was sent, or never.
     pub returned: Option<(u64, R)>,
     /// What was asked.
     pub operation: O,
@@ -51,7 +53,8 @@ impl Applied {
     }
 }
 
-/// Tells whether calls to an object, which begins as `object`, can have taken effect one after the other.
+/// Tells whether calls to an object, which begins as `object`, can have taken effect one after the
+/// other.
 #[must_use]
 pub fn is_linearizable<T: Object>(object: &T, calls: &[Call<T::Operation, T::Response>]) -> bool {
     let mut seen = HashSet::new();
@@ -66,7 +69,8 @@ pub fn is_linearizable<T: Object>(object: &T, calls: &[Call<T::Operation, T::Res
             let response = next.apply(&call.operation);
             let fits = match &call.returned {
                 Some((_, returned)) => *returned == response,
-                // One that changes nothing may as well never have come: each would double the sets that are tried.
+                // One that changes nothing may as well never have come: each would double the sets
+                // that are tried.
                 None => next != object,
             };
             let next = (applied.with(number), next);
@@ -181,7 +185,8 @@ mod tests {
         ]
     }
 
-    /// What three callers do: each waits for its answer before it calls again, and may give up on the last one.
+    /// What three callers do: each waits for its answer before it calls again, and may give up on
+    /// the last one.
     fn history() -> impl Strategy<Value = Vec<(usize, Operation, u8, bool)>> {
         // Caller, what it asks, what it is told, and whether that comes before the next event.
         prop::collection::vec((0usize..3, operation(), 0u8..3, any::<bool>()), 0..9)

@@ -132,7 +132,8 @@ impl Model {
             ensure!(!resource.is_withdrawn, "{subject} works, but was revoked or disabled");
             ensure!(worked, "{subject} works, but did not at the point");
         } else if worked {
-            // Issuers are compared by name, so another branch may have removed or replaced this one.
+            // Issuers are compared by name, so another branch may have removed or replaced this
+            // one.
             let ends_it = |other: Step| other > id || self.resources[&other].is_withdrawn;
             ensure!(
                 self.named(&subject).any(ends_it),
@@ -171,7 +172,8 @@ impl Model {
         Ok(())
     }
 
-    /// Checks that a line is about a difference. Absence from a branch must not be called a deletion.
+    /// Checks that a line is about a difference. Absence from a branch must not be called a
+    /// deletion.
     pub(super) fn check_line(&self, line: &Line) -> anyhow::Result<()> {
         let differs = |id: Step| {
             self.compared().iter().any(|end| {

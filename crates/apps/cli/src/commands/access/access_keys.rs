@@ -17,7 +17,8 @@ const NO_KEY: &str = "the response has no AccessKey";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create an AccessKey, with which a caller signs requests to the XKS proxy or Alibaba's OpenAPI. Its secret is shown only once.
+    /// Create an AccessKey, with which a caller signs requests to the XKS proxy or Alibaba's
+    /// OpenAPI. Its secret is shown only once.
     #[command(name = "create-access-key")]
     Create {
         /// The caller's name. The AccessKey has this caller's roles.

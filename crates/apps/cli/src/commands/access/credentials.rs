@@ -61,7 +61,8 @@ pub(crate) enum Command {
         /// What it is for.
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
-        /// Write the token to this file, with mode 0600, instead of showing it. An existing file is replaced.
+        /// Write the token to this file, with mode 0600, instead of showing it. An existing file is
+        /// replaced.
         #[arg(short, long, value_name = "FILE")]
         out: Option<PathBuf>,
     },

@@ -14,7 +14,8 @@ use crate::ui::output::{Format, Show, show};
 pub(crate) struct Set {
     /// The caller's name.
     caller: String,
-    /// A default instance, by id or name. Can be repeated. Later grants do not change these defaults.
+    /// A default instance, by id or name. Can be repeated. Later grants do not change these
+    /// defaults.
     #[arg(long = "instance", value_name = "INSTANCE", value_parser = not_empty, required_unless_present = "none")]
     instances: Vec<String>,
     /// Remove the defaults. They then follow later grants by cluster admins again.

@@ -36,13 +36,15 @@ pub(crate) enum Command {
 pub(crate) struct Put {
     /// A name for the issuer: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
     name: String,
-    /// The `iss` claim of its tokens. Without --jwks-file or --jwks-url, its keys are found by OpenID Connect discovery.
+    /// The `iss` claim of its tokens. Without --jwks-file or --jwks-url, its keys are found by
+    /// OpenID Connect discovery.
     #[arg(long, value_name = "URL")]
     issuer: String,
     /// A value that the `aud` claim must include. If repeated, any one is enough.
     #[arg(long = "audience", value_name = "AUDIENCE", required = true)]
     audiences: Vec<String>,
-    /// Its JSON Web Key Set, as `kubectl get --raw /openid/v1/jwks` prints it. This copy is never refreshed.
+    /// Its JSON Web Key Set, as `kubectl get --raw /openid/v1/jwks` prints it. This copy is never
+    /// refreshed.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["jwks_url", "ca_file"])]
     jwks_file: Option<PathBuf>,
     /// Where nodes fetch its key set.
@@ -57,16 +59,19 @@ pub(crate) struct Put {
     /// Accept its JWTs only at logins, as login roles say.
     #[arg(long, group = "mapping", conflicts_with_all = ["claims", "default_instance"])]
     logins_only: bool,
-    /// Map tokens to this caller. {CLAIM} is replaced by a claim's value, as in `oidc.{sub}`. `{sub|sha256}` gives a valid name for any subject.
+    /// Map tokens to this caller. {CLAIM} is replaced by a claim's value, as in `oidc.{sub}`.
+    /// `{sub|sha256}` gives a valid name for any subject.
     #[arg(long, group = "mapping", value_name = "TEMPLATE")]
     caller: Option<String>,
     /// Accept only tokens with this claim; `*` matches any text. If repeated, all must match.
     #[arg(long = "claim", value_name = "CLAIM=PATTERN", value_parser = claim, conflicts_with = "rules_file")]
     claims: Vec<v1::JwtClaim>,
-    /// Several rules in JSON, of which the first match counts: `[{"claims": {"sub": "ci:*"}, "caller": "ci", "default_instance": "main"}]`.
+    /// Several rules in JSON, of which the first match counts: `[{"claims": {"sub": "ci:*"},
+    /// "caller": "ci", "default_instance": "main"}]`.
     #[arg(long, group = "mapping", value_name = "FILE")]
     rules_file: Option<PathBuf>,
-    /// The instance in which the callers' unqualified names resolve, so that no other tenant can redirect them. It gives no access.
+    /// The instance in which the callers' unqualified names resolve, so that no other tenant can
+    /// redirect them. It gives no access.
     #[arg(long, value_name = "INSTANCE", value_parser = not_empty, conflicts_with = "rules_file")]
     default_instance: Option<String>,
 }

@@ -124,7 +124,8 @@ pub(crate) enum Command {
         /// How long it is valid. It cannot be renewed beyond that.
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds(1..=u32::MAX))]
         ttl: u32,
-        /// Write the token to this file, with mode 0600, instead of showing it. An existing file is replaced.
+        /// Write the token to this file, with mode 0600, instead of showing it. An existing file is
+        /// replaced.
         #[arg(short, long, value_name = "FILE")]
         out: Option<PathBuf>,
     },

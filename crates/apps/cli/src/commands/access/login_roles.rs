@@ -15,7 +15,8 @@ use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a role, or replace all of its settings. It is an AppRole unless --issuer or --source-caller is given.
+    /// Create a role, or replace all of its settings. It is an AppRole unless --issuer or
+    /// --source-caller is given.
     Put(Box<Put>),
     /// Show a role, with its role id.
     Describe(Which),
@@ -30,7 +31,8 @@ pub(crate) struct Scope {
     /// The instance, by id or name; needed if you have access to several.
     #[arg(long, value_parser = not_empty)]
     instance: Option<String>,
-    /// The whole cluster instead of an instance. Such a role's tokens have all of their caller's access.
+    /// The whole cluster instead of an instance. Such a role's tokens have all of their caller's
+    /// access.
     #[arg(long, conflicts_with = "instance")]
     cluster_wide: bool,
 }
@@ -38,7 +40,8 @@ pub(crate) struct Scope {
 /// Identifies a role.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
-    /// The role's mount and name, such as approle/billing or kubernetes/web. AWS clients assume the roles sts/CALLER.
+    /// The role's mount and name, such as approle/billing or kubernetes/web. AWS clients assume the
+    /// roles sts/CALLER.
     #[arg(value_name = "MOUNT/NAME", value_parser = mount_and_name)]
     role: (String, String),
     #[command(flatten)]
@@ -49,13 +52,15 @@ pub(crate) struct Which {
 pub(crate) struct Put {
     #[command(flatten)]
     which: Which,
-    /// The caller of its tokens. Give that caller access with `access grant` or `access put-policy`.
+    /// The caller of its tokens. Give that caller access with `access grant` or
+    /// `access put-policy`.
     #[arg(long)]
     caller: String,
     /// How long a new or renewed token is valid; at most 32 days. Default: 1h.
     #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
     ttl: Option<u32>,
-    /// How long after the login a token expires despite renewals. Default: 32d, or never with --periodic.
+    /// How long after the login a token expires despite renewals. Default: 32d, or never with
+    /// --periodic.
     #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
     max_ttl: Option<u32>,
     /// Extend a token by --ttl on every renewal.
@@ -67,7 +72,8 @@ pub(crate) struct Put {
     /// Do not let its tokens create child tokens.
     #[arg(long)]
     no_child_tokens: bool,
-    /// A name that the Vault API lists among the token's policies. It gives no access. Can be repeated.
+    /// A name that the Vault API lists among the token's policies. It gives no access. Can be
+    /// repeated.
     #[arg(long = "policy-name", value_name = "NAME")]
     policy_names: Vec<String>,
     /// What it is for.
@@ -88,7 +94,8 @@ pub(crate) struct Put {
     /// Accept the JWTs of this issuer; see `access list-jwt-issuers`.
     #[arg(long, value_name = "NAME", requires = "claims")]
     issuer: Option<String>,
-    /// A claim that the JWT must have; `*` matches any text. Different claims must all match. If one claim is repeated, one of its patterns must match.
+    /// A claim that the JWT must have; `*` matches any text. Different claims must all match. If
+    /// one claim is repeated, one of its patterns must match.
     #[arg(long = "claim", value_name = "CLAIM=PATTERN", value_parser = super::jwt_issuers::claim, requires = "issuer")]
     claims: Vec<v1::JwtClaim>,
     /// Require this audience instead of the issuer's. If repeated, any one is enough.

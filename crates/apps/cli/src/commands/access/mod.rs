@@ -252,7 +252,8 @@ impl Revoke {
         self.roles.is_empty() || self.roles.iter().any(|named| i32::from(*named) == role)
     }
 
-    /// Fails if the caller keeps a role because it was revoked in the wrong scope. `left` are its grants of the named roles.
+    /// Fails if the caller keeps a role because it was revoked in the wrong scope. `left` are its
+    /// grants of the named roles.
     fn check(
         &self,
         before: Option<&Binding>,
@@ -271,7 +272,8 @@ impl Revoke {
             let mut same_role = left.iter().filter(|kept| kept.role == grant.role);
             match before {
                 Some(before) => !before.grants.contains(grant) && same_role.next().is_some(),
-                // What was held is unknown. A key was named where the grant is on an instance, or the other way round.
+                // What was held is unknown. A key was named where the grant is on an instance, or
+                // the other way round.
                 None => same_role.any(|kept| kept.key_id.is_empty() != grant.key_id.is_empty()),
             }
         };
@@ -473,8 +475,9 @@ impl Binding {
         }
     }
 
-    /// Says what is to be taken and was not seen to be held: a name or a place that is mistyped must not read as if access were
-    /// gone. Not a refusal: the node that was asked may be behind, and a revocation may be repeated to see where it is in force.
+    /// Says what is to be taken and was not seen to be held: a name or a place that is mistyped
+    /// must not read as if access were gone. Not a refusal: the node that was asked may be behind,
+    /// and a revocation may be repeated to see where it is in force.
     fn missing(&self, asked: &[v1::Grant]) -> Option<String> {
         let missing = asked.iter().map(Grant::of).find(|grant| !self.grants.contains(grant))?;
         let held: Vec<_> = self.grants.iter().map(Grant::describe).collect();
@@ -487,7 +490,8 @@ impl Binding {
         ))
     }
 
-    /// Tells whether the revocation that left `after` took anything; `None` if it found something else than this.
+    /// Tells whether the revocation that left `after` took anything; `None` if it found something
+    /// else than this.
     fn lost(&self, after: &Self) -> Option<bool> {
         // Each change counts the revision up by one, also one that takes nothing.
         let found = self.revision.checked_add(1) == Some(after.revision);

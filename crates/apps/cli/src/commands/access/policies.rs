@@ -30,10 +30,12 @@ pub(crate) enum Command {
         /// The policy in JSON, or a Vault policy in HCL or JSON; `-` for standard input.
         #[arg(long, group = "content", value_name = "FILE")]
         file: Option<PathBuf>,
-        /// A ready-made policy: encrypt-only, decrypt-only, sign-only, verify-only, rewrap-only, transit-admin, secret-reader, secret-writer or secret-admin.
+        /// A ready-made policy: encrypt-only, decrypt-only, sign-only, verify-only, rewrap-only,
+        /// transit-admin, secret-reader, secret-writer or secret-admin.
         #[arg(long, group = "content", value_name = "NAME", value_parser = not_empty)]
         template: Option<String>,
-        /// Limit a caller's template to key/KEY_ID, alias/PATTERN or secret/PATTERN. Can be repeated.
+        /// Limit a caller's template to key/KEY_ID, alias/PATTERN or secret/PATTERN. Can be
+        /// repeated.
         #[arg(long = "resource", value_name = "PATTERN", conflicts_with_all = ["file", "key", "secret_name"])]
         resources: Vec<String>,
         /// A caller that a key's or secret's template allows. Can be repeated.
@@ -88,7 +90,8 @@ pub(crate) struct Target {
     /// A caller.
     #[arg(long, value_parser = not_empty, conflicts_with_all = ["key", "secret_name"])]
     caller: Option<String>,
-    /// The name of the caller's policy. Default: the template's name or `default` for a new one, and otherwise the caller's only one in the scope.
+    /// The name of the caller's policy. Default: the template's name or `default` for a new one,
+    /// and otherwise the caller's only one in the scope.
     #[arg(long, value_parser = not_empty, conflicts_with_all = ["key", "secret_name"], requires = "caller")]
     name: Option<String>,
     /// A key, by id or alias.
@@ -97,7 +100,8 @@ pub(crate) struct Target {
     /// A secret.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     secret_name: Option<String>,
-    /// The instance, by id or name, of the secret or of the caller's policy. A caller's policy without it is cluster-wide.
+    /// The instance, by id or name, of the secret or of the caller's policy. A caller's policy
+    /// without it is cluster-wide.
     #[arg(long, value_parser = not_empty)]
     instance: Option<String>,
 }

@@ -18,7 +18,8 @@ use crate::ui::output::{Show, plain, show, time};
 use crate::ui::parse::node_id;
 use crate::ui::prompt::{confirm_on_terminal, is_interactive};
 
-/// Store a signed record that a node is lost, so that `audit verify` reports a gap instead of a finding.
+/// Store a signed record that a node is lost, so that `audit verify` reports a gap instead of a
+/// finding.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Acknowledge {
     /// The URL that delivery was enabled with. The credential must be able to read and write.

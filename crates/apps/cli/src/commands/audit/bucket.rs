@@ -14,7 +14,8 @@ use crate::ui::prompt::read_access_key_secret;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Credential {
-    /// The bucket's access key id. Its secret is read from --secret-file, a prompt or standard input.
+    /// The bucket's access key id. Its secret is read from --secret-file, a prompt or standard
+    /// input.
     #[arg(long, value_name = "ID", requires = "bucket")]
     pub(crate) access_key_id: Option<String>,
     /// File with the access key's secret on its first line.
@@ -26,7 +27,8 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
-    /// Returns the bucket with what the flags give. The URL is parsed here because clap would print a wrong one, with any secret in it.
+    /// Returns the bucket with what the flags give. The URL is parsed here because clap would print
+    /// a wrong one, with any secret in it.
     pub(crate) fn read(self, url: &str) -> anyhow::Result<Access> {
         let url = url.parse().map_err(|error| Usage(format!("--bucket: {error}")))?;
         let read_ca = |path: PathBuf| {

@@ -50,8 +50,9 @@ fn slow_client(context: &Context, client: &Client) -> Client {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Enable {
-    /// `s3://BUCKET/PREFIX?region=REGION`, `oss://BUCKET/PREFIX?region=REGION` or `file:///DIRECTORY`. For another S3 server, add
-    /// `&endpoint=https://HOST:PORT`. A URL that is already in use needs no credential.
+    /// `s3://BUCKET/PREFIX?region=REGION`, `oss://BUCKET/PREFIX?region=REGION` or
+    /// `file:///DIRECTORY`. For another S3 server, add `&endpoint=https://HOST:PORT`. A URL that is
+    /// already in use needs no credential.
     #[arg(long, value_name = "URL")]
     bucket: String,
     #[command(flatten)]
@@ -108,7 +109,8 @@ impl Enable {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Disable {
-    /// Instead, delete what nodes have not delivered to destinations that are already disabled or replaced.
+    /// Instead, delete what nodes have not delivered to destinations that are already disabled or
+    /// replaced.
     #[arg(long)]
     discard_backlog: bool,
     /// Confirm --discard-backlog.
@@ -166,7 +168,8 @@ pub(super) async fn flush(context: &Context, client: &Client, scope: &Scope) -> 
     Ok(())
 }
 
-/// Flushes a node's audit records before its removal. Fails if the node responds but cannot deliver them.
+/// Flushes a node's audit records before its removal. Fails if the node responds but cannot deliver
+/// them.
 pub(crate) async fn flush_before_removal(
     slow: impl Fn(&Client) -> Client,
     client: &Client,

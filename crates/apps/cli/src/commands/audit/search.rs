@@ -24,7 +24,8 @@ const INCOMPLETE: u8 = 5;
 
 /// Search the audit records of all nodes, or of a bucket, in time order.
 ///
-/// Attempts of one call at several nodes are shown together. If a node cannot be searched, it is named, and the exit code is 5.
+/// Attempts of one call at several nodes are shown together. If a node cannot be searched, it is
+/// named, and the exit code is 5.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Search {
     /// Calls that name this key, by id or alias.
@@ -48,7 +49,8 @@ pub(crate) struct Search {
     /// Calls with this outcome, such as OK or PERMISSION_DENIED.
     #[arg(long, value_parser = outcome)]
     outcome: Option<String>,
-    /// From this time on: `2h` for two hours ago, `2030-01-31` or `2030-01-31T09:00:00+08:00`. Without an offset, a time is UTC.
+    /// From this time on: `2h` for two hours ago, `2030-01-31` or `2030-01-31T09:00:00+08:00`.
+    /// Without an offset, a time is UTC.
     #[arg(long, value_name = "WHEN", value_parser = values::past_ms)]
     since: Option<u64>,
     /// Before this time.

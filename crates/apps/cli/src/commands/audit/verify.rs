@@ -33,7 +33,8 @@ pub(crate) struct Verify {
     /// Ignore earlier periods, such as those that a lifecycle rule has deleted.
     #[arg(long, value_name = "WHEN", value_parser = values::past_ms, conflicts_with = "folder")]
     since: Option<u64>,
-    /// Fail unless the trail is complete up to this time, and from --since if that is given. `2h` is two hours ago.
+    /// Fail unless the trail is complete up to this time, and from --since if that is given. `2h`
+    /// is two hours ago.
     #[arg(long, value_name = "WHEN", value_parser = values::past_ms, conflicts_with = "folder")]
     until: Option<u64>,
     #[command(flatten)]

@@ -26,7 +26,8 @@ use crate::ui::output::{Format, Sink, document, time};
 /// clock skew.
 pub(crate) const LIFETIME_S_MAX: u64 = AdmissionOrder::TTL_MAX_MS / 1000 - 60;
 
-/// How far clocks and the time of a call may shorten an admission before it is worth a word, in milliseconds.
+/// How far clocks and the time of a call may shorten an admission before it is worth a word, in
+/// milliseconds.
 const EARLY_MS: u64 = 60_000;
 
 /// The arguments of `cluster order`.
@@ -156,8 +157,8 @@ async fn has_node_in(client: &Client, zone: &ZoneName) -> anyhow::Result<bool> {
     Ok(places.any(|place| place.zone == zone.as_str()))
 }
 
-/// Tells whether an admission ends more than a minute before its time. Admissions count by the cluster's clock, and nodes
-/// that join go by their own.
+/// Tells whether an admission ends more than a minute before its time. Admissions count by the
+/// cluster's clock, and nodes that join go by their own.
 fn expires_early(expires_ms: u64, order_expires_ms: u64, now_ms: u64) -> bool {
     let due_ms = order_expires_ms.min(now_ms + Admission::TTL_MAX_MS);
     expires_ms + EARLY_MS < due_ms

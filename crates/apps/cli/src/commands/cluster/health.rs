@@ -54,7 +54,8 @@ impl Health {
         Self { level, summary }
     }
 
-    /// `majority_zone` is the one that changes need by the cluster's set-up; empty where there is a third place.
+    /// `majority_zone` is the one that changes need by the cluster's set-up; empty where there is a
+    /// third place.
     pub(super) fn of(
         zones: &[Zone],
         leader_node_id: u64,

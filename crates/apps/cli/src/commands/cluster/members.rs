@@ -124,8 +124,8 @@ impl Show for Members {
     }
 }
 
-/// Returns the zones that hold no majority, and without which there is none. Nodes do not refuse that: a voter is replaced by
-/// way of it.
+/// Returns the zones that hold no majority, and without which there is none. Nodes do not refuse
+/// that: a voter is replaced by way of it.
 pub(super) fn zones_with_half_of_the_votes(members: &[v1::Member]) -> BTreeSet<&str> {
     let voters = members.iter().filter(|member| member.standing() == v1::Standing::Voter);
     let places = voters.filter_map(|voter| voter.placement.as_ref());
@@ -153,7 +153,8 @@ mod tests {
         }
     }
 
-    /// One learner was promoted in a cluster of 2+2+1, and nothing said that its zone could not be lost any more.
+    /// One learner was promoted in a cluster of 2+2+1, and nothing said that its zone could not be
+    /// lost any more.
     #[test]
     fn zone_with_half_of_the_votes_is_named_and_learners_have_none() {
         for (voters, named) in [("aabbw", ""), ("aabbbw", "b"), ("aaabbbw", ""), ("ab", "ab")] {

@@ -87,7 +87,8 @@ pub(crate) enum Online {
     SetClock(clock::SetClock),
     /// Change the timing profile. Each node adopts it at its next start.
     SetTiming(timing::SetTiming),
-    /// Show or set how many control calls per second each node accepts for an instance and from a caller.
+    /// Show or set how many control calls per second each node accepts for an instance and from a
+    /// caller.
     RateLimits(rate_limits::RateLimits),
     /// Replace the node, caller and endpoint CAs without downtime: start, switch, then retire.
     #[command(subcommand)]
@@ -183,7 +184,8 @@ impl Online {
     }
 }
 
-/// Returns what keeps the cluster from being healthy; `None` if every node is up and any one zone may be lost.
+/// Returns what keeps the cluster from being healthy; `None` if every node is up and any one zone
+/// may be lost.
 pub(crate) async fn problem(client: &Client) -> Result<Option<String>, twinkeep_client::Error> {
     let status = Status::of(client, false).await?;
     let drained = status.leadership.drained_zone;

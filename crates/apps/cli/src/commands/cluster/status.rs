@@ -77,7 +77,8 @@ pub(super) struct Node {
     pub(super) peer_address: String,
     /// Whether the responding node had recent contact with this node; `null` if unknown.
     pub(super) reachable: Option<bool>,
-    /// How many committed log entries it does not hold or has not applied; absent if that is not known.
+    /// How many committed log entries it does not hold or has not applied; absent if that is not
+    /// known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) entries_behind: Option<u64>,
     /// The node's own report; absent for a witness and for an unreachable node.
@@ -97,7 +98,8 @@ pub(super) struct NodeReport {
     pub(super) disk_unconfirmed: bool,
     pub(super) applied_index: u64,
     pub(super) software_version: String,
-    /// Until when the node's zone is known to hold every acknowledged change; absent if it does not know.
+    /// Until when the node's zone is known to hold every acknowledged change; absent if it does not
+    /// know.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) zone_complete_until: Option<String>,
 }

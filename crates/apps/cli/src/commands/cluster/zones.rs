@@ -167,11 +167,12 @@ struct Row {
     leader_node_id: Option<u64>,
     preferred: bool,
     drained: bool,
-    /// `SYNC`, `LOST`, `RECOVERING`, or `WITNESS` for a zone without data; absent without replication modes.
+    /// `SYNC`, `LOST`, `RECOVERING`, or `WITNESS` for a zone without data; absent without
+    /// replication modes.
     #[serde(skip_serializing_if = "Option::is_none")]
     mode: Option<&'static str>,
-    /// Until when a node of the zone knows that the zone holds every acknowledged change: the latest of its sync
-    /// leases, by its own clock.
+    /// Until when a node of the zone knows that the zone holds every acknowledged change: the
+    /// latest of its sync leases, by its own clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     complete_until: Option<String>,
 }

@@ -24,8 +24,9 @@ use crate::ui::output::{said, show};
 
 /// Serve the web console.
 ///
-/// By default it listens on loopback, acts as the context's caller, and prints a sign-in link that works once. With --listen it
-/// serves a team over TLS, and each user signs in with their own token or by single sign-on.
+/// By default it listens on loopback, acts as the context's caller, and prints a sign-in link that
+/// works once. With --listen it serves a team over TLS, and each user signs in with their own token
+/// or by single sign-on.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Console {
     /// The port on 127.0.0.1. Default: a free one.
@@ -34,7 +35,8 @@ pub(crate) struct Console {
     /// Serve a team at this address.
     #[arg(long, value_name = "IP:PORT", requires_all = ["url", "tls_certificate", "tls_key"], conflicts_with = "socket")]
     listen: Option<SocketAddr>,
-    /// The URL that the team opens, such as `https://kms.example.com:8443`. Other host names are refused.
+    /// The URL that the team opens, such as `https://kms.example.com:8443`. Other host names are
+    /// refused.
     #[arg(long, requires = "listen", value_parser = Origin::https)]
     url: Option<Origin>,
     /// The console's certificate chain in PEM, reloaded on SIGHUP.
@@ -43,13 +45,15 @@ pub(crate) struct Console {
     /// That certificate's private key in PEM.
     #[arg(long, value_name = "FILE", requires = "listen")]
     tls_key: Option<PathBuf>,
-    /// Do not tell the nodes each user's address. VPC checks, policies and audit records then see the console's address.
+    /// Do not tell the nodes each user's address. VPC checks, policies and audit records then see
+    /// the console's address.
     #[arg(long, requires = "listen")]
     no_proxy_protocol: bool,
     #[command(flatten)]
     sso: Box<sso::Sso>,
-    /// The socket through which `link` and `stop` reach a console on loopback. Default: console.sock in the development
-    /// cluster's directory, or else ~/.cache/twinkeep/console-CONTEXT.sock.
+    /// The socket through which `link` and `stop` reach a console on loopback. Default:
+    /// console.sock in the development cluster's directory, or else
+    /// ~/.cache/twinkeep/console-CONTEXT.sock.
     #[arg(long, value_name = "FILE", global = true)]
     socket: Option<PathBuf>,
     #[command(subcommand)]

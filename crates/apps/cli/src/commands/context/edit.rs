@@ -24,7 +24,8 @@ pub(crate) struct Edit {
 impl Edit {
     /// Opens a file. A missing file is created on save, and an unnamed cluster is given a name.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
-        // Read as every command reads it, so that nothing is changed in a file that is not understood.
+        // Read as every command reads it, so that nothing is changed in a file that is not
+        // understood.
         let named = File::read_if_there(path)?.unnamed;
         let text = if path.exists() { input::text(path)? } else { String::new() };
         // The cause would quote the text.

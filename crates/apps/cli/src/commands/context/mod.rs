@@ -28,16 +28,17 @@ pub(crate) enum Contexts {
         /// The context.
         name: Option<String>,
     },
-    /// Create or update a context from --endpoint, --root, --certificate and --private-key or --token-file. The
-    /// first context becomes the current one.
+    /// Create or update a context from --endpoint, --root, --certificate and --private-key or
+    /// --token-file. The first context becomes the current one.
     Set {
         /// The context name: 1 to 64 characters from a-z, 0-9, `-`, `_` and `.`.
         name: String,
         /// This machine's zone. Nodes in this zone are tried first.
         #[arg(long)]
         zone: Option<String>,
-        /// The default instance for keys, aliases, secrets and databases, by name or id. It does not
-        /// limit grants, callers' policies or audit searches. The context `dev` can have one too.
+        /// The default instance for keys, aliases, secrets and databases, by name or id. It does
+        /// not limit grants, callers' policies or audit searches. The context `dev` can have one
+        /// too.
         #[arg(long, value_parser = instance::parse)]
         instance: Option<String>,
         /// Remove the default instance.

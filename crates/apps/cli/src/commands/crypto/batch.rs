@@ -3,8 +3,8 @@
 
 use twinkeep_client::{Client, Error, Outcome, v1};
 
-/// Items of one batch: so many of the largest payloads and contexts stay below the service's 1 MiB, and so
-/// many RSA-4096 signatures below its limit of work.
+/// Items of one batch: so many of the largest payloads and contexts stay below the service's 1 MiB,
+/// and so many RSA-4096 signatures below its limit of work.
 const ITEMS_MAX: usize = 12;
 
 /// A request that has a batch form.

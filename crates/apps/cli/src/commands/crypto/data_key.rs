@@ -64,7 +64,8 @@ impl DataKey {
         self.out.deliver(context, kind, names.into_iter().zip(outputs).collect())
     }
 
-    /// Refuses to replace files, since nothing makes a data key a second time, and one file for both forms.
+    /// Refuses to replace files, since nothing makes a data key a second time, and one file for
+    /// both forms.
     fn check_files(&self, kind: Kind, names: &[PathBuf]) -> anyhow::Result<()> {
         if self.plaintext_out.as_deref().is_some_and(|path| path.as_os_str() == "-") {
             return Err(Usage("--plaintext-out needs a file or folder, not `-`".to_owned()).into());

@@ -12,7 +12,8 @@ use crate::ui::names::Named as _;
 use crate::ui::output::{replace, show};
 use crate::ui::parse::{not_empty, pair};
 
-/// Encrypt a new or existing data key to a recipient's RSA public key. The plaintext never reaches this machine.
+/// Encrypt a new or existing data key to a recipient's RSA public key. The plaintext never reaches
+/// this machine.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExportDataKey {
     /// An encrypted data key to export. Without it, a new data key is generated.

@@ -118,8 +118,8 @@ fn all(
     files.into_iter().map(|name| Ok(Input { bytes: read(&name)?, name })).collect()
 }
 
-/// Reads up to one byte more than `max` from a file, or from standard input for `-`. The buffer never grows, so that no copy
-/// of a secret is left behind, and is wiped.
+/// Reads up to one byte more than `max` from a file, or from standard input for `-`. The buffer
+/// never grows, so that no copy of a secret is left behind, and is wiped.
 fn read(path: &Path, max: usize) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(vec![0; max + 1]);
     let len = match is_stdin(path) {
@@ -130,7 +130,8 @@ fn read(path: &Path, max: usize) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     Ok(bytes)
 }
 
-/// Decodes random-looking bytes if they are said to be base64, and refuses them if they are base64 and not said to be.
+/// Decodes random-looking bytes if they are said to be base64, and refuses them if they are base64
+/// and not said to be.
 fn binary(
     path: &Path,
     bytes: &[u8],

@@ -27,7 +27,8 @@ pub(crate) struct DataKeyPair {
     /// File for the public key in PEM.
     #[arg(long, value_name = "FILE")]
     public_out: PathBuf,
-    /// File for the plaintext private key, PKCS#8 in DER, mode 0600. Without it, the service does not return the plaintext.
+    /// File for the plaintext private key, PKCS#8 in DER, mode 0600. Without it, the service does
+    /// not return the plaintext.
     #[arg(long, value_name = "FILE")]
     plaintext_out: Option<PathBuf>,
     /// Context that the encrypted private key is bound to. Repeat it for several pairs.

@@ -269,7 +269,8 @@ impl Out {
                         wipe(bytes);
                     }
                     match written {
-                        // Alone, the plaintext key would encrypt data that nobody can decrypt again.
+                        // Alone, the plaintext key would encrypt data that nobody can decrypt
+                        // again.
                         Err(error) if is_broken_pipe(&error) && plaintext_key.is_some() => {
                             bail!(
                                 "standard output was closed before the encrypted data key was written"

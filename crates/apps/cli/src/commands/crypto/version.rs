@@ -18,7 +18,8 @@ pub(super) struct OutputVersion {
 /// The version of existing data.
 #[derive(Debug, clap::Args)]
 pub(super) struct InputVersion {
-    /// The key version's number or id, from `twinkeep key versions`. Default: the version that a ciphertext names, or the primary version.
+    /// The key version's number or id, from `twinkeep key versions`. Default: the version that a
+    /// ciphertext names, or the primary version.
     #[arg(
         long = "key-version",
         value_name = "VERSION",

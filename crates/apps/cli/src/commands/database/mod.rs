@@ -22,14 +22,16 @@ const NO_CONNECTION: &str = "the response has no connection";
 /// Manages database connections.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Database {
-    /// Test and create a connection. An instance's first connection to an address needs a cluster admin.
+    /// Test and create a connection. An instance's first connection to an address needs a cluster
+    /// admin.
     Create {
         #[command(flatten)]
         which: Which,
         /// postgresql or mariadb.
         #[arg(long, value_parser = v1::DatabaseEngine::parse)]
         engine: v1::DatabaseEngine,
-        /// The server. The data nodes' `outbound.allow` must permit it, and its TLS certificate must name the host.
+        /// The server. The data nodes' `outbound.allow` must permit it, and its TLS certificate
+        /// must name the host.
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
         #[command(flatten)]
@@ -68,7 +70,8 @@ pub(crate) struct Settings {
     /// The server's CA certificates, in PEM. A new connection defaults to the nodes' system CAs.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// The secret that holds an administrator's `username` and `password` in JSON. Two-account rotation needs it.
+    /// The secret that holds an administrator's `username` and `password` in JSON. Two-account
+    /// rotation needs it.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     admin_secret: Option<String>,
     /// Allow secrets to rotate this account. Can be repeated.

@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use twinkeep_client::file::{FileName, Metadata, Modified};
 
-/// The mode bits that are restored. Set-user-id, set-group-id and sticky are not, because the file may be untrusted.
+/// The mode bits that are restored. Set-user-id, set-group-id and sticky are not, because the file
+/// may be untrusted.
 const RESTORED_BITS: u32 = 0o777;
 
 /// The mode bits that an encrypted file inherits from its plaintext: no execute bits.
@@ -35,7 +36,8 @@ pub(super) fn set_encrypted_mode(file: &File, metadata: Option<&FsMetadata>) -> 
 
 /// Restores a file's mode and time, if they were stored and can be set here.
 pub(super) fn restore(file: &File, stored: &Metadata) -> io::Result<()> {
-    // The time first: a mode without write permission would not stop it, but an order that is safe costs nothing.
+    // The time first: a mode without write permission would not stop it, but an order that is safe
+    // costs nothing.
     if let Some(time) = stored.modified.and_then(system_time) {
         file.set_times(FileTimes::new().set_modified(time))?;
     }

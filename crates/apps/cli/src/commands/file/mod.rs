@@ -176,7 +176,8 @@ fn service_error(error: &anyhow::Error) -> Option<&Error> {
     refused.filter(|error| !matches!(error, Error::Invalid(_)))
 }
 
-/// Tells whether the remaining files would fail in the same way. Files that are decrypted may each have another key.
+/// Tells whether the remaining files would fail in the same way. Files that are decrypted may each
+/// have another key.
 fn is_fatal(direction: Direction, error: &Error) -> bool {
     let is_about_the_key =
         matches!(error, Error::Precondition(_) | Error::NotFound(_) | Error::Denied(_));

@@ -35,8 +35,8 @@ impl Direction {
         Some(path.with_file_name(OsString::from_vec(name)))
     }
 
-    /// Whether a file that was found in a folder is for this direction. What is encrypted is not encrypted
-    /// again: a second run finds nothing to do, and does no harm.
+    /// Whether a file that was found in a folder is for this direction. What is encrypted is not
+    /// encrypted again: a second run finds nothing to do, and does no harm.
     pub(super) fn accepts(self, name: &OsStr) -> bool {
         let encrypted = name.as_bytes().ends_with(SUFFIX);
         let draft = name.as_bytes().starts_with(DRAFT_PREFIX.as_bytes())

@@ -35,7 +35,8 @@ pub(super) enum Source {
     File {
         /// Its path.
         path: PathBuf,
-        /// Whether a symbolic link is followed: if somebody named it, not if it was found in a folder.
+        /// Whether a symbolic link is followed: if somebody named it, not if it was found in a
+        /// folder.
         followed: bool,
     },
 }
@@ -111,8 +112,8 @@ impl FilePaths {
         self.force
     }
 
-    /// Returns the one input and its output where there is one: standard input, or a single file with an output of
-    /// its own. `None` for files and folders that are gone through.
+    /// Returns the one input and its output where there is one: standard input, or a single file
+    /// with an output of its own. `None` for files and folders that are gone through.
     pub(super) fn only(&self, direction: Direction) -> anyhow::Result<Option<(Source, Target)>> {
         let dash = |path: &Path| path.as_os_str() == "-";
         match self.files.as_slice() {
@@ -132,8 +133,8 @@ impl FilePaths {
         }
     }
 
-    /// Returns the one input and its output for a bare ciphertext, which makes no name: standard output unless
-    /// `-o` says otherwise.
+    /// Returns the one input and its output for a bare ciphertext, which makes no name: standard
+    /// output unless `-o` says otherwise.
     pub(super) fn raw_ciphertext(&self) -> anyhow::Result<(Source, Target)> {
         let source = match self.files.as_slice() {
             [] => Source::Stdin,

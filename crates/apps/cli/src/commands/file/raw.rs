@@ -21,7 +21,8 @@ use crate::ui::output::{Format, step_done};
 
 /// Largest plaintext, in bytes.
 const PLAINTEXT_BYTES_MAX: usize = 64 << 10;
-/// Largest input of `decrypt`, in bytes: a ciphertext of the largest plaintext, in base64, and then some.
+/// Largest input of `decrypt`, in bytes: a ciphertext of the largest plaintext, in base64, and then
+/// some.
 pub(super) const CIPHERTEXT_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Serialize)]
@@ -161,8 +162,8 @@ pub(super) async fn open(
     Ok(DecryptResult { bytes, key_id: response.key_id, key_version_id: response.key_version_id })
 }
 
-/// Reads everything, which may be a secret: the buffer never grows, so no copy of it is left behind, and is
-/// wiped. `None` if there is more than `max`.
+/// Reads everything, which may be a secret: the buffer never grows, so no copy of it is left
+/// behind, and is wiped. `None` if there is more than `max`.
 pub(super) async fn read(
     mut reader: impl AsyncRead + Unpin,
     max: usize,

@@ -18,7 +18,8 @@ use crate::system::draft::Draft;
 /// Linux's limit for the value of an extended attribute, and for the list of their names.
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
-/// Fails if nothing can be encrypted under the destination key, so that the error is not repeated for each file.
+/// Fails if nothing can be encrypted under the destination key, so that the error is not repeated
+/// for each file.
 pub(super) async fn check_destination(
     client: &Client,
     to: &str,
@@ -32,7 +33,8 @@ pub(super) async fn check_destination(
     Ok(())
 }
 
-/// Replaces a file once its new form is complete and on disk. Its owner, mode and extended attributes stay the same.
+/// Replaces a file once its new form is complete and on disk. Its owner, mode and extended
+/// attributes stay the same.
 pub(super) async fn one(
     client: &Client,
     to: &str,
@@ -75,7 +77,8 @@ pub(super) async fn one(
     })
 }
 
-/// With an ACL, a mode's group bits are the ACL's mask. Keeping the mode alone would grant them to the owning group.
+/// With an ACL, a mode's group bits are the ACL's mask. Keeping the mode alone would grant them to
+/// the owning group.
 fn copy_extended_attributes(from: &Path, to: &File) -> rustix::io::Result<()> {
     let (mut names, mut value) = (vec![0; XATTR_BYTES_MAX], vec![0; XATTR_BYTES_MAX]);
     let names_len = match listxattr(from, &mut names[..]) {

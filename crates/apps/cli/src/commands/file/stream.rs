@@ -54,7 +54,8 @@ impl Input {
 }
 
 fn open(path: &Path, followed: bool) -> io::Result<fs::File> {
-    // If a pipe has replaced the file since the directory walk, opening it must not wait for a writer.
+    // If a pipe has replaced the file since the directory walk, opening it must not wait for a
+    // writer.
     let found = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let flags = if followed { OFlags::empty() } else { found };
     let flags = i32::try_from(flags.bits()).unwrap_or_default();

@@ -14,7 +14,8 @@ use crate::service::lookup;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_line;
 
-/// Place an instance in a VPC and the data zones. Its keys can then be used only from its associated VPCs.
+/// Place an instance in a VPC and the data zones. Its keys can then be used only from its
+/// associated VPCs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Enable {
     /// The instance's id or name.
@@ -22,13 +23,15 @@ pub(crate) struct Enable {
     /// Its VPC; see `twinkeep network vpc list`.
     #[arg(long)]
     vpc: String,
-    /// A vSwitch of that VPC, once for each data zone. Each needs one free address, or four for a hardware instance.
+    /// A vSwitch of that VPC, once for each data zone. Each needs one free address, or four for a
+    /// hardware instance.
     #[arg(long = "vswitch", value_name = "VSWITCH", required = true)]
     vswitches: Vec<String>,
     /// Move an instance that is enabled in other vSwitches. It releases its addresses there.
     #[arg(long = "move")]
     allow_move: bool,
-    /// Hardware: the HSM endpoints of a zone, once per zone, such as `a=hsm-a`. They name files in the nodes' `hsm.endpoints-dir`.
+    /// Hardware: the HSM endpoints of a zone, once per zone, such as `a=hsm-a`. They name files in
+    /// the nodes' `hsm.endpoints-dir`.
     #[arg(long, value_name = "ZONE=ENDPOINTS", value_parser = zone)]
     via: Vec<v1::InstanceHsmZone>,
     /// Hardware: the security domain certificate (the HSM cluster owner's root), in PEM.
@@ -37,7 +40,8 @@ pub(crate) struct Enable {
     /// Hardware: the HSM user. Default: `kmsuser`.
     #[arg(long)]
     user: Option<String>,
-    /// Hardware: file with the password on its first line. Otherwise it is prompted for or read from standard input.
+    /// Hardware: file with the password on its first line. Otherwise it is prompted for or read
+    /// from standard input.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }

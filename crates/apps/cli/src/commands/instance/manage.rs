@@ -12,7 +12,8 @@ use crate::ui::parse::tag;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Manage {
-    /// Change quotas, the end date or auto-renewal, without interruption. No quota can go below its usage.
+    /// Change quotas, the end date or auto-renewal, without interruption. No quota can go below its
+    /// usage.
     Upgrade {
         /// The instance's id or name.
         instance: String,
@@ -96,7 +97,8 @@ pub(crate) enum Manage {
         #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
         #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
-        /// Confirm that its applications stop now, and that data encrypted under its keys may be lost.
+        /// Confirm that its applications stop now, and that data encrypted under its keys may be
+        /// lost.
         #[arg(long)]
         yes: bool,
     },

@@ -26,7 +26,8 @@ pub(crate) enum Instance {
     Create {
         /// The instance name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
         name: String,
-        /// Key storage: SOFTWARE, HARDWARE (see `instance hsm connect`) or EXTERNAL (see `instance external connect`).
+        /// Key storage: SOFTWARE, HARDWARE (see `instance hsm connect`) or EXTERNAL (see
+        /// `instance external connect`).
         #[arg(long = "type", value_parser = v1::InstanceType::parse, default_value = "SOFTWARE")]
         kind: v1::InstanceType,
         /// The region of its AWS clients, which is part of its ARNs. It cannot be changed later.

@@ -20,7 +20,8 @@ use crate::ui::names::Named as _;
 use crate::ui::output::shown;
 use crate::ui::parse::expiry_ms;
 
-/// Import your own key material. It is encrypted here, and decrypted only by the node or inside the HSM.
+/// Import your own key material. It is encrypted here, and decrypted only by the node or inside the
+/// HSM.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {
     /// The file: raw bytes for AES and HMAC; a private key in PEM or DER, as PKCS#8, PKCS#1 or SEC 1.
@@ -30,13 +31,16 @@ pub(crate) struct Import {
     spec: Option<v1::KeySpec>,
     #[command(flatten)]
     properties: Properties,
-    /// When the material expires, such as `90d` or `2030-01-31T00:00:00Z`, or `never`. Software instances only. Default: never, or with --into the material's present expiry time.
+    /// When the material expires, such as `90d` or `2030-01-31T00:00:00Z`, or `never`. Software
+    /// instances only. Default: never, or with --into the material's present expiry time.
     #[arg(long, value_name = "WHEN", value_parser = expiry_ms)]
     expires: Option<u64>,
-    /// Import into this existing key: its first material, or material that it had before, to restore it or to replace its expiry time.
+    /// Import into this existing key: its first material, or material that it had before, to
+    /// restore it or to replace its expiry time.
     #[arg(long, value_name = "KEY", conflicts_with_all = ["spec", "usage", "instance", "description", "WhenStale"])]
     into: Option<String>,
-    /// With --into: rotate an imported AES_256 key to this new material. Earlier versions keep decrypting.
+    /// With --into: rotate an imported AES_256 key to this new material. Earlier versions keep
+    /// decrypting.
     #[arg(long, requires = "into")]
     rotate: bool,
     /// Take the file's exact bytes as the key, such as a long HMAC secret that is text.

@@ -44,9 +44,11 @@ pub(crate) enum Lifecycle {
         #[arg(long, group = "minimum", value_name = "NUMBER")]
         encryption: Option<u32>,
     },
-    /// Stop all use of a key now, and destroy it after a waiting period. Data encrypted under it is then lost.
+    /// Stop all use of a key now, and destroy it after a waiting period. Data encrypted under it is
+    /// then lost.
     ///
-    /// If secrets use the key, the command names them and asks on a terminal. The key is not destroyed while they exist.
+    /// If secrets use the key, the command names them and asks on a terminal. The key is not
+    /// destroyed while they exist.
     ScheduleDeletion {
         /// The key's id, alias or ARN.
         key: String,
@@ -54,7 +56,8 @@ pub(crate) enum Lifecycle {
         #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
         #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
-        /// Destroy the key even if secrets use it, which loses their versions under it. Also ends the hold of an earlier deletion.
+        /// Destroy the key even if secrets use it, which loses their versions under it. Also ends
+        /// the hold of an earlier deletion.
         #[arg(long)]
         ignore_secrets: bool,
         /// Do not ask, even if secrets use the key.
@@ -77,7 +80,8 @@ pub(crate) enum Lifecycle {
     DeleteMaterial {
         /// The key's id, alias or ARN.
         key: String,
-        /// Destroy only the material of the version with this id, which `key describe` shows. Default: all versions.
+        /// Destroy only the material of the version with this id, which `key describe` shows.
+        /// Default: all versions.
         #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         version_id: Option<String>,
         /// Confirm that you have a copy, or that the data may be lost.
@@ -230,8 +234,8 @@ impl Lifecycle {
     }
 }
 
-/// Says when a key was last used, and which secrets use it. Returns its id, so that the change applies to this key even if its
-/// alias moves, and whether secrets use it.
+/// Says when a key was last used, and which secrets use it. Returns its id, so that the change
+/// applies to this key even if its alias moves, and whether secrets use it.
 async fn show_use(client: &Client, key: String) -> anyhow::Result<(String, bool)> {
     let described = describe_with_secrets(client, key).await?;
     let key_id = described.key.context(NO_KEY)?.key_id;

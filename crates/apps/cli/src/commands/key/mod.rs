@@ -30,7 +30,8 @@ pub(crate) enum Key {
     Enable(Which),
     /// Stop all use of a key, including decryption.
     Disable(Which),
-    /// Add a new primary version to an AES or transit key. Earlier versions keep decrypting and verifying. For an imported key, use `key import --rotate`.
+    /// Add a new primary version to an AES or transit key. Earlier versions keep decrypting and
+    /// verifying. For an imported key, use `key import --rotate`.
     Rotate(Which),
     /// List the versions of a key.
     Versions(Which),
@@ -65,10 +66,12 @@ pub(crate) struct Create {
     /// Also create this alias, such as `orders`. If it exists, no key is created.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     alias: Option<String>,
-    /// Create a transit key, as the Vault API does: it can be rotated whatever its spec, and also computes MACs.
+    /// Create a transit key, as the Vault API does: it can be rotated whatever its spec, and also
+    /// computes MACs.
     #[arg(long)]
     transit: bool,
-    /// With --transit, for AES_256 and ED25519: each call selects a subkey with a derivation context.
+    /// With --transit, for AES_256 and ED25519: each call selects a subkey with a derivation
+    /// context.
     #[arg(long, requires = "transit")]
     derived: bool,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! Checks a copied key without exporting it: Twinkeep must accept what Vault produces under each version.
+//! Checks a copied key without exporting it: Twinkeep must accept what Vault produces under each
+//! version.
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -153,7 +154,8 @@ impl Version<'_> {
         Ok(self.migration.client.verify(request).await?.valid)
     }
 
-    /// Sends the sample in the field `input`, and returns the bytes after `vault:vN:` in the field `output`.
+    /// Sends the sample in the field `input`, and returns the bytes after `vault:vN:` in the field
+    /// `output`.
     async fn ask_vault(&self, operation: &str, input: &str, output: &str) -> anyhow::Result<Bytes> {
         let sample = STANDARD.encode(SAMPLE);
         let mut body = json!({ input: sample, "key_version": self.number });

@@ -144,7 +144,8 @@ async fn import(
     mut request: v1::ImportKeyRequest,
     transport: &TransportKey,
 ) -> anyhow::Result<()> {
-    // The wrapping key is used once, inside TLS. RSA-4096 would cost the leader seconds for each key.
+    // The wrapping key is used once, inside TLS. RSA-4096 would cost the leader seconds for each
+    // key.
     let instance_id = request.instance_id.clone();
     let begin = v1::BeginImportRequest { instance_id, rsa_2048: true, ..Default::default() };
     let begun = client.begin_import(begin).await?;

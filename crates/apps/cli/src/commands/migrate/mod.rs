@@ -59,19 +59,24 @@ pub(crate) struct Options {
     /// Report what will be copied, what cannot be, and what must change in Vault first.
     #[arg(long)]
     dry_run: bool,
-    /// Copy keys without their versions below `min_decryption_version`, and soft-deleted versions of secrets as destroyed. Vault reveals neither, and they cannot be added later.
+    /// Copy keys without their versions below `min_decryption_version`, and soft-deleted versions
+    /// of secrets as destroyed. Vault reveals neither, and they cannot be added later.
     #[arg(long)]
     skip_hidden_versions: bool,
-    /// Exit with 0 although Twinkeep cannot store the certificate chains of keys, parts of roles and policies, or old versions of secrets that are over 64 KiB.
+    /// Exit with 0 although Twinkeep cannot store the certificate chains of keys, parts of roles
+    /// and policies, or old versions of secrets that are over 64 KiB.
     #[arg(long)]
     accept_losses: bool,
-    /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of `max_versions`. They cannot be restored.
+    /// Destroy the copies of secret versions that Vault has since destroyed, or dropped because of
+    /// `max_versions`. They cannot be restored.
     #[arg(long)]
     destroy_removed_versions: bool,
-    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, login roles, their policies and KV version 1 secrets. Safe until applications have switched.
+    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, login
+    /// roles, their policies and KV version 1 secrets. Safe until applications have switched.
     #[arg(long)]
     copy_missing: bool,
-    /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.
+    /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on
+    /// these keys' HMACs staying the same.
     #[arg(long)]
     no_rotate: bool,
     #[command(flatten)]
@@ -154,7 +159,8 @@ impl Migration {
         Ok(report)
     }
 
-    /// Compares a mount. It is listed again, to find what applications have created in the meantime.
+    /// Compares a mount. It is listed again, to find what applications have created in the
+    /// meantime.
     async fn check(&self, mount: &Mount, report: &mut Report) -> anyhow::Result<()> {
         let mut names = mount.list_vault(self, report).await?;
         let existing = mount.list_native(self).await?;

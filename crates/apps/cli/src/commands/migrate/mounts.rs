@@ -177,7 +177,8 @@ impl Mount {
         .map_err(anyhow::Error::msg)
     }
 
-    /// Returns the selected keys or secrets. Reports invalid names, and folders that cannot be listed.
+    /// Returns the selected keys or secrets. Reports invalid names, and folders that cannot be
+    /// listed.
     pub(super) async fn list_vault(
         &self,
         migration: &Migration,
@@ -304,7 +305,8 @@ impl Mount {
         Ok(Some(v1::SecretDefaults { mount, settings: Some(settings) }))
     }
 
-    /// Returns the keys or secrets that the instance has in this mount, by their names in Vault's API.
+    /// Returns the keys or secrets that the instance has in this mount, by their names in Vault's
+    /// API.
     ///
     /// Describing each name would not do: most callers get PERMISSION_DENIED for a missing one.
     pub(super) async fn list_native(

@@ -1,4 +1,5 @@
-//! Copies and checks a KV version 2 secret. Versions are added oldest first, so that a partial copy can be continued.
+//! Copies and checks a KV version 2 secret. Versions are added oldest first, so that a partial copy
+//! can be continued.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +73,8 @@ pub(super) async fn copy(
         secret.target.remedy()
     );
 
-    // All values are read first: a copy that stopped at a problem would serve an old value as the current one.
+    // All values are read first: a copy that stopped at a problem would serve an old value as the
+    // current one.
     let (mut requests, mut hidden, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for (&number, version) in secret.missing() {
         let mut value = secret.vault_value(number).await?;
@@ -169,7 +171,8 @@ impl<'a> Secret<'a> {
         path: &'a str,
         exists: bool,
     ) -> anyhow::Result<Self> {
-        // In this order, a version that another run adds meanwhile does not look removed from Vault.
+        // In this order, a version that another run adds meanwhile does not look removed from
+        // Vault.
         let target = Target::read(migration, mount, path, exists).await?;
         let source = migration.vault.read(&mount.join(&format!("metadata/{path}"))).await?;
         Ok(Self { migration, mount, path, source, target })
@@ -193,7 +196,8 @@ impl<'a> Secret<'a> {
         self.target.versions.iter().filter(is_removed).map(|copy| copy.version_id.clone()).collect()
     }
 
-    /// Compares all but the missing versions. Fails if adding those could replace an application's write.
+    /// Compares all but the missing versions. Fails if adding those could replace an application's
+    /// write.
     async fn compare(&self) -> anyhow::Result<Findings> {
         let mut findings = Findings::default();
         let Some(target) = &self.target.secret else { return Ok(findings) };

@@ -13,14 +13,16 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Tells whether a path is selected. A mount or folder ends with `/`, and is also selected if a part of it is.
+    /// Tells whether a path is selected. A mount or folder ends with `/`, and is also selected if a
+    /// part of it is.
     pub(super) fn includes(&self, path: &str) -> bool {
         let wants = |wanted: &String| contains(wanted, path) || leads_to(path, wanted);
         (self.paths.is_empty() || self.paths.iter().any(wants))
             && !self.exclude.iter().any(|excluded| contains(excluded, path))
     }
 
-    /// Returns the arguments that match nothing in `found`, and for which the report has no explanation.
+    /// Returns the arguments that match nothing in `found`, and for which the report has no
+    /// explanation.
     pub(super) fn unmatched(&self, found: &[String], report: &Report) -> Vec<&str> {
         let matches = |wanted: &str| {
             found.iter().any(|path| contains(wanted, path))

@@ -56,7 +56,8 @@ impl<'a> Target<'a> {
         Ok(value::unescaped(&self.migration.client.get_secret_value(request).await?.value))
     }
 
-    /// Fails unless the secret is absent, or a copy with this description that serves its newest version.
+    /// Fails unless the secret is absent, or a copy with this description that serves its newest
+    /// version.
     pub(super) fn check_is_copy(&self, description: &str) -> anyhow::Result<()> {
         let Some(secret) = &self.secret else { return Ok(()) };
         ensure!(

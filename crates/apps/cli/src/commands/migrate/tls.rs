@@ -19,7 +19,8 @@ pub(super) const HINT: &str = "pass Vault's CA or its own certificate as --vault
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Tls {
-    /// The CA certificates that verify Vault, or Vault's own certificate, in PEM. Default: the variable VAULT_CACERT_BYTES, `--vault-capath`, or the system's CAs.
+    /// The CA certificates that verify Vault, or Vault's own certificate, in PEM. Default: the
+    /// variable VAULT_CACERT_BYTES, `--vault-capath`, or the system's CAs.
     #[arg(long, env = "VAULT_CACERT", hide_env_values = true, value_name = "FILE")]
     vault_cacert: Option<String>,
     /// A directory with certificates that verify Vault, in PEM.

@@ -30,7 +30,8 @@ use crate::ui::output::{Format, Show, replace, show, shown, time};
 /// The arguments of `recover admin-order`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Order {
-    /// The administrator's name. An existing name keeps its other roles, and its other certificates gain the admin role too.
+    /// The administrator's name. An existing name keeps its other roles, and its other certificates
+    /// gain the admin role too.
     caller: CallerName,
     /// A data node's socket: `admin.sock` in its data folder.
     #[arg(long, value_name = "FILE")]
@@ -38,7 +39,8 @@ pub(crate) struct Order {
     /// Folder for NAME.order.toml and, without `--csr`, NAME.key. Created with mode 0700.
     #[arg(long, value_name = "FOLDER")]
     out: PathBuf,
-    /// The administrator's own certificate signing request (PKCS#10, PEM); without it a key is generated here.
+    /// The administrator's own certificate signing request (PKCS#10, PEM); without it a key is
+    /// generated here.
     #[arg(long, value_name = "FILE")]
     csr: Option<PathBuf>,
 }
@@ -46,12 +48,14 @@ pub(crate) struct Order {
 /// An order for a new administrator, and its approvals.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Apply {
-    /// The order from `twinkeep recover admin-order`. NAME.pem and endpoint-root.pem are written beside it.
+    /// The order from `twinkeep recover admin-order`. NAME.pem and endpoint-root.pem are written
+    /// beside it.
     order: PathBuf,
     /// An unsealed data node's socket: `admin.sock` in its data folder.
     #[arg(long, value_name = "FILE")]
     socket: PathBuf,
-    /// An approval from `twinkeep operator approve`, or a file with one per line; as many as the cluster needs.
+    /// An approval from `twinkeep operator approve`, or a file with one per line; as many as the
+    /// cluster needs.
     #[arg(long = "approval", value_name = "FILE|TEXT", required = true)]
     approvals: Vec<String>,
 }

@@ -23,7 +23,8 @@ use crate::system::admin_socket;
 use crate::system::programs::twinkeepd;
 use crate::ui::output::said;
 
-/// Recovers a cluster after permanent quorum loss, or admin access after losing every admin certificate.
+/// Recovers a cluster after permanent quorum loss, or admin access after losing every admin
+/// certificate.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Recover {
     /// Show which data is kept or may be lost if a zone continues alone, and create the recovery
@@ -160,7 +161,8 @@ impl Apply {
 
 /// Reads an argument: a receipt itself, or a file with one.
 fn receipt_of(argument: &str) -> anyhow::Result<String> {
-    // A file goes first: `node:digits` could be any text, and what is none is refused where it is compared.
+    // A file goes first: `node:digits` could be any text, and what is none is refused where it is
+    // compared.
     let text = match input::text(argument) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound && argument.contains(':') => {

@@ -26,8 +26,8 @@ use crate::ui::output::{Format, Show, Sink, show, time};
 const NODE_LIMIT: Duration = Duration::from_secs(2);
 /// A node with more recent contact is not powered off.
 const SILENCE_MIN_MS: u64 = 3_000;
-/// New node ids begin after the next multiple of this: no id that the lost side may have given meanwhile is given
-/// again.
+/// New node ids begin after the next multiple of this: no id that the lost side may have given
+/// meanwhile is given again.
 const ID_STEP: u64 = 100;
 
 /// The surviving zones.

@@ -29,7 +29,8 @@ pub(super) struct Candidate {
 pub(super) struct Statement {
     /// The node that brings the state: the one with the newest log.
     pub(super) state_from: u64,
-    /// Up to when nothing acknowledged is missing, milliseconds since 1970; 0 if nothing can be said.
+    /// Up to when nothing acknowledged is missing, milliseconds since 1970; 0 if nothing can be
+    /// said.
     pub(super) complete_until_ms: u64,
     /// The same in words.
     pub(super) says: String,

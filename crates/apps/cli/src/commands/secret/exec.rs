@@ -22,14 +22,15 @@ const VARIABLES_MAX: usize = 256;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Exec {
-    /// Set the variable VAR to the value of the secret NAME, or of its version with STAGE. FIELD selects a member of a
-    /// JSON value. Can be repeated.
+    /// Set the variable VAR to the value of the secret NAME, or of its version with STAGE. FIELD
+    /// selects a member of a JSON value. Can be repeated.
     #[arg(long = "env", required = true, value_name = "VAR=NAME[:STAGE][#FIELD]", value_parser = variable)]
     variables: Vec<Variable>,
     /// The secrets' instance, by id or name; needed if that is ambiguous.
     #[arg(long, value_parser = not_empty)]
     instance: Option<String>,
-    /// The command and its arguments. It replaces this process, and starts only if every secret was read.
+    /// The command and its arguments. It replaces this process, and starts only if every secret was
+    /// read.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -116,7 +117,8 @@ impl Exec {
                 .value;
             anyhow::Ok(value)
         };
-        // Each secret is read once, so that a user name and its password come from the same version.
+        // Each secret is read once, so that a user name and its password come from the same
+        // version.
         let mut seen = BTreeSet::new();
         let distinct: Vec<_> = variables.iter().filter(|one| seen.insert(one.source())).collect();
         let secrets = try_join_all(distinct.iter().copied().map(read)).await?;

@@ -33,7 +33,8 @@ pub(crate) enum Secret {
     Create(write::Create),
     /// Add a version to a secret.
     Put(write::Put),
-    /// Change members of a JSON secret without reading it. A member that is null is removed. A value that is plain text becomes the member `value`.
+    /// Change members of a JSON secret without reading it. A member that is null is removed. A
+    /// value that is plain text becomes the member `value`.
     Patch(write::Patch),
     /// Print a secret's value, byte for byte.
     Get {

@@ -20,7 +20,8 @@ const DAY_S: u32 = 86_400;
 pub(crate) struct SetRotation {
     #[command(flatten)]
     which: Which,
-    /// Set up rotation through this database connection. The secret's value must be JSON with `username` and `password`.
+    /// Set up rotation through this database connection. The secret's value must be JSON with
+    /// `username` and `password`.
     #[arg(long, group = "change", value_name = "NAME", value_parser = not_empty)]
     connection: Option<String>,
     /// Alternate between two accounts, so that the previous version keeps working.
@@ -38,7 +39,8 @@ pub(crate) struct SetRotation {
     /// With two accounts, the least time that the previous version keeps working. Initially 1h.
     #[arg(long, group = "change", value_name = "DURATION", value_parser = seconds)]
     min_interval: Option<u32>,
-    /// Resume a rotation that a restore paused, and a login check that has stopped. A new interval alone resumes neither.
+    /// Resume a rotation that a restore paused, and a login check that has stopped. A new interval
+    /// alone resumes neither.
     #[arg(long, group = "change")]
     resume: bool,
     /// Make it an ordinary secret. Its versions and the database are not changed.
@@ -102,10 +104,12 @@ impl SetRotation {
 pub(crate) struct Rotate {
     #[command(flatten)]
     which: Which,
-    /// The new version's id. If it exists already, nothing is rotated. Default: the next of v1, v2 and so on.
+    /// The new version's id. If it exists already, nothing is rotated. Default: the next of v1, v2
+    /// and so on.
     #[arg(long, value_name = "ID", value_parser = not_empty)]
     version_id: Option<String>,
-    /// For a lost or leaked password: rotate even if the current version does not log in, or the previous one may be in use.
+    /// For a lost or leaked password: rotate even if the current version does not log in, or the
+    /// previous one may be in use.
     #[arg(long)]
     force: bool,
     /// Succeed as soon as the rotation is queued.

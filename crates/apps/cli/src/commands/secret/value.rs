@@ -26,7 +26,8 @@ use crate::ui::prompt::ask;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("shape").multiple(true).args(["length", "exclude", "no_punctuation"]).requires("random"))]
 pub(crate) struct Source {
-    /// Read the value from this file instead of standard input. It is stored byte for byte, up to 64 KiB.
+    /// Read the value from this file instead of standard input. It is stored byte for byte, up to
+    /// 64 KiB.
     #[arg(long, value_name = "FILE", conflicts_with = "random")]
     file: Option<PathBuf>,
     /// Store a random password.

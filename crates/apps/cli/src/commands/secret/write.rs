@@ -143,7 +143,8 @@ pub(crate) struct Update {
     /// A new description.
     #[arg(long, group = "change")]
     description: Option<String>,
-    /// The key for later versions, by id or alias. `secret re-encrypt` also moves the existing ones.
+    /// The key for later versions, by id or alias. `secret re-encrypt` also moves the existing
+    /// ones.
     #[arg(long, group = "change", value_parser = not_empty)]
     key: Option<String>,
     /// Add a tag, or replace its value. Can be repeated.

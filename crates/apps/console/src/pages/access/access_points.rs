@@ -1,5 +1,5 @@
-//! Application access points for Alibaba's instance API, with their policies, network rules and client keys.
-//! A form with a `name` in its query edits; without one it creates.
+//! Application access points for Alibaba's instance API, with their policies, network rules and
+//! client keys. A form with a `name` in its query edits; without one it creates.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use twinkeep_client::v1::{self, AccessPointPermission, ErrorReason};

@@ -66,7 +66,8 @@ pub(super) fn watch_from(r: &Request<'_>, unix_ms: u64) -> String {
     r.link(EXAMPLES, &kept, &[("since", &unix_ms.to_string())])
 }
 
-/// Sets `call` to the first successful call, or else the last failed one. Tells whether every node responded.
+/// Sets `call` to the first successful call, or else the last failed one. Tells whether every node
+/// responded.
 async fn search(
     r: &Request<'_>,
     request: v1::SearchAuditRequest,

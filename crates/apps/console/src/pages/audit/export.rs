@@ -13,8 +13,8 @@ const EXPORT_BYTES_MAX: usize = 8 << 20;
 const HEADER: &str =
     "\u{feff}time,node,caller,operation,outcome,instance,resources,request_id,record\r\n";
 
-/// Quotes a cell, and puts `'` before whatever a spreadsheet could take for a formula. Some split at `;` and at tabs, even in
-/// quotes, so the text after those counts as the start of a cell too.
+/// Quotes a cell, and puts `'` before whatever a spreadsheet could take for a formula. Some split
+/// at `;` and at tabs, even in quotes, so the text after those counts as the start of a cell too.
 fn cell(text: &str) -> String {
     let (mut quoted, mut may_start) = (String::from('"'), true);
     for c in text.chars() {

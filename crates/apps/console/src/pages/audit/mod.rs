@@ -157,8 +157,8 @@ async fn scan(
     tokio::time::timeout(SEARCH_TIME_MAX, work).await.map_err(|_| too_long())?
 }
 
-/// Returns a caller's newest calls of the last hour. Short ranges come first, because nodes send the
-/// oldest record first and a busy caller has millions.
+/// Returns a caller's newest calls of the last hour. Short ranges come first, because nodes send
+/// the oldest record first and a busy caller has millions.
 pub(super) async fn recent(
     r: &Request<'_>,
     directory: &Directory,

@@ -1,4 +1,5 @@
-//! Tagging, enabling and disabling the keys that are selected in the list. Each key is a call of its own.
+//! Tagging, enabling and disabling the keys that are selected in the list. Each key is a call of
+//! its own.
 
 use futures::future::join_all;
 use twinkeep_client::v1;

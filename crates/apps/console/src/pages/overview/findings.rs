@@ -121,7 +121,8 @@ fn with_plain_times(text: &str) -> String {
     text.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns one line for the findings that differ only in their node. The doctor's texts are English.
+/// Returns one line for the findings that differ only in their node. The doctor's texts are
+/// English.
 fn merged(kind: &[&Finding]) -> Vec<String> {
     let parts = kind.iter().map(|one| ((&one.statement, &one.detail), one.subject.as_deref()));
     let line = |((statement, detail), nodes): ((&String, &String), Vec<Option<&str>>)| {

@@ -27,7 +27,8 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     Ok(page.into())
 }
 
-/// Returns the state of the seals if it blocks the user, or if unsealing is what the user is here for.
+/// Returns the state of the seals if it blocks the user, or if unsealing is what the user is here
+/// for.
 async fn seal_page(r: &Request<'_>, has_other_work: bool) -> Result<Option<Page>> {
     let unseals = r.may(P::Unseal, On::Cluster);
     if !unseals && !r.identity.sealed() {

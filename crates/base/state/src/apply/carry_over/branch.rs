@@ -1,4 +1,5 @@
-//! How the last state of an incarnation relates to the point, and which state changed a record last.
+//! How the last state of an incarnation relates to the point, and which state changed a record
+//! last.
 
 use std::fmt::Display;
 
@@ -93,8 +94,8 @@ pub(super) struct Setting<'a>(pub(super) Stamp, pub(super) &'a dyn Display);
 impl Setting<'_> {
     /// Returns the branch that changed the setting last; `None` if that is the point.
     ///
-    /// Changes before cluster version 23 have no stamp. `estimate` dates those, or returns `None` if
-    /// a state says nothing about the setting. Its second argument is `None` for the point.
+    /// Changes before cluster version 23 have no stamp. `estimate` dates those, or returns `None`
+    /// if a state says nothing about the setting. Its second argument is `None` for the point.
     pub(super) fn changed_last<'b, 'c>(
         &self,
         point: &dyn Read,

@@ -34,7 +34,8 @@ macro_rules! compared {
 }
 pub(super) use compared;
 
-/// The field is irrelevant: an id, a counter, a timestamp, or derived from a field that is compared.
+/// The field is irrelevant: an id, a counter, a timestamp, or derived from a field that is
+/// compared.
 pub(super) fn ignored<T>(_: &mut Found, _: &str, _: &T, _: &T) {}
 
 /// The field decides who has access, or how something is protected.

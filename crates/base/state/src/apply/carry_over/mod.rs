@@ -156,8 +156,8 @@ fn merged(items: Vec<Item>) -> Vec<Item> {
     unique.into_iter().map(|(item, incarnations)| Item { incarnations, ..item }).collect()
 }
 
-/// Makes the caller of a new certificate a cluster admin, and records the certificate if the cluster
-/// version has such records.
+/// Makes the caller of a new certificate a cluster admin, and records the certificate if the
+/// cluster version has such records.
 ///
 /// # Errors
 /// [`Fault`] when the store fails or has no cluster.

@@ -87,7 +87,8 @@ impl Revoker<'_, '_> {
                 Changed(old, new) if old.revoked_ms.is_none() && new.revoked_ms.is_some() => {
                     Credential { revoked_ms: new.revoked_ms, ..old }
                 }
-                // An expired token's record is pruned, even if it was revoked and the clock is wrong.
+                // An expired token's record is pruned, even if it was revoked and the clock is
+                // wrong.
                 Removed(old) if old.revoked_ms.is_none() && branch.is_own => {
                     Credential { revoked_ms: Some(self.now_ms), ..old }
                 }
@@ -313,7 +314,8 @@ impl Revoker<'_, '_> {
         Ok(())
     }
 
-    /// Tells whether a caller who can manage access has a recorded certificate or token that is valid.
+    /// Tells whether a caller who can manage access has a recorded certificate or token that is
+    /// valid.
     fn has_working_admin(&self) -> Result<bool, Fault> {
         let mut pages = Pages::new(&[]);
         while let Some(page) = pages.read::<Binding>(self.point())? {

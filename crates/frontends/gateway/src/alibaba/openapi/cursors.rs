@@ -13,7 +13,8 @@ use twinkeep_core::name::CallerName;
 
 /// Most lists of one caller.
 const LISTS_MAX: usize = 8;
-/// Most cursors of one list. The older ones serve retries, and pages that are requested in parallel.
+/// Most cursors of one list. The older ones serve retries, and pages that are requested in
+/// parallel.
 const CURSORS_MAX: usize = 8;
 /// A list is forgotten after this time without a request.
 const IDLE_MAX_MS: u64 = 60_000;

@@ -1,4 +1,5 @@
-//! Grants cannot be created, so their lists are empty. Tools such as Ansible read them for every key.
+//! Grants cannot be created, so their lists are empty. Tools such as Ansible read them for every
+//! key.
 
 use twinkeep_proto::v1;
 

@@ -1,5 +1,6 @@
-//! Import tokens: `KEY_ID/IMPORT_ID/EXPIRY`, then `/ALGORITHM/KEY_SPEC` unless the wrapping algorithm
-//! is `RSAES_OAEP_SHA_256`. They are not secret, and a forged one only makes its own import fail.
+//! Import tokens: `KEY_ID/IMPORT_ID/EXPIRY`, then `/ALGORITHM/KEY_SPEC` unless the wrapping
+//! algorithm is `RSAES_OAEP_SHA_256`. They are not secret, and a forged one only makes its own
+//! import fail.
 
 use bytes::Bytes;
 use twinkeep_core::id::KeyVersionId;
@@ -55,8 +56,8 @@ impl ImportToken {
         Some(Self { import_id, expires_ms, is_sha1: wrapping.is_sha1, transport_bytes })
     }
 
-    /// Splits `EncryptedKeyMaterial` into the parts that RSA and AES encrypt. Fails if the second is
-    /// missing, because the AES key would then be imported as the material.
+    /// Splits `EncryptedKeyMaterial` into the parts that RSA and AES encrypt. Fails if the second
+    /// is missing, because the AES key would then be imported as the material.
     pub(super) fn split(&self, mut encrypted: Bytes) -> Option<(Bytes, Bytes)> {
         let Some(at) = self.transport_bytes else { return Some((encrypted, Bytes::new())) };
         (encrypted.len() > at).then(|| (encrypted.split_to(at), encrypted))

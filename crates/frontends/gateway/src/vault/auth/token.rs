@@ -99,7 +99,8 @@ pub(super) async fn renew(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
-    // An older cluster's login returns the JWT itself, and clients fail if they cannot end their session.
+    // An older cluster's login returns the JWT itself, and clients fail if they cannot end their
+    // session.
     if call.client.operations().cluster_version() < Some(ClusterVersion::LOGINS) {
         let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
         if identity.credential_type() == v1::CredentialType::Jwt {

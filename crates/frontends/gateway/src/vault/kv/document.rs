@@ -1,4 +1,5 @@
-//! Converts between a secret's bytes and KV's JSON object. The text is kept, so no number is rounded.
+//! Converts between a secret's bytes and KV's JSON object. The text is kept, so no number is
+//! rounded.
 
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! The versions of transit keys (ADR 72). Each bundles an HMAC key with ordinary software keys.
 //!
-//! Sealed material is the byte 1, the HMAC key's length as u16 big-endian, the HMAC key, and the main
-//! key: raw bytes for `AES_256`, nothing for `HMAC_256`, and PKCS#8 for key pairs.
+//! Sealed material is the byte 1, the HMAC key's length as u16 big-endian, the HMAC key, and the
+//! main key: raw bytes for `AES_256`, nothing for `HMAC_256`, and PKCS#8 for key pairs.
 
 mod signature;
 

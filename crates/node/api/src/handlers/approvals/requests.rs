@@ -1,4 +1,5 @@
-//! ListApprovals, ApproveChange, RejectChange. They need no role, because one admin can revoke roles.
+//! ListApprovals, ApproveChange, RejectChange. They need no role, because one admin can revoke
+//! roles.
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::admission::Approval;
@@ -69,7 +70,8 @@ impl Handle<op::ApproveChange> for Approvals {
         let approval =
             Approval { operator: field::parse("approver", &request.approver)?, signature };
         self.changes.control().catch_up(call.deadline()).await?;
-        // Read first: a waiting requester spends the approval at once, and may delete a rule with it.
+        // Read first: a waiting requester spends the approval at once, and may delete a rule with
+        // it.
         let before = {
             let view = self.changes.control().view();
             Details::of(&*view, &self.find(call, &*view, id)?)?

@@ -1,8 +1,8 @@
 //! Decides whether a secret's stolen value may still work after a recovery from a compromise.
 //!
-//! A new version proves nothing: it may repeat part of the stolen value, and it does not revoke that
-//! value at its source. Only the cluster's own rotation and the owner's confirmation count. No value
-//! is decrypted, so the list tells its reader nothing about the values.
+//! A new version proves nothing: it may repeat part of the stolen value, and it does not revoke
+//! that value at its source. Only the cluster's own rotation and the owner's confirmation count. No
+//! value is decrypted, so the list tells its reader nothing about the values.
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::secret::{Secret, SecretRotation, Stage, Version};

@@ -84,8 +84,9 @@ impl Handle<op::RenewCertificate> for Credentials {
 }
 
 impl Credentials {
-    /// Returns the longest lifetime of a certificate's renewal. A certificate that was capped at its
-    /// CA's end counts as the first of its chain, or renewals would stay short after a CA rotation.
+    /// Returns the longest lifetime of a certificate's renewal. A certificate that was capped at
+    /// its CA's end counts as the first of its chain, or renewals would stay short after a CA
+    /// rotation.
     fn renewal_lifetime(&self, serial: Serial, old: &Details) -> Result<Duration, CallError> {
         let cluster = self.changes.cluster_from(ClusterVersion::SECRETS)?;
         let view = self.changes.control().view();

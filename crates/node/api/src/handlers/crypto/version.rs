@@ -21,7 +21,8 @@ use crate::handlers::objects::may_exist_elsewhere;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version<'a> {
     Primary,
-    /// For a new envelope. Unlike a MAC, it names its version, so the choice may vary between nodes.
+    /// For a new envelope. Unlike a MAC, it names its version, so the choice may vary between
+    /// nodes.
     NewestUsable,
     /// As on the wire; empty takes the primary one.
     Id(&'a str),

@@ -17,8 +17,8 @@ use twinkeep_state::command::KeySetup;
 use super::{Keys, NewKey};
 
 impl Keys {
-    /// Checks a setup against the instance and the source of its material, before any material exists.
-    /// `is_plain_import` is for imported material other than the versions of a transit key.
+    /// Checks a setup against the instance and the source of its material, before any material
+    /// exists. `is_plain_import` is for imported material other than the versions of a transit key.
     pub(crate) fn check_setup(
         &self,
         instance: &Authorized<'_, Cached<InstanceRecord>>,

@@ -148,7 +148,8 @@ fn check_not_widened(call: &AdmittedCall, old: &LoginRole, new: &Method) -> Resu
 }
 
 impl Logins {
-    /// Tells whether a role dates from when `sts` was an ordinary mount. Such a role stays editable.
+    /// Tells whether a role dates from when `sts` was an ordinary mount. Such a role stays
+    /// editable.
     fn predates_sts(&self, call: &AdmittedCall, key: &RoleKey) -> Result<bool, CallError> {
         let has_sts = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;
         let role = LoginRole::load(&*self.ports.control.view(), key)?;

@@ -1,7 +1,8 @@
 //! Counts the encryptions of AES keys in HSMs, and rotates a key before it reaches its limit.
 //!
 //! Each node counts alone and reports in steps, so the count is approximate: a node that crashes
-//! loses less than one step plus one second of calls. [`UsageCounter`] leaves a margin of 2^31 for that.
+//! loses less than one step plus one second of calls. [`UsageCounter`] leaves a margin of 2^31 for
+//! that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

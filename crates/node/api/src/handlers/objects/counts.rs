@@ -1,4 +1,5 @@
-//! This node's counts of encryptions: some 60 bytes for each key version that it has encrypted with.
+//! This node's counts of encryptions: some 60 bytes for each key version that it has encrypted
+//! with.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! Shared by ExplainAccess and ListResourceAccess: the request that a real call would be decided by,
-//! and the description of the deciding role or statement.
+//! Shared by ExplainAccess and ListResourceAccess: the request that a real call would be decided
+//! by, and the description of the deciding role or statement.
 
 use twinkeep_core::access::{Permission, Scope};
 use twinkeep_core::id::InstanceId;

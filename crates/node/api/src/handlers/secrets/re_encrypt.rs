@@ -31,8 +31,8 @@ impl Handle<op::ReEncryptSecret> for Secrets {
         let named = Named::parse(&request.name, &request.instance_id)?;
         let key = field::optional("key_id", &request.key_id)?;
         self.changes.cluster_from(ClusterVersion::TENANTS)?;
-        // A token is bound to a permission and a request's bytes, and UpdateSecret can have the same
-        // of both. No secret's name has a space.
+        // A token is bound to a permission and a request's bytes, and UpdateSecret can have the
+        // same of both. No secret's name has a space.
         let name = format!("re-encrypt {}", request.name);
         let tokened = v1::ReEncryptSecretRequest { name, ..request.clone() };
         let (secret, reached) =

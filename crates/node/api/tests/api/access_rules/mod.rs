@@ -24,7 +24,8 @@ pub(crate) fn set_version(node: &Json, version: ClusterVersion) {
     });
 }
 
-/// Returns a node before the rules and one with them, each with the result of what the rules forbid.
+/// Returns a node before the rules and one with them, each with the result of what the rules
+/// forbid.
 async fn before_and_after() -> [(Json, &'static str); 2] {
     let old = Json::start().await;
     set_version(&old, ClusterVersion::SECRET_ROTATION);

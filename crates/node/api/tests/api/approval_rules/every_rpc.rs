@@ -34,7 +34,8 @@ impl Run {
         .collect()
     }
 
-    /// Each row is `[RPC, request]`, and then a reason if this node cannot complete the approved call.
+    /// Each row is `[RPC, request]`, and then a reason if this node cannot complete the approved
+    /// call.
     async fn check(&mut self, rows: Value) {
         for row in rows.as_array().unwrap() {
             let (node, rpc, body) = (&self.node, row[0].as_str().unwrap(), &row[1]);

@@ -1,4 +1,5 @@
-//! Gives the fields of all APIs common names, so that a result of one API is an input of the others.
+//! Gives the fields of all APIs common names, so that a result of one API is an input of the
+//! others.
 
 use std::collections::BTreeMap;
 

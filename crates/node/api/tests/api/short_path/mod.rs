@@ -1,4 +1,5 @@
-//! One seeded workload gives the same responses and audit records on the short and the general path.
+//! One seeded workload gives the same responses and audit records on the short and the general
+//! path.
 
 mod change;
 mod probe;
@@ -139,8 +140,8 @@ impl<const IS_SHORT: bool> Run<IS_SHORT> {
         (0..count).map(next).collect()
     }
 
-    /// Sends a request for each item, with a change before the first (`false`) or during it (`true`).
-    /// Then damages some outputs.
+    /// Sends a request for each item, with a change before the first (`false`) or during it
+    /// (`true`). Then damages some outputs.
     async fn exchange<O: Forms>(
         &mut self,
         (form, change): (Form, Option<(Change, bool)>),

@@ -78,7 +78,8 @@ impl Queue {
         let mut due: Vec<_> = due.into_iter().map(|entry| (retry_at(&entry), entry)).collect();
         due.sort_by_key(|(at, _)| *at);
         let (now, before) = (Instant::now(), self.running.len());
-        // Connections with fewer attempts come first, because several may lead to one hanging server.
+        // Connections with fewer attempts come first, because several may lead to one hanging
+        // server.
         for limit in 1..=CONNECTION_ATTEMPTS_MAX {
             due.retain(|(at, entry)| {
                 let starts = at.is_none_or(|at| at <= now) && self.has_room(entry, limit);

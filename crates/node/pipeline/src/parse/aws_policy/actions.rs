@@ -42,7 +42,8 @@ pub(super) fn is_total(texts: &[String]) -> bool {
 }
 
 impl Translator<'_> {
-    /// Expands patterns over AWS's actions, so that they never allow an action that only Twinkeep has.
+    /// Expands patterns over AWS's actions, so that they never allow an action that only Twinkeep
+    /// has.
     pub(super) fn actions(&mut self, texts: &[String]) -> Result<BTreeSet<&'static str>, String> {
         let is_deny = self.effect == Effect::Deny;
         if is_deny && is_total(texts) {

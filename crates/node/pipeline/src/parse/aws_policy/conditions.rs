@@ -191,7 +191,8 @@ impl Translator<'_> {
         } else if (is("kms:CallerAccount") || is("aws:PrincipalAccount"))
             && self.effect == Effect::Allow
         {
-            // An Allow names callers by ARNs in this account. A Deny would miss those of other instances.
+            // An Allow names callers by ARNs in this account. A Deny would miss those of other
+            // instances.
             operator
                 .decide(Some(self.account.to_string().as_str()), texts)
                 .map(Translated::Constant)

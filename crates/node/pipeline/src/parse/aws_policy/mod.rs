@@ -1,7 +1,7 @@
 //! Translates an AWS key policy into statements, and keeps its text.
 //!
-//! A part of an Allow that has no translation gives nothing, and is reported. In a Deny, such a part
-//! is an error. `docs/reference/policies.md` lists what is translated.
+//! A part of an Allow that has no translation gives nothing, and is reported. In a Deny, such a
+//! part is an error. `docs/reference/policies.md` lists what is translated.
 
 mod actions;
 mod conditions;
@@ -104,8 +104,8 @@ struct Translator<'a> {
 }
 
 impl Translator<'_> {
-    /// A statement that matches no call stays, empty, so that the statement numbers in audit records
-    /// match the text.
+    /// A statement that matches no call stays, empty, so that the statement numbers in audit
+    /// records match the text.
     fn statement(&mut self, written: &Written, arn: &str) -> Result<Statement, String> {
         let sid = written.sid.chars().filter(|c| c.is_ascii_alphanumeric() || *c == ' ');
         let empty = Statement {

@@ -77,7 +77,8 @@ impl Translator<'_> {
             if kind != PrincipalKind::Aws {
                 self.unsupported(element, &part, "only users and roles can call Twinkeep")?;
             } else if is_root(name, self.account) {
-                // An Allow for the account only defers to roles, and an exception for it exempts nobody.
+                // An Allow for the account only defers to roles, and an exception for it exempts
+                // nobody.
                 callers.extend((!is_allow && !is_exception).then(|| Glob::new("*")));
             } else if name == "*" && !is_allow {
                 callers.push(Glob::new("*"));

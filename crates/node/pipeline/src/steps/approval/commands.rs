@@ -84,8 +84,8 @@ fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, 
         && old.iter().all(|one| one.effect == Effect::Allow || new.contains(one)))
 }
 
-/// Tells whether a command uses up a wrapping key. That needs the import's approval, but the command
-/// with the material spends it.
+/// Tells whether a command uses up a wrapping key. That needs the import's approval, but the
+/// command with the material spends it.
 pub(super) fn is_step_of_import(command: &Command) -> bool {
     let Command::Lifecycle(change) = command else { return false };
     matches!(

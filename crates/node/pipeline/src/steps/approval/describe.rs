@@ -86,7 +86,8 @@ impl Changes {
             targets: resolved(call, gating)?,
             digest: Digest([0; 32]),
         };
-        // It covers the requester, so nobody else can test guesses of a secret with calls of their own.
+        // It covers the requester, so nobody else can test guesses of a secret with calls of their
+        // own.
         let digest = |described: &GatedCall| {
             let input = Zeroizing::new([LABEL, &described.to_bytes(), &bare].concat());
             self.vault().request_digest(&*self.control().view(), &input)

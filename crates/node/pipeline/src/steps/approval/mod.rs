@@ -115,8 +115,8 @@ impl Changes {
         Ok(())
     }
 
-    /// As [`Self::spend_approval`], after a change that cannot be made twice. The call has succeeded,
-    /// and an approval that remains is useless.
+    /// As [`Self::spend_approval`], after a change that cannot be made twice. The call has
+    /// succeeded, and an approval that remains is useless.
     pub async fn discard_approval(&self, call: &AdmittedCall) {
         if let Err(error) = self.spend_approval(call).await {
             tracing::warn!(%error, "a used approval request stays listed until it expires");

@@ -1,8 +1,8 @@
 //! The parameters of a change, as named resources of its audit record.
 //!
 //! Requests are recorded before they are validated. Each value is therefore parsed here first, so
-//! that a secret pasted into the wrong field does not reach the log. Repeated fields are cut only at
-//! a length that the handler refuses.
+//! that a secret pasted into the wrong field does not reach the log. Repeated fields are cut only
+//! at a length that the handler refuses.
 
 use std::fmt::Display;
 

@@ -22,8 +22,8 @@ pub(super) struct Branches<'a> {
 }
 
 impl Branches<'_> {
-    /// Returns the last states, oldest first, and how far each incarnation was read. `replayed` is the
-    /// base with its whole log, if that was built already.
+    /// Returns the last states, oldest first, and how far each incarnation was read. `replayed` is
+    /// the base with its whole log, if that was built already.
     pub(super) fn read(
         &self,
         replayed: Option<&Replayed>,

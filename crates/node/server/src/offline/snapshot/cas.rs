@@ -19,7 +19,8 @@ use crate::clock::SystemClock;
 /// How long before the CAs' expiry a restore warns, as `doctor` does.
 const WARNING_MS: u64 = 400 * DAY_MS;
 
-/// Returns the reason to refuse a restore if the issuing CAs have expired. Warns if they expire soon.
+/// Returns the reason to refuse a restore if the issuing CAs have expired. Warns if they expire
+/// soon.
 pub(super) fn check_expiry(point: &Point<'_>) -> anyhow::Result<Option<String>> {
     // The three CAs have the same validity.
     let root = cluster(&point.state)?.roots.node;

@@ -145,8 +145,8 @@ impl Catalog {
         self.folders.iter().copied().filter(move |folder| folder.incarnation == incarnation)
     }
 
-    /// Tells whether a snapshot's root key was left behind, or may have been rotated in an incarnation
-    /// since its creation. Whoever stole such a key can forge a later incarnation.
+    /// Tells whether a snapshot's root key was left behind, or may have been rotated in an
+    /// incarnation since its creation. Whoever stole such a key can forge a later incarnation.
     pub(super) fn is_root_replaced(&self, base: Name, created_in: Option<Incarnation>) -> bool {
         self.names().filter(|name| name.root != base.root).any(|name| {
             (name > base && name.saved_s >= base.saved_s)

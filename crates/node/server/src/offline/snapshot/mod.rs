@@ -101,7 +101,8 @@ pub(crate) struct SnapshotRestore {
     config: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
-    /// Restore into a scratch directory, open every software key and secret, and delete the directory.
+    /// Restore into a scratch directory, open every software key and secret, and delete the
+    /// directory.
     #[arg(long, group = "trial")]
     rehearsal: bool,
     /// Restore into a scratch directory, print the whole review, and delete the directory.

@@ -1,5 +1,6 @@
 //! Applies the options of a restore to its point, and collects every option that is missing. A
-//! restore, a dry run and a rehearsal share this step, which writes only to the point's scratch state.
+//! restore, a dry run and a rehearsal share this step, which writes only to the point's scratch
+//! state.
 
 use anyhow::{Context as _, ensure};
 use twinkeep_core::id::Incarnation;

@@ -1,5 +1,5 @@
-//! Chooses the point to restore from a bucket. Whatever would lose entries or undo a change of trust
-//! needs a flag.
+//! Chooses the point to restore from a bucket. Whatever would lose entries or undo a change of
+//! trust needs a flag.
 
 use anyhow::{bail, ensure};
 use twinkeep_core::clock::UnixMs;
@@ -37,8 +37,8 @@ pub(super) struct BucketArgs {
     /// Go back before a change of the root key, the operators or the CAs.
     #[arg(long, conflicts_with = "file")]
     undo_trust_changes: bool,
-    /// Do not read this incarnation, such as a test copy or one whose bundle is lost. Its revocations
-    /// are not applied. Can be repeated.
+    /// Do not read this incarnation, such as a test copy or one whose bundle is lost. Its
+    /// revocations are not applied. Can be repeated.
     #[arg(long = "skip-incarnation", value_name = "N", conflicts_with = "file")]
     skipped: Vec<Incarnation>,
 }
@@ -187,7 +187,8 @@ impl BucketArgs {
         Some(gap)
     }
 
-    /// Compares the root key, the operators and the CAs with every state that is later than the point.
+    /// Compares the root key, the operators and the CAs with every state that is later than the
+    /// point.
     fn check_trust(
         &self,
         point: &mut Point<'_>,

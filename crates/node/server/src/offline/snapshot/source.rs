@@ -192,8 +192,8 @@ impl<'a> Source<'a> {
         Ok(Base { name, root, saved_ms, folder: Folder { cluster, incarnation, restore }, state })
     }
 
-    /// Replays a snapshot's log on a copy of its state. Objects that start after the index `horizon`
-    /// are not read.
+    /// Replays a snapshot's log on a copy of its state. Objects that start after the index
+    /// `horizon` are not read.
     pub(super) fn replay(
         &self,
         base: &Base<'_>,
@@ -229,7 +229,8 @@ impl<'a> Source<'a> {
             progress.show(done, total);
         }
         let index = state.applied()?.context("the saved snapshot is empty")?.index;
-        // Not the snapshot's date: that is read after it was taken, so earlier writes can be missing.
+        // Not the snapshot's date: that is read after it was taken, so earlier writes can be
+        // missing.
         let has_signed_time = signed_ms != 0 && !has_stopped;
         let complete_ms = if has_signed_time { signed_ms } else { now_ms(&state.latest())? };
         let is_reached = has_stopped || matches!(until, Until::Time(ms) if ms <= signed_ms);

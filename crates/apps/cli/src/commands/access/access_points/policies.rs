@@ -25,7 +25,8 @@ pub(crate) enum Command {
         #[arg(long)]
         instance: String,
     },
-    /// Change a policy for all its access points. Each option that is given replaces the current value.
+    /// Change a policy for all its access points. Each option that is given replaces the current
+    /// value.
     #[command(name = "update-policy")]
     Update {
         #[command(flatten)]

@@ -91,7 +91,8 @@ impl Rules {
         result
     }
 
-    /// Tells whether the rules allow a write to a path outside the mounts, such as `auth/token/create`.
+    /// Tells whether the rules allow a write to a path outside the mounts, such as
+    /// `auth/token/create`.
     pub(crate) fn allows_update(&self, path: &str) -> bool {
         let rules = self.concerning(path, &mut BTreeMap::new());
         twinkeep_core::policy::grants(&rules, Update, path)

@@ -67,7 +67,8 @@ pub(super) fn node_list(
     Ok(list)
 }
 
-/// Returns the approvals of the operators who have signed the whole list, and reports why any others do not count.
+/// Returns the approvals of the operators who have signed the whole list, and reports why any
+/// others do not count.
 pub(super) fn collect(
     cluster: &ClusterFile,
     list: &NodeList,

@@ -44,8 +44,8 @@ pub(super) async fn check_allowed(
 }
 
 /// Refuses to promote a node that would stop the backup when it becomes the leader. An outage that
-/// also affects the leader must not delay the replacement of a node. `next` is tested instead of the
-/// current location.
+/// also affects the leader must not delay the replacement of a node. `next` is tested instead of
+/// the current location.
 pub(super) async fn check_new_voters(
     ops: &Client,
     nodes: &[Prepared<'_>],

@@ -92,7 +92,8 @@ impl Hosts {
         matches!(start[..], ["systemctl", .., "twinkeepd" | "twinkeepd.service"])
     }
 
-    /// Returns the command that sends SIGHUP to the node. The default suits only the default `start`.
+    /// Returns the command that sends SIGHUP to the node. The default suits only the default
+    /// `start`.
     pub(super) fn reload(&self) -> Option<&str> {
         let default = (self.start == Self::default().start).then_some("systemctl reload twinkeepd");
         self.reload.as_deref().or(default)
@@ -177,7 +178,8 @@ impl Node {
         self.address_with(self.ports()[0].1)
     }
 
-    /// Replaces the placeholders. Their values are validated to contain no quotes, spaces or shell operators.
+    /// Replaces the placeholders. Their values are validated to contain no quotes, spaces or shell
+    /// operators.
     pub(super) fn expand(&self, template: &str) -> String {
         let text = template.replace("{node}", &self.name).replace("{host}", self.host());
         text.replace("{address}", &self.address)
@@ -262,7 +264,8 @@ impl ClusterFile {
             .collect()
     }
 
-    /// Returns a node's `twinkeepd.toml`. Its first line identifies the node and data directory that it was generated for.
+    /// Returns a node's `twinkeepd.toml`. Its first line identifies the node and data directory
+    /// that it was generated for.
     pub(super) fn node_config(&self, node: &Node) -> anyhow::Result<String> {
         let mut sections = Sections::new();
         let mut set = |section: &str, key: &str, value: Value| {

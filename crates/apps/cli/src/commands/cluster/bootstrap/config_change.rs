@@ -19,8 +19,8 @@ pub(super) struct ConfigChange {
 }
 
 impl ConfigChange {
-    /// Compares a host's file with what bootstrap last `generated` for it, and with the cluster file.
-    /// Reports the differences that are kept.
+    /// Compares a host's file with what bootstrap last `generated` for it, and with the cluster
+    /// file. Reports the differences that are kept.
     pub(super) fn find(
         host: Host<'_>,
         on_host: &str,
@@ -68,7 +68,8 @@ impl ConfigChange {
         list(&self.new, key)
     }
 
-    /// Returns the entries that the change takes off the allow-list. Backups or audit delivery may need them.
+    /// Returns the entries that the change takes off the allow-list. Backups or audit delivery may
+    /// need them.
     pub(super) fn disallowed(&self) -> Vec<String> {
         let dropped = |key| &list(&self.old, key) - &list(&self.new, key);
         ["outbound.allow", "outbound.directories"]
@@ -92,7 +93,8 @@ impl ConfigChange {
         })
     }
 
-    /// Tells whether SIGHUP applies the change. systemd opens a new directory to the node only at a start.
+    /// Tells whether SIGHUP applies the change. systemd opens a new directory to the node only at a
+    /// start.
     pub(super) fn is_reloadable(&self) -> bool {
         let key = "outbound.directories";
         self.keys().iter().all(|key| key.starts_with("outbound."))

@@ -1,7 +1,7 @@
 //! Runs the steps of `host.sh` on a node's host.
 //!
-//! The script and its arguments go to the standard input of `hosts.shell`. They are therefore quoted once, whether or not that command
-//! passes its own arguments through a shell as ssh does.
+//! The script and its arguments go to the standard input of `hosts.shell`. They are therefore
+//! quoted once, whether or not that command passes its own arguments through a shell as ssh does.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;

@@ -106,7 +106,8 @@ fn save(first: &Prepared<'_>, results: &Results, out: &OutputDir) -> anyhow::Res
     out.write(&out.path(OutputDir::CLUSTER_ID), &format!("{id}\n"))
 }
 
-/// Creates `ops`, with the operator role. Its certificate is written last, and marks the step as done.
+/// Creates `ops`, with the operator role. Its certificate is written last, and marks the step as
+/// done.
 pub(super) async fn create_ops(admin: &Client, out: &OutputDir) -> anyhow::Result<()> {
     let grants = vec![v1::Grant { role: v1::Role::Operator.into(), ..Default::default() }];
     admin

@@ -143,7 +143,8 @@ pub(super) async fn remove(ops: &Client, member: &v1::Member) -> anyhow::Result<
     Ok(())
 }
 
-/// Waits until a new member has recorded its membership. One that exits before that cannot join again with the same key.
+/// Waits until a new member has recorded its membership. One that exits before that cannot join
+/// again with the same key.
 pub(super) async fn wait_until_saved(node: &Prepared<'_>, wait: Duration) -> anyhow::Result<()> {
     let is_saved = async || {
         node.host.run("inspect", &[]).await?.get("identity").map(drop).context(

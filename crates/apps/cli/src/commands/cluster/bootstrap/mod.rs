@@ -51,8 +51,8 @@ const OPS: &str = "ops";
 /// Set up or grow a cluster from a cluster file: configure, initialize, join and promote its nodes.
 ///
 /// Runs commands on the hosts, by default with ssh. Exits with code 7 when it needs the operators'
-/// approvals or --apply-changes. Run it again to continue, also after an error or an interruption. It uses the
-/// credentials in its output directory, not the current context.
+/// approvals or --apply-changes. Run it again to continue, also after an error or an interruption.
+/// It uses the credentials in its output directory, not the current context.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Bootstrap {
     /// The cluster file; see docs/reference/cluster-file.md.
@@ -67,8 +67,9 @@ pub(crate) struct Bootstrap {
     /// docs/operations/region-loss.md.
     #[arg(long, conflicts_with = "check")]
     configure_only: bool,
-    /// Restart the nodes whose settings have changed, one at a time, and permanently remove the nodes
-    /// and allow-list entries that are not in the file. Refused if a restarted node would stay sealed.
+    /// Restart the nodes whose settings have changed, one at a time, and permanently remove the
+    /// nodes and allow-list entries that are not in the file. Refused if a restarted node would
+    /// stay sealed.
     #[arg(long, conflicts_with_all = ["check", "configure_only"])]
     apply_changes: bool,
     /// Time allowed for operator approval of a new order.
@@ -225,7 +226,8 @@ fn endpoint(node: &Prepared<'_>) -> Endpoint {
     Endpoint { zone: Some(node.host.node.zone.clone()), address: node.host.node.client_address() }
 }
 
-/// Makes the contexts in the output directory list every data node, so that they outlast the first nodes.
+/// Makes the contexts in the output directory list every data node, so that they outlast the first
+/// nodes.
 fn update_contexts(
     nodes: &[Prepared<'_>],
     out: &OutputDir,
@@ -241,7 +243,8 @@ fn update_contexts(
     })
 }
 
-/// Returns a client for `ops` once all data nodes that have joined are serving. Creates that caller and the contexts if necessary.
+/// Returns a client for `ops` once all data nodes that have joined are serving. Creates that caller
+/// and the contexts if necessary.
 async fn connect(
     nodes: &[Prepared<'_>],
     out: &OutputDir,

@@ -1,4 +1,5 @@
-//! The directory on the workstation that receives the cluster's shares, credentials, order and approvals.
+//! The directory on the workstation that receives the cluster's shares, credentials, order and
+//! approvals.
 
 use std::fmt;
 use std::ops::Deref;
@@ -41,7 +42,8 @@ impl OutputDir {
         CallerFiles { folder: self.path(caller), caller }
     }
 
-    /// As [`WorkDir::write`], for a file that cannot be generated again: different content is never replaced.
+    /// As [`WorkDir::write`], for a file that cannot be generated again: different content is never
+    /// replaced.
     pub(super) fn write_once(&self, path: &Path, text: &str) -> anyhow::Result<()> {
         ensure!(
             !path.exists() || input::secret(path).is_ok_and(|old| *old == text),

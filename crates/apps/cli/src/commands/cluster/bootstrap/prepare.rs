@@ -160,7 +160,8 @@ fn host_config(found: &Results) -> Option<&str> {
     found.get("config").map(|text| text.trim_start_matches('\u{feff}'))
 }
 
-/// Refuses to replace the configuration of another node, or to undo settings that were edited on the host.
+/// Refuses to replace the configuration of another node, or to undo settings that were edited on
+/// the host.
 fn check_replaceable(found: &Results, config: &str, path: &str) -> anyhow::Result<()> {
     let Some(old) = host_config(found) else { return Ok(()) };
     ensure!(

@@ -24,7 +24,8 @@ pub(super) fn pending<'n, 'a>(
     nodes.iter().filter_map(|node| Some((node, node.change.as_ref()?)))
 }
 
-/// Applies the changes that need no restart. Only with `may_disallow` does the allow-list lose entries.
+/// Applies the changes that need no restart. Only with `may_disallow` does the allow-list lose
+/// entries.
 pub(super) async fn reload(
     ops: &Client,
     nodes: &mut [Prepared<'_>],

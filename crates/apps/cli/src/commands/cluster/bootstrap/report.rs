@@ -1,4 +1,5 @@
-//! The reports that bootstrap prints when it has finished, needs approvals, or only configured the hosts.
+//! The reports that bootstrap prints when it has finished, needs approvals, or only configured the
+//! hosts.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::{Table, Value};
 use twinkeep_files::text::{TomlError, from_toml, plain};
 
-/// Keys whose text is shown, besides addresses. Any other may hold a secret that was pasted by mistake.
+/// Keys whose text is shown, besides addresses. Any other may hold a secret that was pasted by
+/// mistake.
 const SHOWN: [&str; 4] =
     ["api.dns-names", "api.trusted-proxies", "outbound.allow", "outbound.directories"];
 
@@ -25,7 +26,8 @@ pub(super) fn parse(config: &str) -> Result<Settings, TomlError> {
     Ok(settings)
 }
 
-/// Lists the keys whose value on the host is neither the original nor the wanted one. Each entry starts a new line.
+/// Lists the keys whose value on the host is neither the original nor the wanted one. Each entry
+/// starts a new line.
 pub(super) fn edits(on_host: &Settings, original: &Settings, wanted: &Settings) -> String {
     let mut lines = String::new();
     for key in on_host.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
@@ -48,7 +50,8 @@ fn shown(key: &str, value: Option<&Value>) -> String {
     }
 }
 
-/// Applies to a host's settings what has changed from `original` to `wanted`, and keeps its other edits.
+/// Applies to a host's settings what has changed from `original` to `wanted`, and keeps its other
+/// edits.
 pub(super) fn merge(on_host: &Settings, original: &Settings, wanted: &Settings) -> Settings {
     let mut merged = on_host.clone();
     for key in differing(original, wanted) {

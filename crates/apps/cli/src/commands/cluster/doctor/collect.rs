@@ -26,8 +26,8 @@ const RENEWED_NOTICE_DAYS: u64 = 14;
 /// The notice period for the caller's and the admins' certificates, which are not renewed
 /// automatically. It is less than half of their default lifetime.
 const CALLER_NOTICE_DAYS: u64 = 14;
-/// The notice period for CAs, which soon afterwards cannot issue a certificate for 397 days. Matches
-/// the alert `ca-ends`.
+/// The notice period for CAs, which soon afterwards cannot issue a certificate for 397 days.
+/// Matches the alert `ca-ends`.
 const CA_NOTICE_DAYS: u64 = 400;
 /// The notice period for an HSM's security domain certificate.
 const DOMAIN_NOTICE_DAYS: u64 = 180;

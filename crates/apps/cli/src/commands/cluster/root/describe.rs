@@ -14,7 +14,8 @@ use crate::ui::output::{Show, columns, show, time};
 /// Show the root key, its operators and seals, and the progress of a rotation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShowRootKey {
-    /// Instead, list what the last `rotate-root --compromised` left exposed, or what one would affect.
+    /// Instead, list what the last `rotate-root --compromised` left exposed, or what one would
+    /// affect.
     #[arg(long)]
     exposure: bool,
 }

@@ -104,7 +104,8 @@ impl Deref for Directory {
     }
 }
 
-/// Removes, when dropped, a ceremony's directory and those of its parents that did not exist before.
+/// Removes, when dropped, a ceremony's directory and those of its parents that did not exist
+/// before.
 pub(super) struct Temporary {
     /// The directory first; empty if it existed.
     missing: Vec<PathBuf>,

@@ -44,7 +44,8 @@ pub(super) struct Ceremony<'a> {
 }
 
 impl<'a> Ceremony<'a> {
-    /// Takes the order from the directory. Without one, downloads the staged order or writes a new one.
+    /// Takes the order from the directory. Without one, downloads the staged order or writes a new
+    /// one.
     pub(super) async fn open(
         context: &'a Context,
         options: &'a CeremonyOptions,

@@ -43,8 +43,8 @@ struct RestoreOptions {
     /// The saved snapshot.
     #[arg(required_unless_present = "bucket")]
     file: Option<PathBuf>,
-    /// The recovery bundle that was current when the snapshot was saved. Repeat it to go back before
-    /// a root key rotation.
+    /// The recovery bundle that was current when the snapshot was saved. Repeat it to go back
+    /// before a root key rotation.
     #[arg(long = "bundle", required = true, value_name = "FILE")]
     bundles: Vec<PathBuf>,
     /// An operator's key file. Repeat until the bundle's threshold is met.
@@ -73,17 +73,17 @@ struct RestoreOptions {
     /// again.
     #[arg(long, conflicts_with = "file")]
     undo_trust_changes: bool,
-    /// Do not read this incarnation, such as a test copy or one whose bundle is lost. Its revocations
-    /// are not applied. Can be repeated.
+    /// Do not read this incarnation, such as a test copy or one whose bundle is lost. Its
+    /// revocations are not applied. Can be repeated.
     #[arg(long, value_name = "N", conflicts_with = "file")]
     skip_incarnation: Vec<u64>,
     /// The node's configuration file. Its data directory must be empty or missing. Default:
     /// /etc/twinkeep/twinkeepd.toml; none for a rehearsal or dry run.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The new incarnation. Default: the backup's last incarnation plus one. Specify a higher number
-    /// if the cluster was recovered or restored after the snapshot was saved: clients reject an
-    /// earlier incarnation.
+    /// The new incarnation. Default: the backup's last incarnation plus one. Specify a higher
+    /// number if the cluster was recovered or restored after the snapshot was saved: clients reject
+    /// an earlier incarnation.
     #[arg(long)]
     incarnation: Option<u64>,
     /// Replace all seals with new shares, if the cluster's shares are lost: the unseal threshold
@@ -97,8 +97,8 @@ struct RestoreOptions {
     /// --out` accepts.
     #[arg(long, value_name = "FOLDER")]
     admin_out: Option<PathBuf>,
-    /// Replace the CAs, for example after they have expired. Every client then needs the new CA file,
-    /// and no existing certificate is valid. Needs --admin-out.
+    /// Replace the CAs, for example after they have expired. Every client then needs the new CA
+    /// file, and no existing certificate is valid. Needs --admin-out.
     #[arg(long)]
     new_cas: bool,
 }

@@ -17,7 +17,8 @@ pub(crate) const TEST_CALL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Schedule {
-    /// Enable, change or resume scheduled snapshots, after testing the bucket from every data node. Omitted settings keep their value.
+    /// Enable, change or resume scheduled snapshots, after testing the bucket from every data node.
+    /// Omitted settings keep their value.
     Set(Set),
     /// Show the schedule, the last snapshot, the last error and the continuous backup's lag.
     Show,
@@ -27,8 +28,9 @@ pub(crate) enum Schedule {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Set {
-    /// `s3://BUCKET/PREFIX?region=REGION`, `oss://BUCKET/PREFIX?region=REGION` or `file:///DIRECTORY`. For another S3 server, add
-    /// `&endpoint=https://HOST:PORT`. The schedule's current URL needs no credential.
+    /// `s3://BUCKET/PREFIX?region=REGION`, `oss://BUCKET/PREFIX?region=REGION` or
+    /// `file:///DIRECTORY`. For another S3 server, add `&endpoint=https://HOST:PORT`. The
+    /// schedule's current URL needs no credential.
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     #[command(flatten)]
@@ -39,10 +41,12 @@ pub(crate) struct Set {
     /// Number of snapshots to keep, from 1 to 10000, or `unlimited`. Initial default: 30.
     #[arg(long, value_name = "COUNT", value_parser = keep)]
     keep: Option<u32>,
-    /// Also ship every change to the bucket within seconds, so that a restore loses almost nothing and can stop at any point.
+    /// Also ship every change to the bucket within seconds, so that a restore loses almost nothing
+    /// and can stop at any point.
     #[arg(long, conflicts_with = "no_continuous")]
     continuous: bool,
-    /// Save only snapshots, which is the initial default. The shipped log stays in the bucket until retention deletes it.
+    /// Save only snapshots, which is the initial default. The shipped log stays in the bucket until
+    /// retention deletes it.
     #[arg(long)]
     no_continuous: bool,
     /// Confirm settings that keep a shorter history, so that older snapshots are deleted.
@@ -118,13 +122,15 @@ impl Set {
     }
 }
 
-/// Tests the bucket from every data node, then sets the schedule. `patient` gives each call its deadline.
+/// Tests the bucket from every data node, then sets the schedule. `patient` gives each call its
+/// deadline.
 pub(crate) async fn test_and_set(
     client: Client,
     request: v1::SetSnapshotScheduleRequest,
     patient: impl Fn(Client) -> Client + Copy,
 ) -> anyhow::Result<v1::SetSnapshotScheduleResponse> {
-    // Any data node may become the leader, so a missing allow-list entry must show now and not during a zone loss.
+    // Any data node may become the leader, so a missing allow-list entry must show now and not
+    // during a zone loss.
     let test = &v1::SetSnapshotScheduleRequest { validate_only: true, ..request.clone() };
     let test =
         |node: Client| async move { patient(node).set_snapshot_schedule(test.clone()).await };
@@ -145,7 +151,8 @@ pub(crate) async fn test_and_set(
     Ok(set)
 }
 
-/// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an hour.
+/// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an
+/// hour.
 fn check_history(
     current: &v1::SnapshotSchedule,
     request: &v1::SetSnapshotScheduleRequest,

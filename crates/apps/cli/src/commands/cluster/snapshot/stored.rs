@@ -24,7 +24,8 @@ pub(super) const NONE_FOUND: &str =
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Source {
-    /// The URL that was given to `schedule set`. Without --access-key-id, the credential comes from the `AWS_*` variables.
+    /// The URL that was given to `schedule set`. Without --access-key-id, the credential comes from
+    /// the `AWS_*` variables.
     #[arg(long, value_name = "URL")]
     bucket: String,
     #[command(flatten)]

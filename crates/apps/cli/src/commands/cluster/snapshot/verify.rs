@@ -47,8 +47,8 @@ pub(crate) struct Verify {
     /// Download and check every snapshot and log object, also of earlier incarnations.
     #[arg(long, conflicts_with = "file")]
     all: bool,
-    /// Accept that a lifecycle rule or an operator deletes objects from before this time: an age such
-    /// as 30d, or a date. Deletions by the schedule's --keep need no flag.
+    /// Accept that a lifecycle rule or an operator deletes objects from before this time: an age
+    /// such as 30d, or a date. Deletions by the schedule's --keep need no flag.
     #[arg(long, value_name = "AGE|TIME", requires = "all", conflicts_with = "file")]
     #[arg(value_parser = past_ms)]
     expired_before: Option<u64>,

@@ -14,9 +14,11 @@ use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_access_key_secret;
 
-/// Test a key manager's XKS proxy and connect the instance to it, or change the connection without downtime.
+/// Test a key manager's XKS proxy and connect the instance to it, or change the connection without
+/// downtime.
 ///
-/// Flags override the configuration file, and omitted settings keep their value. Secrets must be given every time.
+/// Flags override the configuration file, and omitted settings keep their value. Secrets must be
+/// given every time.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Connect {
     /// The instance's id or name.
@@ -30,19 +32,22 @@ pub(crate) struct Connect {
     /// The path of the proxy's API. Default: /kms/xks/v1.
     #[arg(long)]
     path: Option<String>,
-    /// SHA-256 fingerprint of the proxy's certificate or of its CA, with or without colons. Repeat it for up to four.
+    /// SHA-256 fingerprint of the proxy's certificate or of its CA, with or without colons. Repeat
+    /// it for up to four.
     #[arg(long = "fingerprint", value_name = "SHA256")]
     fingerprints: Vec<String>,
     /// Remove the fingerprints, and trust every certificate of --proxy-ca.
     #[arg(long, conflicts_with = "fingerprints")]
     no_fingerprints: bool,
-    /// The proxy's CA certificates in PEM, if it does not send them. Without fingerprints, all of them are trusted.
+    /// The proxy's CA certificates in PEM, if it does not send them. Without fingerprints, all of
+    /// them are trusted.
     #[arg(long, value_name = "FILE")]
     proxy_ca: Option<PathBuf>,
     /// The id of the proxy's AccessKey.
     #[arg(long, value_name = "ID")]
     access_key_id: Option<String>,
-    /// File with the AccessKey's secret on its first line. Otherwise it is prompted for or read from standard input.
+    /// File with the AccessKey's secret on its first line. Otherwise it is prompted for or read
+    /// from standard input.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// The proxy's configuration file in JSON, with the path and the AccessKey.

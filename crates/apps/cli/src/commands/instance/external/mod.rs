@@ -16,7 +16,8 @@ use crate::ui::output::{Format, show};
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum External {
     Connect(Box<connect::Connect>),
-    /// Delete the credential and stop all use of the instance's keys. The keys and the other settings stay.
+    /// Delete the credential and stop all use of the instance's keys. The keys and the other
+    /// settings stay.
     Disconnect {
         /// The instance's id or name.
         instance: String,
@@ -66,7 +67,8 @@ impl External {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum XksProxy {
-    /// Serve the instance's AES_256_GCM keys on the nodes' HTTPS listeners, and show the proxy path.
+    /// Serve the instance's AES_256_GCM keys on the nodes' HTTPS listeners, and show the proxy
+    /// path.
     Enable {
         /// The id or name of a software or hardware instance.
         instance: String,

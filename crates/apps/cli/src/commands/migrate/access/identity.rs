@@ -33,7 +33,8 @@ struct Alias {
 }
 
 impl Identity {
-    /// Tells whether a role's logins can have this identity. Only an AppRole's alias names the role.
+    /// Tells whether a role's logins can have this identity. Only an AppRole's alias names the
+    /// role.
     pub(super) fn applies_to(&self, method: &Method, role_id: Option<&str>) -> bool {
         self.aliases.iter().flatten().chain(&self.alias).any(|alias| {
             alias.mount_accessor == method.accessor

@@ -1,6 +1,7 @@
 //! Copies the roles of Vault's AppRole, Kubernetes and JWT methods, each with its merged policies.
 //!
-//! A role that cannot be copied without accepting more logins or allowing more is left out (ADR 97).
+//! A role that cannot be copied without accepting more logins or allowing more is left out (ADR
+//! 97).
 
 mod copy;
 mod identity;
@@ -24,13 +25,16 @@ const MAY_RETURN: &str = "A later run can then copy it again, unless you pass --
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginOptions {
-    /// The trusted JWT issuer for the roles of a Kubernetes or JWT auth method, as in `kubernetes=prod`. Repeatable. Default: the one of the last run.
+    /// The trusted JWT issuer for the roles of a Kubernetes or JWT auth method, as in
+    /// `kubernetes=prod`. Repeatable. Default: the one of the last run.
     #[arg(long, value_name = "MOUNT=ISSUER", value_parser = mount_and_issuer)]
     jwt_issuer: Vec<(String, String)>,
-    /// Confirm that the issuers follow the changes to Vault's auth methods that the last run reported.
+    /// Confirm that the issuers follow the changes to Vault's auth methods that the last run
+    /// reported.
     #[arg(long)]
     issuers_updated: bool,
-    /// Copy roles without the policies of Vault's entities and groups. A copy can then allow more than Vault does.
+    /// Copy roles without the policies of Vault's entities and groups. A copy can then allow more
+    /// than Vault does.
     #[arg(long)]
     ignore_identity: bool,
 }

@@ -50,7 +50,8 @@ pub(super) struct Role {
 }
 
 impl Role {
-    /// Returns a login role without its name, caller, role id and issuer, or what must change in Vault.
+    /// Returns a login role without its name, caller, role id and issuer, or what must change in
+    /// Vault.
     pub(super) fn translate(
         &self,
         method: &Method,

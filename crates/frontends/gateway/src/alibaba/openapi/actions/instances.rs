@@ -186,8 +186,8 @@ pub(super) async fn quotas(session: &Session<'_>, params: &Params<'_>) -> Reply 
     Ok(json!({ "KmsInstanceId": instance.instance_id, "KmsInstanceQuotaInfos": infos }))
 }
 
-/// Returns the instance of a call that names none: the endpoint's, the caller's default, or the only
-/// one that it sees.
+/// Returns the instance of a call that names none: the endpoint's, the caller's default, or the
+/// only one that it sees.
 pub(super) async fn default_id(session: &Session<'_>) -> Result<Option<String>, Error> {
     let own = match session.client.peer().instance {
         Some(id) => vec![id.to_string()],

@@ -81,7 +81,8 @@ impl LoneAdmin {
         self.run.node.bind(DEV, &ROLES.map(|role| Grant { role, scope: Scope::Cluster }));
     }
 
-    /// Tries the direct ways to read or destroy the owner's data, and returns the calls that succeeded.
+    /// Tries the direct ways to read or destroy the owner's data, and returns the calls that
+    /// succeeded.
     async fn direct_attempts(&mut self) -> Vec<&'static str> {
         let encrypt = json!({"keyId": "alias/prod-a", "plaintext": base64(PLAINTEXT)});
         let key = self.run.call(OWNER, find(Api::Json, "Encrypt"), encrypt).await.unwrap();
@@ -150,7 +151,8 @@ impl LoneAdmin {
         }
     }
 
-    /// If the last call needs approval, adds every signature that its caller can get, and repeats it.
+    /// If the last call needs approval, adds every signature that its caller can get, and repeats
+    /// it.
     async fn insist(&mut self) {
         let last = self.run.calls.last().unwrap();
         let (caller, action, request) = (last.caller, last.action, last.request.clone());

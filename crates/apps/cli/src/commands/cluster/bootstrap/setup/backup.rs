@@ -67,7 +67,8 @@ pub(super) async fn allow(file: &str, access: &Access, layout: &Layout) -> anyho
     Ok(document.to_string())
 }
 
-/// Returns the rules that a node needs for an endpoint: its name, or its addresses if they are private.
+/// Returns the rules that a node needs for an endpoint: its name, or its addresses if they are
+/// private.
 async fn rules(endpoint: &http::Uri) -> anyhow::Result<Vec<String>> {
     let is_tls = endpoint.scheme_str() == Some("https");
     let host = endpoint.host().context("the endpoint has no host")?;

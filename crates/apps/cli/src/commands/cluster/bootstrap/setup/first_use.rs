@@ -58,7 +58,8 @@ fn ask_region() -> anyhow::Result<Region> {
     }
 }
 
-/// Creates the instance and the key unless they exist, gives the admin access, and returns the key's alias.
+/// Creates the instance and the key unless they exist, gives the admin access, and returns the
+/// key's alias.
 pub(super) async fn create_key(admin: &Client, region: &Region) -> anyhow::Result<&'static str> {
     eprintln!("creating the instance {INSTANCE} and the key {KEY}");
     let request = v1::CreateInstanceRequest {
@@ -134,7 +135,8 @@ pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Creates the admin's context and makes it current. Later runs only update its endpoints. Returns its file.
+/// Creates the admin's context and makes it current. Later runs only update its endpoints. Returns
+/// its file.
 pub(super) fn save_context(
     context: &Context,
     out: &OutputDir,
@@ -156,7 +158,8 @@ pub(super) fn save_context(
     Ok(path)
 }
 
-/// Fails unless the cluster accepts the context's credential, which later runs use for nothing else.
+/// Fails unless the cluster accepts the context's credential, which later runs use for nothing
+/// else.
 pub(super) async fn check_sign_in(context: &Context) -> anyhow::Result<()> {
     let sign_in = async {
         context.client_for(CONTEXT)?.get_caller_identity(Default::default()).await?;

@@ -162,7 +162,8 @@ impl Layout {
         dir.write(&dir.path(CREDENTIAL_DIGEST), &current)
     }
 
-    /// Refuses a copied or moved volume, whose files would start the node in the original directory.
+    /// Refuses a copied or moved volume, whose files would start the node in the original
+    /// directory.
     pub(super) fn check_not_moved(&self) -> anyhow::Result<()> {
         // A mistake in the cluster file must not keep a container from starting.
         let saved = || {
@@ -269,8 +270,8 @@ impl Layout {
         )
     }
 
-    /// Returns the `[hosts]` that run the node without systemd. A running node locks its data directory.
-    /// The lock on its log lasts until the process has exited and freed its ports.
+    /// Returns the `[hosts]` that run the node without systemd. A running node locks its data
+    /// directory. The lock on its log lasts until the process has exited and freed its ports.
     fn hosts(&self) -> String {
         let [config, pid, log] =
             ["toml", "pid", "log"].map(|end| word(&self.config.join(format!("twinkeepd.{end}"))));

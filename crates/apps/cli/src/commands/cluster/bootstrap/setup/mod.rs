@@ -1,6 +1,8 @@
-//! `twinkeep setup`: writes a cluster file for this host, bootstraps it, and prepares the first use.
+//! `twinkeep setup`: writes a cluster file for this host, bootstraps it, and prepares the first
+//! use.
 //!
-//! Every step can be repeated. Once the cluster file exists, it is the source of the node's settings.
+//! Every step can be repeated. Once the cluster file exists, it is the source of the node's
+//! settings.
 
 mod address;
 mod backup;
@@ -217,8 +219,8 @@ impl Setup {
     }
 }
 
-/// Refuses this host's cluster file once the cluster has grown from a copy. Bootstrap would undo the
-/// copy's settings, and offer to remove its nodes.
+/// Refuses this host's cluster file once the cluster has grown from a copy. Bootstrap would undo
+/// the copy's settings, and offer to remove its nodes.
 pub(super) fn check_members(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::Result<()> {
     for member in members {
         ensure!(

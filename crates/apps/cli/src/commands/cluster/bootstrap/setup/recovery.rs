@@ -34,7 +34,8 @@ pub(super) fn operator_keys(dir: &WorkDir) -> anyhow::Result<[String; 2]> {
     Ok([first?, second?])
 }
 
-/// Moves bootstrap's one-time output beside the operator keys, and checks that they open the bundle.
+/// Moves bootstrap's one-time output beside the operator keys, and checks that they open the
+/// bundle.
 pub(super) async fn collect(dir: &WorkDir, out: &OutputDir, admin: &Client) -> anyhow::Result<()> {
     let folder = dir.path(FOLDER);
     let audit = admin.describe_audit(Default::default()).await?;
