@@ -18,10 +18,15 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         let printed: String = keys.iter().map(|key| key.to_pem()).collect();
         assert_eq!(twinkeep_audit::signed::PublicKey::all(&printed), Ok(keys));
     }
-    let _ = (text.parse::<twinkeep_outbound::Rule>(), text.parse::<twinkeep_audit::signed::PublicKey>());
+    let _ = (
+        text.parse::<twinkeep_outbound::Rule>(),
+        text.parse::<twinkeep_audit::signed::PublicKey>(),
+    );
     let path = format!("snapshots/clu-{}/{text}", "0".repeat(32));
     for path in [text, &path] {
-        assert!(twinkeep_delivery::snapshots::Name::parse(path).is_none_or(|name| name.path() == path));
+        assert!(
+            twinkeep_delivery::snapshots::Name::parse(path).is_none_or(|name| name.path() == path)
+        );
     }
     if let Ok(url) = text.parse::<BucketUrl>() {
         assert_eq!(url.to_string().parse(), Ok(url));

@@ -3,12 +3,14 @@
 #![no_main]
 
 use twinkeep_core::root::Handout;
-use twinkeep_orders::{RootOrderFile, handout};
 use twinkeep_files::text;
+use twinkeep_orders::{RootOrderFile, handout};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // Without the armor, which mutations rarely keep valid.
-    if let Some(decoded) = Handout::from_bytes(bytes).filter(|_| bytes.len() < handout::BYTES_MAX / 2) {
+    if let Some(decoded) =
+        Handout::from_bytes(bytes).filter(|_| bytes.len() < handout::BYTES_MAX / 2)
+    {
         assert_eq!(handout::parse(&handout::to_text(&decoded)).ok().as_ref(), Some(&decoded));
         let _ = RootOrderFile::new(decoded.order).map(|file| (file.to_string(), file.to_text()));
     }
@@ -18,7 +20,10 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         Ok(file) => {
             assert!(!file.to_string().replace('\n', "").contains(text::is_unsafe));
             let written = file.to_text();
-            assert!(written.len() > RootOrderFile::BYTES_MAX || RootOrderFile::parse(&written).ok() == Some(file));
+            assert!(
+                written.len() > RootOrderFile::BYTES_MAX
+                    || RootOrderFile::parse(&written).ok() == Some(file)
+            );
         }
         Err(error) => assert!(!error.to_string().contains(text::is_unsafe)),
     }

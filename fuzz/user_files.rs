@@ -4,9 +4,9 @@
 
 use twinkeep_core::clock;
 use twinkeep_core::key_name::KeyName;
+use twinkeep_files::{input, json, text};
 use twinkeep_orders::{AdminOrderFile, OrderFile, RecoveryOrderFile};
 use twinkeep_pki::{credential, pem};
-use twinkeep_files::{input, json, text};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ =
@@ -22,7 +22,11 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let Ok(read) = input::text_from(bytes) else { return };
     assert!(!text::plain(&read).contains(text::is_unsafe));
     assert_eq!(input::passphrases(&read).next(), Some(read.as_str()));
-    let _ = (twinkeep_orders::as_share(&read), OrderFile::parse(&read), RecoveryOrderFile::parse(&read));
+    let _ = (
+        twinkeep_orders::as_share(&read),
+        OrderFile::parse(&read),
+        RecoveryOrderFile::parse(&read),
+    );
     if let Some(unix_ms) = clock::parse_time_or_utc(&read).filter(|ms| *ms < 253_402_300_800_000) {
         assert_eq!(clock::parse_time(&clock::Utc(unix_ms).to_string()), Some(unix_ms));
     }

@@ -41,13 +41,28 @@ pub(crate) enum Manual {
         #[arg(long, value_parser = humantime::parse_duration, default_value = "0ms")]
         jitter: Duration,
         /// Share of packets that are lost.
-        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        #[arg(
+            long,
+            value_name = "PERCENT",
+            default_value_t = 0,
+            value_parser = value_parser!(u32).range(..=100)
+        )]
         loss: u32,
         /// Share of packets that are reordered.
-        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        #[arg(
+            long,
+            value_name = "PERCENT",
+            default_value_t = 0,
+            value_parser = value_parser!(u32).range(..=100)
+        )]
         reorder: u32,
         /// Share of packets that arrive twice.
-        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        #[arg(
+            long,
+            value_name = "PERCENT",
+            default_value_t = 0,
+            value_parser = value_parser!(u32).range(..=100)
+        )]
         duplicate: u32,
         /// Kilobits a second in each direction; 0 for no limit.
         #[arg(long, value_name = "KBIT", default_value_t = 0)]
@@ -166,7 +181,8 @@ impl LinkEnds {
         let Self { from, to, one_way } = self;
         ensure!(
             from.zone() != to.zone(),
-            "{from} and {to} are in the same network, so their packets do not pass the router: name targets in two networks"
+            "{from} and {to} are in the same network, so their packets do not pass the router: \
+             name targets in two networks"
         );
         FaultSpec::Link(Link { is_one_way: one_way, ..Link::between(from, vec![to], effect) })
             .hold(own_id())?;
@@ -206,12 +222,14 @@ fn heal_all() -> anyhow::Result<()> {
     testbed::release_all()?;
     std::thread::sleep(START_MAX);
     println!(
-        "every fault is released; `twinkeep testbed cli cluster status` should show a healthy cluster within seconds"
+        "every fault is released; `twinkeep testbed cli cluster status` should show a healthy \
+         cluster within seconds"
     );
     for node in Node::ALL {
         if !testbed::look(node)?.runs {
             println!(
-                "but {node} does not run: see `twinkeep testbed logs {node}`, and perhaps `twinkeep testbed heal {node}`"
+                "but {node} does not run: see `twinkeep testbed logs {node}`, and perhaps \
+                 `twinkeep testbed heal {node}`"
             );
         }
     }

@@ -148,7 +148,8 @@ impl Simulation {
         let (tally, took) = (tally.into_inner(), began.elapsed());
         let Tally { seeds: done, faults, calls, violations } = tally;
         println!(
-            "{done} seeds from {} on, {} a minute, {faults} faults, {calls} calls, {violations} broke a rule",
+            "{done} seeds from {} on, {} a minute, {faults} faults, {calls} calls, {violations} \
+             broke a rule",
             seeds.start,
             tally.rate(took)
         );

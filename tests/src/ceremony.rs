@@ -135,7 +135,7 @@ impl<'a> Ceremony<'a> {
             let script = format!(
                 "rm -rf {dir}-{name}
                  twinkeep operator confirm --key {name}.age --name {name} --out {dir}-{name} \
-                     {dir}/root.handout >{dir}/confirmations/{name}"
+                 {dir}/root.handout >{dir}/confirmations/{name}"
             );
             self.exits(&script, 0)?;
         }

@@ -32,7 +32,8 @@ pub fn restart_with_clocks<'a>(
     let library = faketime().context("libfaketime is missing")?;
     for node in nodes {
         let variables = format!(
-            "export LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE=$PWD/{}/clock FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1",
+            "export LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE=$PWD/{}/clock FAKETIME_CACHE_DURATION=1 \
+             FAKETIME_DONT_FAKE_MONOTONIC=1",
             library.display(),
             node.name
         );

@@ -37,14 +37,14 @@ pub fn certificate(cluster: &Cluster, name: &str, last_year: i32) -> anyhow::Res
 /// Creates a caller that owns the folder `kmip/NAME`, and returns its `[[kmip.client]]` entry.
 pub fn add_client(cluster: &Cluster, name: &str, instance: &str) -> anyhow::Result<String> {
     cluster.succeeds(&format!(
-        "twinkeep --as admin access put-policy --caller {name} --instance {instance} \
-           --template secret-admin --resource 'secret/kmip/{name}/*'
+        "twinkeep --as admin access put-policy --caller {name} --instance {instance} --template \
+         secret-admin --resource 'secret/kmip/{name}/*'
          twinkeep --as admin access create-token {name} --out {name}.token"
     ))?;
     let fingerprint = certificate(cluster, name, 2100)?;
     Ok(format!(
-        "[[kmip.client]]\nname = '{name}'\nfingerprints = ['{fingerprint}']\n\
-         token-file = '{name}.token'\ninstance = '{instance}'\nfolder = 'kmip/{name}'\n"
+        "[[kmip.client]]\nname = '{name}'\nfingerprints = ['{fingerprint}']\ntoken-file = \
+         '{name}.token'\ninstance = '{instance}'\nfolder = 'kmip/{name}'\n"
     ))
 }
 
@@ -58,10 +58,10 @@ pub fn start_agent(cluster: &Cluster, zone: &str, clients: &str) -> anyhow::Resu
         .map(|node| format!("{{ zone = '{}', address = '{}' }}", node.zone, node.client_address))
         .collect();
     let config = format!(
-        "[cluster]\nendpoints = [{}]\nzone = '{zone}'\nroot = 'callers/endpoint-root.pem'\n\
-         certificate = 'callers/app.pem'\nprivate-key = 'callers/app.key'\n\
-         [monitoring]\nlisten = '127.0.0.1:0'\n\
-         [kmip]\nlisten = '127.0.0.1:0'\ntls-certificate = 'kmip.pem'\ntls-key = 'kmip.key'\n{clients}",
+        "[cluster]\nendpoints = [{}]\nzone = '{zone}'\nroot = \
+         'callers/endpoint-root.pem'\ncertificate = 'callers/app.pem'\nprivate-key = \
+         'callers/app.key'\n[monitoring]\nlisten = '127.0.0.1:0'\n[kmip]\nlisten = \
+         '127.0.0.1:0'\ntls-certificate = 'kmip.pem'\ntls-key = 'kmip.key'\n{clients}",
         nodes.join(", ")
     );
     let path = cluster.path(&format!("kmip-{zone}.toml"));

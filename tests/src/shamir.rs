@@ -20,8 +20,8 @@ impl Cluster {
             "rm -r */data passphrase
              sed -i '/^passphrase-file/d' */twinkeepd.toml
              twinkeep cluster snapshot restore dev.snapshot --bundle callers/recovery-bundle \
-                 --identity operator-1.age --identity operator-2.age \
-                 --config a1/twinkeepd.toml --new-shares 2/3 --out shares",
+             --identity operator-1.age --identity operator-2.age --config a1/twinkeepd.toml \
+             --new-shares 2/3 --out shares",
         )?;
         let a1 = self.node("a1")?;
         self.restart_after(a1, "")?;
@@ -44,12 +44,13 @@ impl Cluster {
             self.succeeds(&format!(
                 "rm -f {name}/order.toml {name}/pass.toml
                  twinkeepd identity --config {name}/twinkeepd.toml >{name}/csr
-                 {admin} cluster order --csr {name}/csr --zone {zone} --role {role} -o {name}/order.toml >&2
+                 {admin} cluster order --csr {name}/csr --zone {zone} --role {role} -o \
+                 {name}/order.toml >&2
                  for who in operator-1 operator-2; do
                      twinkeep operator approve --key $who.age --name $who {name}/order.toml
                  done >{name}/approvals
-                 {admin} cluster admit {name}/order.toml --approval {name}/approvals \
-                     -o {name}/pass.toml --output json"
+                 {admin} cluster admit {name}/order.toml --approval {name}/approvals -o \
+                 {name}/pass.toml --output json"
             ))
         })?;
         self.restart_after(node, "")?;

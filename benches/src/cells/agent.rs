@@ -58,8 +58,8 @@ fn start_agent(cluster: &Cluster, zone: &str, port: u16) -> anyhow::Result<Agent
         .map(|node| format!("{{ zone = '{}', address = '{}' }}", node.zone, node.client_address))
         .collect();
     let config = format!(
-        "[cluster]\nendpoints = [{}]\nzone = '{zone}'\nroot = 'callers/endpoint-root.pem'\n\
-         [proxy]\nlisten = '127.0.0.1:0'\nnode-port = {port}\n",
+        "[cluster]\nendpoints = [{}]\nzone = '{zone}'\nroot = \
+         'callers/endpoint-root.pem'\n[proxy]\nlisten = '127.0.0.1:0'\nnode-port = {port}\n",
         endpoints.join(", ")
     );
     std::fs::write(cluster.path("agent.toml"), config)?;

@@ -78,7 +78,8 @@ impl Heads for Signer {
         let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(&canonical));
         let mac = hex::encode(hmac::sign(&self.key, text.as_bytes()));
         let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={access_key_id}/{scope}, SignedHeaders={SIGNED}, Signature={mac}"
+            "AWS4-HMAC-SHA256 Credential={access_key_id}/{scope}, SignedHeaders={SIGNED}, \
+             Signature={mac}"
         );
         Ok(request.header("authorization", authorization).body(())?)
     }

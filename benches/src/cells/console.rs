@@ -57,7 +57,10 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         );
     }
     bench.show(format!("the first load, which sorts {many} keys"), with_many.first * 1e3, "ms");
-    let assets = cluster.succeeds(&format!("for path in $({CURL} {home} | grep -o '/assets/[^\"]*' | sort -u); do {CURL} {origin}$path; done"))?;
+    let assets = cluster.succeeds(&format!(
+        "for path in $({CURL} {home} | grep -o '/assets/[^\"]*' | sort -u); do {CURL} \
+         {origin}$path; done"
+    ))?;
     bench.report.add(
         "the console's assets",
         assets.len() as f64 / 1e3,

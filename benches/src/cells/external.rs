@@ -52,11 +52,15 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     cluster.succeeds(&format!(r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml; twinkeep --as admin instance create ext --type EXTERNAL"#))?;
     ["a", "b"].into_iter().try_for_each(|zone| cluster.signal(zone, Signal::HUP))?;
     let connect = format!(
-        "echo {0}{0} | twinkeep --as admin instance external connect ext --domain {address} --fingerprint {fingerprint} --access-key-id {0} --proxy-timeout-ms 5000",
+        "echo {0}{0} | twinkeep --as admin instance external connect ext --domain {address} \
+         --fingerprint {fingerprint} --access-key-id {0} --proxy-timeout-ms 5000",
         "A".repeat(24)
     );
     eventually(|| {
-        cluster.succeeds(&format!("for node in [ab]?; do grep -q 'allow-list was reloaded' $node/messages.log; done; {connect}"))
+        cluster.succeeds(&format!(
+            "for node in [ab]?; do grep -q 'allow-list was reloaded' $node/messages.log; done; \
+             {connect}"
+        ))
     })?;
     let key = cluster.succeeds(
         "twinkeep key create --instance ext --external-key-id one | awk 'NR == 1 { printf $2 }'",
@@ -68,7 +72,11 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let client = cluster.client_at("app", node)?;
     let http =
         twinkeep_outbound::Client::new(None, twinkeep_outbound::trusting(&identity.cert.pem())?);
-    let body = json!({"requestMetadata": {"kmsOperation": "Encrypt", "kmsRequestId": "1"}, "plaintext": "A".repeat(44), "encryptionAlgorithm": "AES_GCM"});
+    let body = json!({
+        "requestMetadata": {"kmsOperation": "Encrypt", "kmsRequestId": "1"},
+        "plaintext": "A".repeat(44),
+        "encryptionAlgorithm": "AES_GCM",
+    });
     let (url, body) =
         (format!("https://{address}/kms/xks/v1/keys/one/encrypt"), Bytes::from(body.to_string()));
     let direct = async || {

@@ -124,7 +124,8 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "p99 {:>6.0} us (quartiles {:.0}, {:.0})  core idle {:>4.1} %  {:>5.0} signatures/s  steal {:.1} %",
+            "p99 {:>6.0} us (quartiles {:.0}, {:.0})  core idle {:>4.1} %  {:>5.0} signatures/s  \
+             steal {:.1} %",
             self.p99_us,
             self.p99_us_quartiles.0,
             self.p99_us_quartiles.1,

@@ -61,7 +61,8 @@ fn repeating(head: Request<()>, body: Bytes) -> Call {
 async fn signed(bench: &Bench, name: &str, url: &str, body: &[u8]) -> anyhow::Result<Request<()>> {
     let cluster = bench.nodes.cluster();
     cluster.succeeds(&format!(
-        "twinkeep --as admin access-point create-policy {name} --instance main --permission key-user --resource 'key/*'
+        "twinkeep --as admin access-point create-policy {name} --instance main --permission \
+         key-user --resource 'key/*'
          twinkeep --as admin access-point create {name} --policy {name}",
     ))?;
     let request = v1::CreateClientKeyRequest {

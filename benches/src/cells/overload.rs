@@ -66,8 +66,8 @@ async fn overload(bench: &Bench, subject: &Subject, rate: f64) -> anyhow::Result
     let seconds = passed.time.as_secs_f64();
     let refused = count(tally.refusals_with(RESOURCE_EXHAUSTED)) / seconds;
     println!(
-        "offered {rate:.0}/s: answered {:.0}/s, refused {refused:.0}/s (RESOURCE_EXHAUSTED), otherwise {:.0}/s; \
-         p99 {:.1} ms from sending, {:.1} ms from when due",
+        "offered {rate:.0}/s: answered {:.0}/s, refused {refused:.0}/s (RESOURCE_EXHAUSTED), \
+         otherwise {:.0}/s; p99 {:.1} ms from sending, {:.1} ms from when due",
         count(tally.responses()) / seconds,
         count(tally.refusals()) / seconds - refused,
         tally.service_us(99.0) / 1000.0,

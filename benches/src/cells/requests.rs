@@ -138,7 +138,8 @@ pub(crate) fn batch_refusal(message: &[u8]) -> Option<(u32, String)> {
 
 /// What is said of an answer to CreateKey that did not wait for every zone: it was cheaper than
 /// what is to be measured.
-pub(crate) const UNGATED: &str = "a key was acknowledged in one zone alone; measure again while both are up and the machine is quiet";
+pub(crate) const UNGATED: &str = "a key was acknowledged in one zone alone; measure again while \
+                                  both are up and the machine is quiet";
 
 /// Tells whether an answer to CreateKey has waited for every zone, as `SINGLE_COPY_OUTSIDE` has
 /// too.

@@ -118,7 +118,14 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
 /// Creates `by-role` and `by-policy`, whose every statement is about Encrypt and only the last
 /// matches. Returns a JWT of `by-role`, as long as a Kubernetes one.
 fn prepare_callers(cluster: &Cluster) -> anyhow::Result<http::HeaderValue> {
-    let other = |number| json!({"Effect": if number % 2 == 0 { "Allow" } else { "Deny" }, "Action": "kms:Encrypt", "Resource": "key/*", "Condition": {"StringEquals": {"kms:tag/team": format!("team-{number}")}}});
+    let other = |number| {
+        json!({
+            "Effect": if number % 2 == 0 { "Allow" } else { "Deny" },
+            "Action": "kms:Encrypt",
+            "Resource": "key/*",
+            "Condition": {"StringEquals": {"kms:tag/team": format!("team-{number}")}},
+        })
+    };
     let statements: Vec<_> = (0..99)
         .map(other)
         .chain([json!({"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"})])
@@ -126,13 +133,35 @@ fn prepare_callers(cluster: &Cluster) -> anyhow::Result<http::HeaderValue> {
     std::fs::write(cluster.path("policy.json"), json!({"Statement": statements}).to_string())?;
     let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING)?;
     let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-    std::fs::write(cluster.path("jwks.json"), json!({"keys": [{"kty": "EC", "crv": "P-256", "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)}]}).to_string())?;
-    cluster.succeeds(
-        "admin='twinkeep --as admin access'; for caller in by-role by-policy; do $admin issue-certificate $caller --out callers; done
-         $admin grant by-role --role KEY_USER; $admin put-policy --caller by-policy --file policy.json
-         $admin put-jwt-issuer bench --issuer bench --audience twinkeep --jwks-file jwks.json --claim sub=load --caller by-role",
+    std::fs::write(
+        cluster.path("jwks.json"),
+        json!({
+            "keys": [
+                {
+                    "kty": "EC",
+                    "crv": "P-256",
+                    "x": URL_SAFE_NO_PAD.encode(x),
+                    "y": URL_SAFE_NO_PAD.encode(y),
+                },
+            ],
+        })
+        .to_string(),
     )?;
-    let claims = json!({"iss": "bench", "aud": "twinkeep", "sub": "load", "exp": unix_ms() / 1000 + 3600, "padding": "x".repeat(550)});
+    cluster.succeeds(
+        "admin='twinkeep --as admin access'; for caller in by-role by-policy; do $admin \
+         issue-certificate $caller --out callers; done
+         $admin grant by-role --role KEY_USER; $admin put-policy --caller by-policy --file \
+         policy.json
+         $admin put-jwt-issuer bench --issuer bench --audience twinkeep --jwks-file jwks.json \
+         --claim sub=load --caller by-role",
+    )?;
+    let claims = json!({
+        "iss": "bench",
+        "aud": "twinkeep",
+        "sub": "load",
+        "exp": unix_ms() / 1000 + 3600,
+        "padding": "x".repeat(550),
+    });
     let message = [json!({"alg": "ES256"}), claims]
         .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
         .join(".");

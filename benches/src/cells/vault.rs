@@ -87,7 +87,10 @@ pub(super) async fn logins(bench: &mut Bench) -> anyhow::Result<()> {
         vault::SECRET_ID
     ))?;
     cluster.until_caught_up().await?;
-    let token = cluster.succeeds("twinkeep login --role-id load --secret-id-file secret-id -o load.token >&2; cat load.token")?;
+    let token = cluster.succeeds(
+        "twinkeep login --role-id load --secret-id-file secret-id -o load.token >&2; cat \
+         load.token",
+    )?;
     let short_lived = Server {
         authorization: Some(format!("Bearer {}", token.trim()).parse()?),
         ..stored.clone()

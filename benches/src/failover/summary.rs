@@ -297,8 +297,8 @@ pub(crate) fn summary_line(outcome: &Outcome) -> String {
             )
         }
         Outcome::Disable(run) => format!(
-            "{} led; zone {} cut off{}; disabled everywhere after {:.0} ms; used there {} times before, {} after, refused {} \
-             times",
+            "{} led; zone {} cut off{}; disabled everywhere after {:.0} ms; used there {} times \
+             before, {} after, refused {} times",
             run.leader,
             run.cut_off,
             run.stopped.as_ref().map_or_else(String::new, |node| format!(", {node} stopped")),

@@ -28,7 +28,8 @@ const REMOVAL_PACE: Duration = Duration::from_millis(20);
 /// This machine or this user cannot give a process a share of the processor.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "no node can be given a CPU quota here: {0}; it takes root and the kernel's control groups with the cpu controller"
+    "no node can be given a CPU quota here: {0}; it takes root and the kernel's control groups \
+     with the cpu controller"
 )]
 pub struct NoQuotas(String);
 
@@ -276,10 +277,9 @@ mod tests {
 
     #[test]
     fn cpu_cgroups_are_found_in_v1_and_v2() {
-        let both = "tmpfs /sys/fs/cgroup tmpfs rw 0 0\n\
-                    cgroup /sys/fs/cgroup/cpuset cgroup rw,cpuset 0 0\n\
-                    cgroup /sys/fs/cgroup/cpu,cpuacct cgroup rw,nosuid,cpu,cpuacct 0 0\n\
-                    cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n";
+        let both = "tmpfs /sys/fs/cgroup tmpfs rw 0 0\ncgroup /sys/fs/cgroup/cpuset cgroup \
+                    rw,cpuset 0 0\ncgroup /sys/fs/cgroup/cpu,cpuacct cgroup rw,nosuid,cpu,cpuacct \
+                    0 0\ncgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n";
         let one = PathBuf::from("/sys/fs/cgroup/cpu,cpuacct");
         assert_eq!(hierarchy(both), Some((one, Version::One)));
         let two = "cgroup2 /sys/fs/cgroup cgroup2 rw,nsdelegate 0 0\n";

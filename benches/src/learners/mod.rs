@@ -45,11 +45,21 @@ pub struct LearnersOptions {
     #[arg(long, default_value_t = 30, value_name = "NUMBER")]
     rounds: u32,
     /// How long each part of a sample is measured, in seconds.
-    #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        default_value_t = 2,
+        value_name = "SECONDS",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     seconds: u32,
     /// Percent of a core for each serving node. The kernel takes no less than 10 at this length of
     /// period, and with so little a leader is late with its heartbeats.
-    #[arg(long, default_value_t = 20, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
+    #[arg(
+        long,
+        default_value_t = 20,
+        value_name = "PERCENT",
+        value_parser = clap::value_parser!(u32).range(10..=100)
+    )]
     quota: u32,
     /// Folder on another disk for the data of learners, so that their syncs do not hold up those of
     /// voters.

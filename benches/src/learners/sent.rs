@@ -48,10 +48,9 @@ mod tests {
     fn bytes_to_each_peer_are_found_among_other_metrics() {
         let text = |two: u64| {
             format!(
-                "# TYPE twinkeep_raft_sent_bytes_total counter\n\
-                 twinkeep_raft_sent_bytes_total{{peer=\"2\"}} {two}\n\
-                 twinkeep_raft_sent_bytes_total{{peer=\"13\"}} 5\n\
-                 twinkeep_raft_term 3\n"
+                "# TYPE twinkeep_raft_sent_bytes_total \
+                 counter\ntwinkeep_raft_sent_bytes_total{{peer=\"2\"}} \
+                 {two}\ntwinkeep_raft_sent_bytes_total{{peer=\"13\"}} 5\ntwinkeep_raft_term 3\n"
             )
         };
         let (before, after) = (Sent::of(&text(100)).unwrap(), Sent::of(&text(130)).unwrap());

@@ -284,8 +284,9 @@ pub(super) fn summary_line(outcome: &Outcome) -> String {
     let Sample { crypto, idle, writer, .. } = sample.as_ref();
     let Writes { paced, one_by_one, .. } = &writer.with;
     format!(
-        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms one after the other \
-         ({:.2} times as long as without learners); leader {:.1} % of a core and {:.0} B/s to each voter at rest; others took {:.0} %",
+        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms \
+         one after the other ({:.2} times as long as without learners); leader {:.1} % of a core \
+         and {:.0} B/s to each voter at rest; others took {:.0} %",
         crypto.leader.leader,
         crypto.rate(|_| true),
         crypto.in_followers(|_| true),
@@ -391,7 +392,8 @@ mod tests {
     #[test]
     fn comparison_that_is_not_fair_without_learners_is_a_miss() {
         for unfair in [91, 109] {
-            let name = "CreateKey one after the other, rate with 0 learners, to the same cluster without, away from 1";
+            let name = "CreateKey one after the other, rate with 0 learners, to the same cluster \
+                        without, away from 1";
             assert!(missed(round([unfair, 100, 100])).contains(&name.to_owned()), "{unfair}");
         }
     }

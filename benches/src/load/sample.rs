@@ -128,7 +128,8 @@ impl fmt::Display for Sample {
         let percent = |share: f64| share * 100.0;
         write!(
             f,
-            "{:>9.0}/s  p50 {:>8.1} us  p99 {:>9.1} us  server {:>6.1} us/call, busy {:>3.0} %  load {:>3.0} %  steal {:.1} %, others {:.1} %",
+            "{:>9.0}/s  p50 {:>8.1} us  p99 {:>9.1} us  server {:>6.1} us/call, busy {:>3.0} %  \
+             load {:>3.0} %  steal {:.1} %, others {:.1} %",
             self.rate,
             self.p50_us,
             self.p99_us,

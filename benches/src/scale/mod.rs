@@ -41,7 +41,11 @@ pub struct ScaleOptions {
     rounds: u16,
     /// The number of keys, and also of secrets, that `records` compares with a tenth as many.
     /// `skipped` and `kmip` compare it with 1,000.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1000..=250_000))]
+    #[arg(
+        long,
+        default_value_t = 100_000,
+        value_parser = clap::value_parser!(u32).range(1000..=250_000)
+    )]
     records: u32,
     /// The number of instances that `instances` compares with 10.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(11..=4096))]
@@ -54,10 +58,18 @@ pub struct ScaleOptions {
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(2..=2000))]
     write_rate: u32,
     /// The number of keys that `rewrap` re-wraps.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    #[arg(
+        long,
+        default_value_t = 100_000,
+        value_parser = clap::value_parser!(u32).range(100..=1_000_000)
+    )]
     rewrap_keys: u32,
     /// The number of changes that the restore of `backup` replays.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    #[arg(
+        long,
+        default_value_t = 100_000,
+        value_parser = clap::value_parser!(u32).range(100..=1_000_000)
+    )]
     changes: u32,
     /// The number of secrets that are due together in `rotation`.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(20..=10_000))]

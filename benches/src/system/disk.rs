@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn device_is_found_by_its_numbers() {
-        let text = " 253 0 zram0 1 0 8 0 0 0 0 0 0 0 0 0 0 0 0 0 0\n \
-                    254 0 vda 100 7 800 20 200 9 1600 90 3 50 110 10 0 64 1 30 40\n";
+        let text = " 253 0 zram0 1 0 8 0 0 0 0 0 0 0 0 0 0 0 0 0 0\n 254 0 vda 100 7 800 20 200 9 \
+                    1600 90 3 50 110 10 0 64 1 30 40\n";
         let vda = Counters { done: 340, open: 3 };
         assert_eq!(Counters::parse(text, (254, 0)), Some(vda));
         assert_eq!(Counters::parse(text, (8, 0)), None);

@@ -22,8 +22,9 @@ impl HighPriority {
             .and_then(|before| setpriority_process(None, HIGH_NICENESS).map(|()| before));
         if let Err(error) = moved {
             println!(
-                "the load generator may be held up by the nodes on its core, which dampens the ratio: \
-                 it cannot go ahead of them ({error}); it needs CAP_SYS_NICE, which root has"
+                "the load generator may be held up by the nodes on its core, which dampens the \
+                 ratio: it cannot go ahead of them ({error}); it needs CAP_SYS_NICE, which root \
+                 has"
             );
         }
         Self { before: moved.ok() }

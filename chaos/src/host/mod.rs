@@ -44,8 +44,9 @@ pub(crate) fn up() -> anyhow::Result<()> {
     compose.forward(["cli", "cluster", "status"].map(String::from))?;
     let own = std::env::current_exe()?;
     println!(
-        "\nThe testbed is up. Try:\n\n  export PATH={}:$PATH\n  twinkeep testbed kill zone a\n  twinkeep testbed cli cluster status\n  \
-         twinkeep testbed heal\n\n`twinkeep testbed help` lists every fault; `make testbed-down` removes it all.",
+        "\nThe testbed is up. Try:\n\n  export PATH={}:$PATH\n  twinkeep testbed kill zone a\n  \
+         twinkeep testbed cli cluster status\n  twinkeep testbed heal\n\n`twinkeep testbed help` \
+         lists every fault; `make testbed-down` removes it all.",
         own.parent().context("a program has a parent directory")?.display()
     );
     Ok(())
@@ -80,7 +81,8 @@ impl Chaos {
             .with_context(|| format!("cannot create {}", folder.display()))?;
         let name = format!("twinkeep-chaos-{:08x}", drawn >> 32);
         eprintln!(
-            "testbed: if this process is killed, clean up with `TWINKEEP_TESTBED={name} make testbed-down`"
+            "testbed: if this process is killed, clean up with `TWINKEEP_TESTBED={name} make \
+             testbed-down`"
         );
         let mut compose = Compose::named(name);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

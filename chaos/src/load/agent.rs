@@ -114,7 +114,9 @@ impl Application {
         let mut created = Vec::new();
         while shared.is_running() {
             let description = format!("{}-{}", self.zone, shared.history.now());
-            let request = json!({"instanceId": INSTANCE, "spec": "KEY_SPEC_AES_256", "description": description});
+            let request = json!({
+                "instanceId": INSTANCE, "spec": "KEY_SPEC_AES_256", "description": description,
+            });
             if let Some(id) = self.call("CreateKey", request).await?["key"].get("keyId") {
                 let read = self.call("DescribeKey", json!({"keyId": id})).await?;
                 ensure!(read["code"] != "NOT_FOUND", "{id} was not found after its creation");
@@ -129,8 +131,8 @@ impl Application {
     async fn call(&self, name: &str, request: Value) -> anyhow::Result<Value> {
         let (body, token) = (request.to_string(), &self.token);
         let request = format!(
-            "POST /v1/{name} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST /v1/{name} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer \
+             {token}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         let (mut stream, mut response) = (UnixStream::connect(&self.socket).await?, String::new());

@@ -64,7 +64,7 @@ fn bucket() -> String {
 fn verify() -> anyhow::Result<Chain> {
     let report = shell(&format!(
         "twinkeep --output json cluster snapshot verify {} --all --public-key backup.pem \
-             >backup.json || test -s backup.json
+         >backup.json || test -s backup.json
          cat backup.json",
         bucket()
     ))?;
@@ -77,7 +77,8 @@ fn restore(experiment: &Experiment, runtime: &Handle) -> anyhow::Result<Restored
     }
     let script = format!(
         "rm -rf {DATA}/* {PASS}
-         twinkeep cluster snapshot restore {} --bundle {BUNDLE} --identity ann.age --identity bob.age",
+         twinkeep cluster snapshot restore {} --bundle {BUNDLE} --identity ann.age --identity \
+         bob.age",
         bucket()
     );
     testbed::shell_on(RESTORED, &script)?;

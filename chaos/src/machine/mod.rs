@@ -117,7 +117,8 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
         config = config.replace("[api]", &api);
         let https = plan.https_address(node);
         config += &format!(
-            "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\", \"{}\"]\ndirectories = [{buckets:?}]\n",
+            "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\", \
+             \"{}\"]\ndirectories = [{buckets:?}]\n",
             plan.whole(),
             https.port(),
             plan.database()

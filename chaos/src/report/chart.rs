@@ -81,8 +81,8 @@ fn head(canvas: &mut Page, history: &History, verdicts: &[Verdict], violations: 
     let title = format!("{} minutes of chaos, violations: {violations}", clock(history.length()));
     canvas.text(20.0, 36.0, &title, Style { size: 22.0, colour, ..Style::HEADING });
     let facts = format!(
-        "Five nodes in two zones and a witness, seed {}: {} faults in {} rounds, two or more at once for {} % of the time, {} calls. \
-         Many rounds take the majority away, on purpose.",
+        "Five nodes in two zones and a witness, seed {}: {} faults in {} rounds, two or more at \
+         once for {} % of the time, {} calls. Many rounds take the majority away, on purpose.",
         history.begun.seed,
         history.faults.len(),
         history.rounds.len(),

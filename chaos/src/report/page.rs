@@ -10,9 +10,11 @@ use crate::history::{History, SECOND};
 
 /// How many violations of one rule are listed; the history has all.
 const LISTED_MAX: usize = 100;
-const STYLE: &str = "body{font:14px system-ui,sans-serif;color:#1b1f24;max-width:1400px;margin:auto;padding:1em}\
-    svg{width:100%;height:auto}td,th{text-align:left;vertical-align:top;padding:.15em 1.2em .15em 0}table{border-collapse:collapse}\
-    tr{border-top:1px solid #d8dee4}";
+const STYLE: &str = "body{font:14px \
+                     system-ui,sans-serif;color:#1b1f24;max-width:1400px;margin:auto;padding:\
+                     1em}svg{width:100%;height:auto}td,th{text-align:left;vertical-align:top;\
+                     padding:.15em 1.2em .15em 0}table{border-collapse:collapse}tr{border-top:1px \
+                     solid #d8dee4}";
 
 pub(super) fn write(
     history: &History,
@@ -21,8 +23,9 @@ pub(super) fn write(
     chart: &str,
 ) -> String {
     let mut page = format!(
-        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Twinkeep: chaos, seed {}</title><style>{STYLE}</style>\n{chart}\
-         <p>Commit {} on {}. The same faults again: <code>{}</code></p>\n",
+        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Twinkeep: chaos, seed \
+         {}</title><style>{STYLE}</style>\n{chart}<p>Commit {} on {}. The same faults again: \
+         <code>{}</code></p>\n",
         history.begun.seed,
         escaped(report.commit()),
         escaped(report.machine()),

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn packets_of_other_faults_are_not_counted() {
-        let saved = "[90:0] -A FORWARD -j F1\n[5:300] -A F1 -j DROP\n[6:9] -A F1 -j DROP\n[70:9] -A F12 -j DROP\n";
+        let saved = "[90:0] -A FORWARD -j F1\n[5:300] -A F1 -j DROP\n[6:9] -A F1 -j DROP\n[70:9] \
+                     -A F12 -j DROP\n";
         assert_eq!(packets_of(1, saved), 11);
     }
 }

@@ -74,7 +74,8 @@ fn verify() -> anyhow::Result<Vec<String>> {
     }
     let report = shell(&format!(
         "twinkeep audit public-key --all >audit.pem
-         twinkeep --output json audit verify --bucket file://{} --public-key audit.pem >audit.json || test -s audit.json
+         twinkeep --output json audit verify --bucket \
+         file://{} --public-key audit.pem >audit.json || test -s audit.json
          cat audit.json",
         bucket().display()
     ))?;

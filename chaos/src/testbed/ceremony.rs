@@ -32,8 +32,9 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     shell_on(
         Node::A1,
         &format!(
-            "twinkeep init --socket {DATA}/admin.sock --out callers --operator ann=$(cat ann.public) \
-             --operator bob=$(cat bob.public) --shares 2/3 --freshness-lease-ms {FRESHNESS_LEASE_MS}"
+            "twinkeep init --socket {DATA}/admin.sock --out callers --operator ann=$(cat \
+             ann.public) --operator bob=$(cat bob.public) --shares 2/3 --freshness-lease-ms \
+             {FRESHNESS_LEASE_MS}"
         ),
     )?;
     until(STEP_MAX, || shell("twinkeep --config admin.toml cluster status"))?;
@@ -66,7 +67,8 @@ pub(crate) fn heal(node: Node, wait: Duration) -> anyhow::Result<String> {
            {approve}
          }}
          operators | {{ trap 'touch {node}.ended' EXIT
-           twinkeep heal --standing voter --order {node}.order --start 'twinkeep testbed start {node}' --wait {wait_s}; }}",
+           twinkeep heal --standing voter --order {node}.order --start 'twinkeep testbed start \
+         {node}' --wait {wait_s}; }}",
         approve = approvals_of(node),
         wait_s = wait.as_secs(),
     );
@@ -94,7 +96,8 @@ fn join(node: Node) -> anyhow::Result<()> {
 /// Returns a shell script that prints both operators' approvals of a node's order.
 fn approvals_of(node: Node) -> String {
     format!(
-        "for name in ann bob; do twinkeep operator approve --key $name.age --name $name {node}.order 2>/dev/null; done"
+        "for name in ann bob; do twinkeep operator approve --key $name.age --name $name \
+         {node}.order 2>/dev/null; done"
     )
 }
 
@@ -102,8 +105,8 @@ fn approvals_of(node: Node) -> String {
 fn write_contexts(plan: Plan) -> anyhow::Result<()> {
     for caller in ["admin", "app"] {
         let mut text = format!(
-            "root = \"callers/endpoint-root.pem\"\ncertificate = \"callers/{caller}.pem\"\n\
-             private-key = \"callers/{caller}.key\"\nendpoints = [\n"
+            "root = \"callers/endpoint-root.pem\"\ncertificate = \
+             \"callers/{caller}.pem\"\nprivate-key = \"callers/{caller}.key\"\nendpoints = [\n"
         );
         for node in Node::DATA {
             writeln!(

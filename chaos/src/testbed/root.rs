@@ -53,7 +53,7 @@ impl RootCeremony {
         // `--restage` has an effect only if no reachable node holds the staged key.
         let report = shell(&format!(
             "twinkeep --config admin.toml --timeout 5 --output json cluster rotate-root {dir} \
-                 --restage --wait 0 {} || test $? = {WAITING}",
+             --restage --wait 0 {} || test $? = {WAITING}",
             without.join(" ")
         ))?;
         let progress = serde_json::from_str::<Progress>(&report).context(report)?;
@@ -82,7 +82,8 @@ impl RootCeremony {
         let dir = &self.dir;
         shell(&format!(
             "for name in ann bob; do
-               twinkeep operator approve --key $name.age --name $name {dir}/root.order >{dir}/approvals/$name
+               twinkeep operator approve --key $name.age --name $name {dir}/root.order \
+             >{dir}/approvals/$name
              done"
         ))
         .map(drop)
@@ -96,7 +97,7 @@ impl RootCeremony {
                keys={dir}-$name-{label}
                rm -rf $keys
                twinkeep operator confirm --key $name.age --name $name --out $keys \
-                   {dir}/root.handout >{dir}/confirmations/$name
+             {dir}/root.handout >{dir}/confirmations/$name
                cp $keys/share-{label}.txt {STAGED_SHARES}/{label}-$name.txt
              done"
         ))

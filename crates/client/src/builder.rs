@@ -60,7 +60,10 @@ pub enum BuildError {
     #[error("the caller's certificate and key")]
     Identity(#[from] CredentialError),
     /// The [memory file](Builder::memory_file) cannot be read or parsed.
-    #[error("{}: {why}; use another path, or remove the file to reset the client's saved state", path.display())]
+    #[error(
+        "{}: {why}; use another path, or remove the file to reset the client's saved state",
+        path.display()
+    )]
     Memory {
         /// The file.
         path: PathBuf,

@@ -140,12 +140,12 @@ impl Refusal {
                  issue-certificate NAME`"
             }
             (Refuser::Node, Fault::Missing) => {
-                "call with a certificate and its private key, which an admin issues with \
-                 `twinkeep access issue-certificate NAME`"
+                "call with a certificate and its private key, which an admin issues with `twinkeep \
+                 access issue-certificate NAME`"
             }
             (Refuser::Node, _) => {
-                "the certificate may belong to another cluster; an admin of this cluster can \
-                 issue one with `twinkeep access issue-certificate NAME`"
+                "the certificate may belong to another cluster; an admin of this cluster can issue \
+                 one with `twinkeep access issue-certificate NAME`"
             }
             (Refuser::Client, Fault::NotValidNow) => {
                 "compare the clocks of both machines; nodes renew their certificates \
@@ -278,12 +278,14 @@ mod tests {
             ),
             (
                 rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer),
-                "this client refuses the certificate of node:1: it does not chain to this client's root",
+                "this client refuses the certificate of node:1: it does not chain to this \
+                 client's root",
                 "`root`",
             ),
             (
                 rustls::Error::InvalidCertificate(CertificateError::NotValidYet),
-                "this client refuses the certificate of node:1: it has expired, or is not valid yet, by this",
+                "this client refuses the certificate of node:1: it has expired, or is not valid \
+                 yet, by this",
                 "clocks",
             ),
         ] {

@@ -23,7 +23,8 @@ pub(crate) fn come_back(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     side.iter().for_each(|node| world.start(*node));
     if is_changed_in_time(scenario, side[0])? {
         return Err(format!(
-            "zone {zone} and the witness came back alone and acknowledge changes, perhaps beside a recovered cluster"
+            "zone {zone} and the witness came back alone and acknowledge changes, perhaps beside \
+             a recovered cluster"
         ));
     }
     scenario.world.net.heal(FAULT);

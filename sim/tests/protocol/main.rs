@@ -271,7 +271,8 @@ fn describe_nodes(world: &World) -> String {
         let status = world.status(*number);
         let (is_participating, mode) = (running.node.is_participating(), mode(world, *number));
         format!(
-            "node {number}: {:?} in term {}, follows {:?}, last {:?}, applied {:?}, takes part: {is_participating}, {mode}",
+            "node {number}: {:?} in term {}, follows {:?}, last {:?}, applied {:?}, takes part: \
+             {is_participating}, {mode}",
             status.role, status.term, status.leader, status.last_index, status.applied_index
         )
     };

@@ -49,8 +49,8 @@ impl Fault<'_> {
     fn table(self) -> anyhow::Result<String> {
         let [there, back] = self.rules()?;
         Ok(format!(
-            "{CLEAR}table inet faults {{\n chain forward {{\n  type filter hook forward priority 0; policy accept;\n  \
-             {there} counter drop\n  {back} counter drop\n }}\n}}\n"
+            "{CLEAR}table inet faults {{\n chain forward {{\n  type filter hook forward priority \
+             0; policy accept;\n  {there} counter drop\n  {back} counter drop\n }}\n}}\n"
         ))
     }
 }
@@ -109,8 +109,8 @@ mod tests {
 
     #[test]
     fn dropped_packets_of_both_directions_are_added_up() {
-        let listed = "ip saddr 10.66.1.0/24 counter packets 12 bytes 700 drop\n\
-                      ip daddr 10.66.1.0/24 counter packets 3 bytes 180 drop\n";
+        let listed = "ip saddr 10.66.1.0/24 counter packets 12 bytes 700 drop\nip daddr \
+                      10.66.1.0/24 counter packets 3 bytes 180 drop\n";
         assert_eq!(dropped(listed), 15);
         assert_eq!(dropped(""), 0);
     }

@@ -155,7 +155,8 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
         }
     }
     println!(
-        "{CORRUPTIONS} corruptions refused; {released_bytes} bytes of whole chunks before them released"
+        "{CORRUPTIONS} corruptions refused; {released_bytes} bytes of whole chunks before them \
+         released"
     );
     Ok(())
 }

@@ -10,15 +10,15 @@ const STORY: [(&str, &str); 5] = [
     (
         "app",
         "key create, key describe, key tag, key list, key rotate, key set-rotation, key disable, \
-             key enable, alias create, alias delete, encrypt, rewrap, decrypt, crypto encrypt, \
-             crypto decrypt, crypto sign, crypto verify, crypto data-key, crypto mac, \
-             crypto verify-mac, secret create, secret put, secret patch, secret get, secret list, \
-             secret exec, secret stage, secret delete, secret restore",
+         key enable, alias create, alias delete, encrypt, rewrap, decrypt, crypto encrypt, crypto \
+         decrypt, crypto sign, crypto verify, crypto data-key, crypto mac, crypto verify-mac, \
+         secret create, secret put, secret patch, secret get, secret list, secret exec, secret \
+         stage, secret delete, secret restore",
     ),
     (
         "admin",
-        "access grant, access put-policy, access get-policy, access issue-certificate, \
-               access create-token, access who-can, access explain, access revoke",
+        "access grant, access put-policy, access get-policy, access issue-certificate, access \
+         create-token, access who-can, access explain, access revoke",
     ),
     ("app", "audit search, backup save, key schedule-deletion, key cancel-deletion"),
     ("admin", "instance release, instance cancel-release"),
@@ -76,7 +76,8 @@ async fn every_name_of_a_key_selects_that_key() -> anyhow::Result<()> {
         ["key_id", "instance_id", "aws_arn"].map(|name| in_main[name].as_str().unwrap_or_default());
     let (account, uuid) = arn.split_once(":key/").context("no ARN")?;
     cluster.succeeds(
-        "twinkeep --as admin access put-policy --caller web --instance main --template encrypt-only
+        "twinkeep --as admin access put-policy --caller web --instance main --template \
+         encrypt-only
          twinkeep --as admin access create-token web -o web.token",
     )?;
     for name in [
@@ -89,7 +90,8 @@ async fn every_name_of_a_key_selects_that_key() -> anyhow::Result<()> {
     ] {
         ensure!(key(&format!("describe {name}"))?["key_id"] == id, "{name}");
         cluster.succeeds(&format!(
-            "echo x | twinkeep --token-file web.token encrypt --key {name} | twinkeep decrypt --key {id}"
+            "echo x | twinkeep --token-file web.token encrypt --key {name} | twinkeep decrypt \
+             --key {id}"
         ))?;
     }
     let foreign = format!("twinkeep key disable arn:aws:kms:us-east-1:111122223333:key/{uuid}");

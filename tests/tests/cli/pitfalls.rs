@@ -51,9 +51,8 @@ async fn crypto_commands_report_what_happened() -> anyhow::Result<()> {
         ok("twinkeep --output yaml encrypt --key $KEY --raw m -o raw")?.contains("key_id: key-")
     );
 
-    ok(
-        "base64 m.sig | tr -d = >text.sig; twinkeep crypto verify --key $(<signer) m --signature text.sig --base64",
-    )?;
+    ok("base64 m.sig | tr -d = >text.sig; twinkeep crypto verify --key $(<signer) m --signature \
+        text.sig --base64")?;
     fails("twinkeep crypto verify --key $(<signer) m --signature text.sig", 1, "add `--base64`")?;
     fails("twinkeep crypto decrypt m.twinkeep", 1, "use `twinkeep decrypt`")?;
 
@@ -111,7 +110,10 @@ async fn access_and_seal_commands_succeed_completely_or_fail() -> anyhow::Result
     )?;
     cluster.until_caught_up().await?;
     let instance = cluster.first_instance()?;
-    cluster.succeeds(&format!("{access} issue-certificate owner --out callers; {access} grant owner --role ADMIN --instance {instance}"))?;
+    cluster.succeeds(&format!(
+        "{access} issue-certificate owner --out callers; {access} grant owner --role ADMIN \
+         --instance {instance}"
+    ))?;
     cluster.until_caught_up().await?;
     cluster.fails(
         &format!("twinkeep --as owner access revoke billing --role KEY_USER --instance {instance}"),
@@ -149,7 +151,8 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
     let a1 = cluster.node("a1")?.client_address;
     let list = |root: &str, certificate: &str, key: &str| {
         format!(
-            "twinkeep --endpoint https://{a1}/ --root {root} --certificate {certificate} --private-key {key} key list"
+            "twinkeep --endpoint https://{a1}/ --root {root} --certificate {certificate} \
+             --private-key {key} key list"
         )
     };
     let (root, certificate, key) = ("edited-endpoint-root.pem", "edited-app.pem", "edited-app.key");
@@ -161,7 +164,8 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
 
     let verify = |bundle: &str| {
         format!(
-            "twinkeep recovery verify {bundle} --identity edited-operator-1.age --identity operator-2.age"
+            "twinkeep recovery verify {bundle} --identity edited-operator-1.age --identity \
+             operator-2.age"
         )
     };
     cluster.succeeds(&verify("edited-recovery-bundle"))?;

@@ -16,7 +16,8 @@ pub(crate) fn terraform() -> anyhow::Result<String> {
 pub(crate) fn run(cluster: &Cluster, script: &str, arguments: &str) -> anyhow::Result<()> {
     let (a, b) = (cluster.node("a1")?, cluster.node("b1")?);
     let ran = cluster.shell(&format!(
-        "TERRAFORM='{}' TWINKEEP_ENDPOINTS={},{} HTTPS_ADDRESS={} python3 '{SCRIPTS}/{script}' {arguments}",
+        "TERRAFORM='{}' TWINKEEP_ENDPOINTS={},{} HTTPS_ADDRESS={} python3 '{SCRIPTS}/{script}' \
+         {arguments}",
         terraform()?,
         a.client_address,
         b.client_address,

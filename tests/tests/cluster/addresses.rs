@@ -56,7 +56,8 @@ fn until_member(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
 fn until_serving(cluster: &Cluster, endpoint: &str) -> anyhow::Result<()> {
     let at = format!("twinkeep --endpoint {endpoint}");
     let script = format!(
-        "{at} key create >/dev/null; echo kept | {at} crypto encrypt --key $KEY | {at} crypto decrypt"
+        "{at} key create >/dev/null; echo kept | {at} crypto encrypt --key $KEY | {at} crypto \
+         decrypt"
     );
     ensure!(eventually(|| cluster.succeeds(&script))? == "kept\n");
     Ok(())

@@ -10,7 +10,8 @@ fn order(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     cluster.succeeds(&format!(
         "twinkeep recover admin-order {name} {SOCKET} --out {name}
          for n in 1 2; do
-             twinkeep operator approve --key operator-$n.age --name operator-$n {name}/{name}.order.toml >{name}/$n
+             twinkeep operator approve --key operator-$n.age --name operator-$n \
+         {name}/{name}.order.toml >{name}/$n
          done"
     ))?;
     Ok(())
@@ -27,7 +28,8 @@ fn recover(name: &str, approvals: &[&str]) -> String {
 fn twinkeep_as(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
     let a1 = cluster.node("a1")?.client_address;
     Ok(format!(
-        "twinkeep --endpoint {a1} --root {name}/endpoint-root.pem --certificate {name}/{name}.pem --private-key {name}/{name}.key"
+        "twinkeep --endpoint {a1} --root {name}/endpoint-root.pem --certificate {name}/{name}.pem \
+         --private-key {name}/{name}.key"
     ))
 }
 
@@ -72,14 +74,17 @@ async fn enough_operators_create_a_new_admin_and_every_attempt_is_audited() -> a
 async fn restored_cluster_without_any_caller_certificate_decrypts_an_old_ciphertext()
 -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    cluster.succeeds("echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep cluster snapshot save saved")?;
+    cluster.succeeds(
+        "echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep cluster snapshot save \
+         saved",
+    )?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "mv callers/recovery-bundle bundle
          rm -r callers passphrase */data
          sed -i '/^passphrase-file/d' a1/twinkeepd.toml
-         twinkeep cluster snapshot restore saved --bundle bundle --identity operator-1.age --identity operator-2.age \
-             --config a1/twinkeepd.toml --new-shares 2/3 --out shares",
+         twinkeep cluster snapshot restore saved --bundle bundle --identity operator-1.age \
+         --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 --out shares",
     )?;
     cluster.restart_after(cluster.node("a1")?, "")?;
     eventually(|| order(&cluster, "ann"))?;

@@ -52,11 +52,14 @@ async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()
 async fn node_that_fails_right_after_its_join_keeps_the_timing_profile() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--timing-profile", "wide-area"]).await?;
     cluster.succeeds(
-        "mkdir b3; sed 's,/b2/,/b3/,; s/127.0.2.2:/127.0.2.3:/; /^.metrics/,+1d' b2/twinkeepd.toml >b3/twinkeepd.toml
+        "mkdir b3; sed 's,/b2/,/b3/,; s/127.0.2.2:/127.0.2.3:/; /^.metrics/,+1d' \
+         b2/twinkeepd.toml >b3/twinkeepd.toml
          twinkeepd identity --config b3/twinkeepd.toml >b3.csr
          twinkeep --as admin cluster order --csr b3.csr --zone b -o b3.order
-         for n in 1 2; do twinkeep operator approve --key operator-$n.age --name operator-$n b3.order >$n.approval; done
-         twinkeep --as admin cluster admit b3.order --approval 1.approval --approval 2.approval -o b3/pass.toml
+         for n in 1 2; do twinkeep operator approve --key operator-$n.age --name operator-$n \
+         b3.order >$n.approval; done
+         twinkeep --as admin cluster admit b3.order --approval 1.approval --approval 2.approval -o \
+         b3/pass.toml
          touch b3/data/snapshots",
     )?;
     let printed = refused_start(&cluster.path("b3/twinkeepd.toml"), Duration::from_secs(60))?;

@@ -24,7 +24,8 @@ async fn vendor_sdks_make_every_call_and_get_the_vendors_errors() -> anyhow::Res
     let python = |line: &str| {
         cluster.succeeds(&format!(
             "unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
-             export ALIBABA_CLOUD_ECS_METADATA_DISABLED=true PYTHONDONTWRITEBYTECODE=1 NODE={address}
+             export ALIBABA_CLOUD_ECS_METADATA_DISABLED=true PYTHONDONTWRITEBYTECODE=1 \
+             NODE={address}
              {line}"
         ))
     };

@@ -185,7 +185,8 @@ async fn sealed_node_stays_sealed_until_people_unseal_it() -> anyhow::Result<()>
          twinkeep --as admin access grant ann --role UNSEALER",
     )?;
     let ann = format!(
-        "twinkeep --endpoint {} --root callers/endpoint-root.pem --certificate ann/ann.pem --private-key ann/ann.key",
+        "twinkeep --endpoint {} --root callers/endpoint-root.pem --certificate ann/ann.pem \
+         --private-key ann/ann.key",
         b1.client_address
     );
     eventually(|| cluster.succeeds(&format!("{ann} unseal --from passphrase")))?;
@@ -288,8 +289,9 @@ async fn slow_restore_with_new_shares_needs_their_threshold_to_enroll_again() ->
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "mv a1/data old
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity operator-1.age \
-             --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 --out shares
+         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         operator-1.age --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 \
+         --out shares
          cp old/unseal-root-key a1/data/",
     )?;
     restart(&cluster, a1)?;

@@ -181,7 +181,7 @@ async fn slow_cosign_creates_a_key_and_signs() -> anyhow::Result<()> {
     let Some(clients) = Clients::start(&["bin/cosign"]).await? else { return Ok(()) };
     clients.recipe("cosign")?;
     let verify = "cosign verify-blob --insecure-ignore-tlog --bundle release.sigstore release.txt \
-        --key awskms:///$(twinkeep key describe alias/releases | grep -o 'arn:aws:.*')";
+                  --key awskms:///$(twinkeep key describe alias/releases | grep -o 'arn:aws:.*')";
     clients.run(verify)?;
     clients.fails(&format!("echo changed >release.txt; {verify}"), "signature")
 }
@@ -235,7 +235,8 @@ async fn slow_vault_unseals_after_a_rotation_with_one_zone_dead() -> anyhow::Res
         "sed -i s/127.0.1.1:7103/{name}:{port}/ seal.hcl
          twinkeep alias create alias/vault --key $KEY"
     ))?;
-    let server = "bash -c '. ./profile; GODEBUG=netdns=go exec vault server -config=vault.json -config=seal.hcl -log-level=warn'";
+    let server = "bash -c '. ./profile; GODEBUG=netdns=go exec vault server -config=vault.json \
+                  -config=seal.hcl -log-level=warn'";
     let vault = cluster.spawn_command(server)?;
     eventually(|| {
         clients.run("vault operator init -format=json | jq -j .root_token >.vault-token")

@@ -129,7 +129,8 @@ async fn scheduled_snapshot_restores_from_s3_after_every_node_is_lost() -> anyho
     })?;
     cluster.succeeds(&format!("{SCHEDULE} set --interval 1s {at} --yes"))?;
     let deletions = format!(
-        "twinkeep audit search --operation ScheduledSnapshotDeletion --outcome OK --output json {at}"
+        "twinkeep audit search --operation ScheduledSnapshotDeletion --outcome OK --output json \
+         {at}"
     );
     until_printed(&cluster, &deletions, "incarnation-2")?;
     until_listed(&cluster, &bucket, |listed| listed.contains(&downloaded)).map(drop)
@@ -150,7 +151,8 @@ async fn slow_schedule_survives_a_zone_loss_and_a_bucket_outage() -> anyhow::Res
     let listed = until_listed(&cluster, bucket, |listed| listed.len() >= before + 2)?;
     let intervals: BTreeSet<_> = listed.iter().map(|one| one.saved_unix_ms / 3000).collect();
     ensure!(intervals.len() == listed.len(), "{listed:#?}");
-    let saves = "twinkeep audit search --operation ScheduledSnapshot --outcome OK --output json --timeout 1";
+    let saves = "twinkeep audit search --operation ScheduledSnapshot --outcome OK --output json \
+                 --timeout 1";
     until_printed(&cluster, saves, &listed[before].name)?;
 
     let Listed { name, cluster_id, .. } = &listed[0];

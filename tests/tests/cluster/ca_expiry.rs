@@ -6,7 +6,8 @@ use twinkeep_tests::clocks::{DAY_S, restart_with_clocks, set_clocks};
 use twinkeep_tests::{Cluster, eventually, faketime};
 
 const RESTORE: &str = "twinkeep cluster snapshot restore saved --config a1/twinkeepd.toml \
-    --bundle callers/recovery-bundle --identity operator-1.age --identity operator-2.age";
+                       --bundle callers/recovery-bundle --identity operator-1.age --identity \
+                       operator-2.age";
 const ROTATE: &str = "twinkeep --as admin cluster rotate-ca";
 
 /// Returns a cluster with CAs of 400 days, which ran `script`, saved a snapshot and lost its nodes.
@@ -57,9 +58,11 @@ async fn operators_without_an_admin_certificate_rotate_the_cas_in_their_last_wee
     start_on(&cluster, 393)?;
     let recover = "twinkeep recover admin-order admin --socket a1/data/admin.sock --out new
         for n in 1 2; do
-            twinkeep operator approve --key operator-$n.age --name operator-$n new/admin.order.toml >new/$n
+            twinkeep operator approve --key operator-$n.age --name operator-$n \
+                   new/admin.order.toml >new/$n
         done
-        twinkeep recover admin new/admin.order.toml --socket a1/data/admin.sock --approval new/1 --approval new/2
+        twinkeep recover admin new/admin.order.toml --socket a1/data/admin.sock --approval new/1 \
+                   --approval new/2
         cp new/admin.{pem,key} callers/
         twinkeep --as admin access revoke-certificate rescue/admin/admin.pem
         twinkeep --as admin access issue-certificate app --days 5 --out issued

@@ -278,9 +278,11 @@ async fn start() -> anyhow::Result<Cluster> {
         "printf old | twinkeep secret create db
          echo kept | twinkeep crypto encrypt --key $KEY -o ciphertext
          twinkeep --as admin access create-token admin -o admin.token
-         twinkeep --as admin access login-role put approle/old --role-id old --caller admin --cluster-wide
+         twinkeep --as admin access login-role put approle/old --role-id old --caller admin \
+         --cluster-wide
          twinkeep --as admin access secret-id create approle/old --cluster-wide -o old.secret-id
-         twinkeep --as admin access create-access-key app --secret-file old.secret --output json >old.json",
+         twinkeep --as admin access create-access-key app --secret-file old.secret --output json \
+         >old.json",
     )?;
     cluster.until_caught_up().await?;
     cluster
@@ -423,8 +425,8 @@ async fn slow_old_root_and_a_stolen_disk_gain_nothing() -> anyhow::Result<()> {
             format!("rm -f later.snapshot; {NEW_APP} {at} cluster snapshot save later.snapshot");
         eventually(|| cluster.succeeds(&save))?;
     }
-    let verify = "twinkeep cluster snapshot verify later.snapshot \
-                  --identity operator-1.age --identity operator-2.age --bundle";
+    let verify = "twinkeep cluster snapshot verify later.snapshot --identity operator-1.age \
+                  --identity operator-2.age --bundle";
     cluster.succeeds(&format!("{verify} recovery-operator-1/recovery-bundle-*"))?;
     ensure!(cluster.shell(&format!("{verify} callers/recovery-bundle"))?.code != 0);
 

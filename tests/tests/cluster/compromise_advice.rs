@@ -29,7 +29,8 @@ const CHECKS: [&str; 8] = [
 async fn slow_restaged_recovery_names_every_remaining_step() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     cluster.succeeds(
-        "for name in patched repeated moved replaced; do printf old | twinkeep secret create $name; done
+        "for name in patched repeated moved replaced; do printf old | twinkeep secret create \
+         $name; done
          twinkeep alias create alias/orders --key $KEY
          (umask 077; echo another passphrase entirely >new-passphrase)",
     )?;
@@ -44,7 +45,7 @@ async fn slow_restaged_recovery_names_every_remaining_step() -> anyhow::Result<(
     cluster.succeeds(
         "mv recovery-operator-1 kept
          twinkeep operator confirm --key operator-1.age --name operator-1 --out kept \
-             recovery/root.handout 2>confirm.err",
+         recovery/root.handout 2>confirm.err",
     )?;
     ceremony.confirm()?;
     std::fs::write(cluster.path("switch.out"), ceremony.switch()?.out)?;

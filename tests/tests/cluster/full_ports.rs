@@ -62,7 +62,8 @@ async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() 
     }
 
     let operator = format!(
-        "twinkeep --endpoint {grpc} --root callers/endpoint-root.pem --certificate callers/app.pem --private-key callers/app.key"
+        "twinkeep --endpoint {grpc} --root callers/endpoint-root.pem --certificate \
+         callers/app.pem --private-key callers/app.key"
     );
     ensure!(post("admin", "GetStatus")?.starts_with("HTTP/1.1 200"));
     cluster.succeeds(&format!("{operator} cluster status"))?;

@@ -90,7 +90,8 @@ async fn cluster_runs_in_a_long_path_and_names_a_low_memory_lock_limit() -> anyh
     let unprivileged =
         if rustix::process::geteuid().is_root() { "setpriv --bounding-set -ipc_lock" } else { "" };
     let locked = format!(
-        "export TWINKEEP_HOME=$PWD/locked; trap 'twinkeep dev down' EXIT; ulimit -l 0; {unprivileged} twinkeep dev up"
+        "export TWINKEEP_HOME=$PWD/locked; trap 'twinkeep dev down' EXIT; ulimit -l 0; \
+         {unprivileged} twinkeep dev up"
     );
     cluster.fails(&locked, 1, "ulimit -l").map(drop)
 }

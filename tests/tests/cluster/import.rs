@@ -45,8 +45,10 @@ async fn slow_cli_rotates_an_imported_key_and_imports_long_hmac_keys() -> anyhow
     cluster.fails("twinkeep key rotate alias/byok", 4, "--rotate")?;
     cluster.succeeds(
         "twinkeep key import second --into alias/byok --rotate --output json >key.json
-         jq -e '.key | .primary_version.number == 2 and .imported_materials[1].expires == null' key.json
-         twinkeep key delete-material alias/byok --yes --version-id $(jq -r .key.primary_version.version_id key.json)",
+         jq -e '.key | .primary_version.number == 2 and .imported_materials[1].expires == null' \
+         key.json
+         twinkeep key delete-material alias/byok --yes --version-id $(jq -r \
+         .key.primary_version.version_id key.json)",
     )?;
     cluster.fails("twinkeep crypto decrypt old", 4, "KEY_PENDING_IMPORT")?;
     cluster.succeeds(
@@ -98,27 +100,31 @@ fn data_keys(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kill(cluster.zone("a"))?;
     eventually(|| cluster.succeeds("twinkeep alias create alias/main --key $KEY"))?;
     cluster.succeeds(
-        "echo kept | twinkeep encrypt --key alias/main | twinkeep decrypt --key alias/main | grep kept
+        "echo kept | twinkeep encrypt --key alias/main | twinkeep decrypt --key alias/main | grep \
+         kept
          openssl genrsa -out recipient.key 2048
          openssl pkey -in recipient.key -pubout -out recipient.pem
          unwrap() {
-             openssl pkeyutl -decrypt -inkey recipient.key -pkeyopt rsa_padding_mode:oaep -pkeyopt rsa_oaep_md:$1 -in $2
+             openssl pkeyutl -decrypt -inkey recipient.key -pkeyopt rsa_padding_mode:oaep -pkeyopt \
+         rsa_oaep_md:$1 -in $2
          }
-         twinkeep crypto export-data-key --key alias/main --recipient recipient.pem -o exported --ciphertext-out stored \
-             --encryption-context tenant=7
+         twinkeep crypto export-data-key --key alias/main --recipient recipient.pem -o exported \
+         --ciphertext-out stored --encryption-context tenant=7
          twinkeep crypto decrypt stored --encryption-context tenant=7 -o plain
          [ $(wc -c <plain) = 32 ]
          unwrap sha256 exported | cmp - plain
-         twinkeep crypto export-data-key stored --recipient recipient.pem -o again --algorithm RSAES_OAEP_SHA_512 \
-             --encryption-context tenant=7
+         twinkeep crypto export-data-key stored --recipient recipient.pem -o again --algorithm \
+         RSAES_OAEP_SHA_512 --encryption-context tenant=7
          unwrap sha512 again | cmp - plain
 
          for spec in EC_P256 EC_P256K1 ED25519 RSA_2048; do
-             twinkeep crypto data-key-pair --key alias/main --spec $spec -o pair --public-out public.pem --plaintext-out private --force
+             twinkeep crypto data-key-pair --key alias/main --spec $spec -o pair --public-out \
+         public.pem --plaintext-out private --force
              twinkeep crypto decrypt pair | cmp - private
              openssl pkey -in private -pubout | cmp - public.pem
          done
-         twinkeep crypto data-key-pair --key alias/main --spec EC_P384 -o pair --public-out public.pem --force
+         twinkeep crypto data-key-pair --key alias/main --spec EC_P384 -o pair --public-out \
+         public.pem --force
          twinkeep crypto decrypt pair -o private --force
          openssl pkey -in private -pubout | cmp - public.pem",
     )?;

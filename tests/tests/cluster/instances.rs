@@ -131,8 +131,8 @@ async fn software_and_hardware_instances_go_through_their_whole_lifecycle() -> a
     let Some(cluster) = start_with_clocks(&["--backend", "hsm"]).await? else { return Ok(()) };
     let secret_keys = || {
         let script = format!(
-            "SOFTHSM2_CONF=hsm/b/softhsm2.conf PIN=$(cat hsm/password) pkcs11-tool --module {} --token-label twinkeep --login \
-                 --pin env:PIN -O",
+            "SOFTHSM2_CONF=hsm/b/softhsm2.conf PIN=$(cat hsm/password) pkcs11-tool --module {} \
+             --token-label twinkeep --login --pin env:PIN -O",
             twinkeep_hsm_shim::SOFTHSM
         );
         anyhow::Ok(cluster.succeeds(&script)?.matches("Secret Key Object").count())
@@ -153,7 +153,10 @@ async fn software_and_hardware_instances_go_through_their_whole_lifecycle() -> a
     let end = field(&cluster, "hardware", ".expires")?;
     set_clocks(&cluster, cluster.nodes(), 8 * DAY_S)?;
     until_field(&cluster, "hardware", &format!(".expires > \"{end}\""), "true")?;
-    let hold = cluster.succeeds("twinkeep cluster confirm-deletions --output json | jq -e '.hold | select(.keys | length == 2) | .id'")?;
+    let hold = cluster.succeeds(
+        "twinkeep cluster confirm-deletions --output json | jq -e '.hold | select(.keys | length \
+         == 2) | .id'",
+    )?;
     ensure!(
         field(&cluster, "soft", ".state")? == "PENDING_RELEASE",
         "a clock step released the instance"
@@ -179,7 +182,8 @@ async fn slow_racing_enables_share_no_address_even_if_the_leader_is_killed() -> 
         let (wide, last) = (format!("wide-{round}"), format!("last-{round}"));
         cluster.succeeds(&format!(
             "{ADMIN} network vswitch create {wide} --vpc vpc-dev --zone a --cidr 127.0.{}.0/29
-             {ADMIN} network vswitch create {last} --vpc vpc-dev --zone b --cidr 127.0.20.{round}/32
+             {ADMIN} network vswitch create {last} --vpc vpc-dev --zone b --cidr \
+             127.0.20.{round}/32
              for name in one two; do {ADMIN} instance create $name-{round} --no-enable; done",
             10 + round
         ))?;

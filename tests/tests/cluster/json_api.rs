@@ -138,15 +138,18 @@ async fn supplied_certificate_is_served_and_reloaded() -> anyhow::Result<()> {
     let b2 = cluster.node("b2")?;
     let issue = |name: &str| {
         cluster.succeeds(&format!(
-            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3 -subj /CN={name} \
-                 -addext subjectAltName=IP:{} -keyout https.key -out https.pem
+            "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3 -subj \
+             /CN={name} -addext subjectAltName=IP:{} -keyout https.key -out https.pem
              cp https.pem {name}.pem",
             b2.client_address.ip()
         ))
     };
     let call = |trusted: &str| {
         let url = url(&cluster, "b2")?;
-        cluster.succeeds(&format!("curl -sS --fail --noproxy '*' --cacert {trusted}.pem {APP} --json '{{}}' {url}/v1/ListKeys"))
+        cluster.succeeds(&format!(
+            "curl -sS --fail --noproxy '*' --cacert {trusted}.pem {APP} --json '{{}}' \
+             {url}/v1/ListKeys"
+        ))
     };
     issue("first")?;
     let files =

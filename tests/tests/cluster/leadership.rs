@@ -182,7 +182,8 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
         written.check_complete_at(&cluster, node).await?;
     }
     println!(
-        "{} keys were created, none failed and none is lost; leadership moved with a gap of {} ms, and the drain returned after {} ms",
+        "{} keys were created, none failed and none is lost; leadership moved with a gap of {} \
+         ms, and the drain returned after {} ms",
         written.keys.len(),
         gap.as_millis(),
         (answered - asked).as_millis()

@@ -40,7 +40,8 @@ fn overdue_hold(cluster: &Cluster, cause: &str) -> anyhow::Result<String> {
 /// deletion. Returns its id.
 fn doomed_key(cluster: &Cluster) -> anyhow::Result<String> {
     cluster.succeeds(
-        "twinkeep alias create alias/doomed --key $(twinkeep key create --output json | jq -r .key.key_id)
+        "twinkeep alias create alias/doomed --key $(twinkeep key create --output json | jq -r \
+         .key.key_id)
          echo kept | twinkeep crypto encrypt --key alias/doomed -o old
          twinkeep key rotate alias/doomed
          twinkeep key tag alias/doomed team=billing
@@ -243,8 +244,8 @@ async fn restoring_a_snapshot_from_before_a_cancellation_destroys_no_key() -> an
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "rm -r */data
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity operator-1.age \
-             --identity operator-2.age --config a1/twinkeepd.toml",
+         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         operator-1.age --identity operator-2.age --config a1/twinkeepd.toml",
     )?;
     restart_with_clocks(&cluster, [cluster.node("a1")?])?;
     // The restore alone places the hold, however soon it happens.

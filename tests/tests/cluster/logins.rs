@@ -39,7 +39,16 @@ async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::
         cluster.until_caught_up().await?;
         cluster
             .succeeds(&format!("{login} secret-id; {own} access create-child-token -o child"))?;
-        let calls: Vec<_> = cluster.data_nodes().map(|node| format!("twinkeep --endpoint {} --token-file child crypto encrypt --key $KEY --base64 <<<text", node.client_address)).collect();
+        let calls: Vec<_> = cluster
+            .data_nodes()
+            .map(|node| {
+                format!(
+                    "twinkeep --endpoint {} --token-file child crypto encrypt --key $KEY --base64 \
+                     <<<text",
+                    node.client_address
+                )
+            })
+            .collect();
         cluster.succeeds(&format!("{}; {revocation}", calls.join("; ")))?;
         for call in &calls {
             cluster.fails(call, 3, "revoked")?;

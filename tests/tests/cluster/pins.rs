@@ -6,8 +6,8 @@ use twinkeep_tests::{Cluster, eventually};
 /// Prints a node's key, as the refusal's hint says to.
 fn key_of(node: &str) -> String {
     format!(
-        "$(openssl x509 -in {node}/data/node.pem -noout -pubkey | openssl pkey -pubin -outform DER | \
-         sha256sum | cut -c1-64)"
+        "$(openssl x509 -in {node}/data/node.pem -noout -pubkey | openssl pkey -pubin -outform \
+         DER | sha256sum | cut -c1-64)"
     )
 }
 
@@ -22,9 +22,9 @@ async fn share_is_not_sent_to_an_unpinned_endpoint() -> anyhow::Result<()> {
     cluster.succeeds(
         "rm -r a1/data passphrase
          sed -i '/^passphrase-file/d' a1/twinkeepd.toml
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle \
-             --identity operator-1.age --identity operator-2.age \
-             --config a1/twinkeepd.toml --new-shares 2/3 --out shares",
+         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         operator-1.age --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 \
+         --out shares",
     )?;
     cluster.restart_after(a1, "")?;
     eventually(|| cluster.unseal(a1, &["shares/share-1.txt", "shares/share-2.txt"]))?;

@@ -70,8 +70,8 @@ async fn name_resolves_to_serving_nodes_and_a_client_needs_nothing_else() -> any
     )?;
     let _dnsmasq = Dnsmasq(&cluster);
     cluster.succeeds(
-        "dnsmasq --no-daemon --conf-file=dnsmasq.conf --no-resolv --no-hosts --listen-address=127.0.0.1 --bind-interfaces \
-             >dnsmasq.log 2>&1 &
+        "dnsmasq --no-daemon --conf-file=dnsmasq.conf --no-resolv --no-hosts \
+         --listen-address=127.0.0.1 --bind-interfaces >dnsmasq.log 2>&1 &
          echo $! >dnsmasq.pid
          echo 'nameserver 127.0.0.1' >resolv.conf
          mount --bind resolv.conf /etc/resolv.conf",
@@ -80,7 +80,8 @@ async fn name_resolves_to_serving_nodes_and_a_client_needs_nothing_else() -> any
         || cluster.succeeds(&format!("dig @127.0.0.1 +tries=1 +time=1 +short {name} | sort"));
     until_zones("1122", forwarded)?;
 
-    let identity = "--root callers/endpoint-root.pem --certificate callers/app.pem --private-key callers/app.key";
+    let identity = "--root callers/endpoint-root.pem --certificate callers/app.pem --private-key \
+                    callers/app.key";
     let round_trip = format!(
         "unset TWINKEEP_HOME; export HOME=$PWD/elsewhere
          echo kept | twinkeep {identity} --endpoint {name}:7100 crypto encrypt --key $KEY | twinkeep {identity} --endpoint {name}:7100 crypto decrypt
@@ -108,7 +109,8 @@ async fn name_reaches_one_instance_and_only_from_its_vpcs() -> anyhow::Result<()
     }
     let cluster = Cluster::small().await?;
     let other = cluster.succeeds(&format!(
-        "{ADMIN} instance create other >/dev/null; twinkeep key create --instance other --output json | jq -j .key.key_id"
+        "{ADMIN} instance create other >/dev/null; twinkeep key create --instance other --output \
+         json | jq -j .key.key_id"
     ))?;
     let name = prepare(&cluster).await?;
     let call = |host: &str, source: &str, rpc: &str, body: &str| {
@@ -144,7 +146,10 @@ async fn name_reaches_one_instance_and_only_from_its_vpcs() -> anyhow::Result<()
         "administration is reachable from anywhere"
     );
     let record = eventually(|| {
-        cluster.succeeds("twinkeep audit tail --node 127.0.1.1:7100 --output json | grep Encrypt | grep 127.9.0.1")
+        cluster.succeeds(
+            "twinkeep audit tail --node 127.0.1.1:7100 --output json | grep Encrypt | grep \
+             127.9.0.1",
+        )
     })?;
     ensure!(
         record.contains("\"deny\"")

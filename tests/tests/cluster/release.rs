@@ -179,7 +179,8 @@ impl Fixture {
         let doctor = || anyhow::Ok(self.run_script("twinkeep doctor --output json")?.out);
         ensure!(!doctor()?.contains("from cluster version 22"));
         self.twinkeep("--as admin access grant rewrapper --role KEY_USER --instance hardware")?;
-        let export = "--token-file rewrapper.token crypto re-encrypt --to hardware/alias/hardware-rotated samples/main-v1 --output json";
+        let export = "--token-file rewrapper.token crypto re-encrypt --to \
+                      hardware/alias/hardware-rotated samples/main-v1 --output json";
         eventually(|| self.twinkeep(export))?;
         let listed = "rewrapper can no longer re-encrypt into another instance";
         eventually(|| {

@@ -128,8 +128,10 @@ async fn rotation_waits_for_the_cluster_version_and_files_are_rewrapped_whole_or
     eventually(|| cluster.succeeds("twinkeep cluster raise-version --yes"))?;
     cluster.succeeds(
         "mkdir docs; head -c 3M /dev/urandom >big; chmod 640 big; : >empty
-         for name in big empty; do twinkeep encrypt --key $KEY --encryption-context a=1 $name -o docs/$name.twinkeep; done
-         head -c -1 docs/big.twinkeep >docs/cut.twinkeep; cp docs/cut.twinkeep cut; ln -s docs/big.twinkeep link
+         for name in big empty; do twinkeep encrypt --key $KEY --encryption-context a=1 $name -o \
+         docs/$name.twinkeep; done
+         head -c -1 docs/big.twinkeep >docs/cut.twinkeep; cp docs/cut.twinkeep cut; ln -s \
+         docs/big.twinkeep link
          twinkeep key rotate $KEY",
     )?;
     cluster.until_caught_up().await?;
@@ -147,7 +149,10 @@ async fn rotation_waits_for_the_cluster_version_and_files_are_rewrapped_whole_or
         1,
         "1 of 3 files were not rewrapped",
     )?;
-    cluster.succeeds("cmp cut docs/cut.twinkeep; test $(ls -A docs | wc -l) = 3; test $(stat -c %a docs/big.twinkeep) = 640")?;
+    cluster.succeeds(
+        "cmp cut docs/cut.twinkeep; test $(ls -A docs | wc -l) = 3; test $(stat -c %a \
+         docs/big.twinkeep) = 640",
+    )?;
     for name in ["big", "empty"] {
         let done = json(&format!(
             "twinkeep decrypt --encryption-context a=1 docs/{name}.twinkeep --output json"
@@ -184,7 +189,8 @@ async fn rewrap_keeps_the_acl_and_inherits_none() -> anyhow::Result<()> {
 
     let cluster = Cluster::small().await?;
     let folder = cluster.succeeds(
-        "mkdir docs; echo kept >m; for name in with without; do twinkeep encrypt --key $KEY m -o docs/$name.twinkeep; done
+        "mkdir docs; echo kept >m; for name in with without; do twinkeep encrypt --key $KEY m -o \
+         docs/$name.twinkeep; done
          realpath docs",
     )?;
     let folder = std::path::Path::new(folder.trim());

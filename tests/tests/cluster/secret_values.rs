@@ -76,7 +76,9 @@ async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyh
 async fn hardware_and_external_keys_encrypt_secrets() -> anyhow::Result<()> {
     for backend in ["hsm", "external"] {
         let cluster = Cluster::small_with(&["--backend", backend]).await?;
-        let create = "I=$(twinkeep key describe $KEY --output json | jq -r .key.instance_id); head -c 65536 /dev/urandom >value; twinkeep secret create --instance $I --file value";
+        let create = "I=$(twinkeep key describe $KEY --output json | jq -r .key.instance_id); \
+                      head -c 65536 /dev/urandom >value; twinkeep secret create --instance $I \
+                      --file value";
         cluster
             .succeeds(&format!("{create} own --key $KEY; twinkeep secret get own | cmp - value"))?;
         cluster.succeeds(
@@ -86,7 +88,8 @@ async fn hardware_and_external_keys_encrypt_secrets() -> anyhow::Result<()> {
             cluster
                 .succeeds(&format!("{create} plain; twinkeep secret get plain | cmp - value"))?;
             cluster.succeeds(
-                "twinkeep secret re-encrypt plain --key $KEY; twinkeep secret get plain | cmp - value",
+                "twinkeep secret re-encrypt plain --key $KEY; twinkeep secret get plain | cmp - \
+                 value",
             )?;
         } else {
             cluster.fails(&format!("{create} plain"), 2, "no default key")?;
@@ -156,7 +159,10 @@ async fn one_of_two_writers_wins_and_every_value_survives_the_loss_of_the_leader
 async fn secret_is_deleted_after_its_window_once_the_clock_step_is_confirmed() -> anyhow::Result<()>
 {
     let Some(cluster) = start_with_clocks(&["--topology", "1+1+1"]).await? else { return Ok(()) };
-    cluster.succeeds("for name in doomed kept; do twinkeep secret create $name --random; done; twinkeep secret delete doomed --days 7; twinkeep secret delete kept")?;
+    cluster.succeeds(
+        "for name in doomed kept; do twinkeep secret create $name --random; done; twinkeep secret \
+         delete doomed --days 7; twinkeep secret delete kept",
+    )?;
     set_clocks(&cluster, cluster.nodes(), 8 * DAY_S)?;
     let filter = r#".hold | select(.keys[0].secret_name == "doomed" and .keys[0].overdue) | .id"#;
     let hold = eventually(|| {

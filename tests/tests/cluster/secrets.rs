@@ -267,7 +267,10 @@ async fn access_key_secret_is_in_no_file_and_leaves_a_sealed_node() -> anyhow::R
         use_in_clear(&cluster.client_at("app", node)?, &cluster.first_key()?, &Bytes::from("text"))
             .await?;
     }
-    cluster.succeeds("twinkeep instance external status external >status; twinkeep access list-access-keys >>status")?;
+    cluster.succeeds(
+        "twinkeep instance external status external >status; twinkeep access list-access-keys \
+         >>status",
+    )?;
     ensure!(leaks_in_file(&cluster.path("status"), &search, "output")?.is_empty());
     for node in cluster.nodes() {
         let leaks = [

@@ -31,7 +31,10 @@ async fn certificates_are_renewed_and_revoked_even_without_a_record() -> anyhow:
     cluster.succeeds(example(include_str!("../../../docs/guides/access.md"))?)?;
     repeated_claim_is_shown_and_read_back(&cluster)?;
     let (ann, renewed) = (as_caller("ann", "ann"), as_caller("new", "ann"));
-    cluster.succeeds("twinkeep --as admin access issue-certificate ann --out ann; twinkeep --as admin access grant ann --role ADMIN; cp ann/ann.pem first.pem")?;
+    cluster.succeeds(
+        "twinkeep --as admin access issue-certificate ann --out ann; twinkeep --as admin access \
+         grant ann --role ADMIN; cp ann/ann.pem first.pem",
+    )?;
     cluster.until_caught_up().await?;
     cluster.succeeds(&format!(
         r#"{ann} access renew-certificate; test "$(cat first.pem)" != "$(cat ann/ann.pem)"
@@ -149,10 +152,12 @@ async fn slow_kubernetes_service_account_signs_in() -> anyhow::Result<()> {
     }
     let cluster = Cluster::small().await?;
     cluster.succeeds(
-        "openssl genrsa -out sa.key 2048; openssl rsa -in sa.key -pubout -out sa.pub; echo test,admin,1,system:masters >tokens.csv
+        "openssl genrsa -out sa.key 2048; openssl rsa -in sa.key -pubout -out sa.pub; echo \
+         test,admin,1,system:masters >tokens.csv
          new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=kube'
          $new -keyout ca.key -out ca.pem
-         $new -keyout api.key -out api.pem -CA ca.pem -CAkey ca.key -subj /CN=api -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
+         $new -keyout api.key -out api.pem -CA ca.pem -CAkey ca.key -subj /CN=api -addext \
+         subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
          sed -i '/^\\[outbound\\]/a allow = [\"127.0.0.1:6443\"]' [ab]?/twinkeepd.toml",
     )?;
     ["a", "b"]
@@ -204,7 +209,8 @@ async fn slow_kubernetes_service_account_signs_in() -> anyhow::Result<()> {
     ))?;
     for keys in ["--jwks-file jwks.json", "--ca-file ca.pem"] {
         let put = format!(
-            "twinkeep --as admin access put-jwt-issuer k8s --issuer https://127.0.0.1:6443 --audience twinkeep --kubernetes {keys}"
+            "twinkeep --as admin access put-jwt-issuer k8s --issuer https://127.0.0.1:6443 \
+             --audience twinkeep --kubernetes {keys}"
         );
         eventually(|| cluster.succeeds(&put))?;
         ensure!(cluster.succeeds("twinkeep --token-file twinkeep.jwt secret get db")? == "hello");

@@ -89,7 +89,10 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
 
         let through = cluster.node("a1")?.client_address;
         let revoke = |command: &str, filter: &str| {
-            cluster.succeeds(&format!("twinkeep() {{ command twinkeep --as admin --endpoint {through} --timeout 30 \"$@\"; }}; twinkeep access {command} --output json | jq -e '{filter}'"))
+            cluster.succeeds(&format!(
+                "twinkeep() {{ command twinkeep --as admin --endpoint {through} --timeout 30 \
+                 \"$@\"; }}; twinkeep access {command} --output json | jq -e '{filter}'"
+            ))
         };
         network.inject(Fault::Isolated("b"))?;
         for command in REVOCATIONS {

@@ -104,7 +104,8 @@ async fn acknowledged_keys_versions_and_ciphertexts_survive_kill_9() -> anyhow::
     }
     check(&cluster, &all, all.keys.keys(), &all.ciphertexts).await.context("at the end")?;
     println!(
-        "{} kills of five processes, at least {fewest} acknowledgements a round: {} keys and {} ciphertexts are there on every data node",
+        "{} kills of five processes, at least {fewest} acknowledgements a round: {} keys and {} \
+         ciphertexts are there on every data node",
         rounds(),
         all.keys.len(),
         all.ciphertexts.len()

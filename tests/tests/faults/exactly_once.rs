@@ -124,7 +124,8 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
     let calls = load.calls.load(Ordering::Relaxed);
     let hedges: u64 = app.activity().nodes.iter().map(|node| node.hedges).sum();
     println!(
-        "{} keys created, the longest took {longest:?}; {calls} calls, {hedges} hedges, none failed",
+        "{} keys created, the longest took {longest:?}; {calls} calls, {hedges} hedges, none \
+         failed",
         created.len()
     );
 

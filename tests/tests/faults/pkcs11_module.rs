@@ -129,8 +129,8 @@ async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() ->
 fn start_agent(cluster: &Cluster) -> anyhow::Result<Agent> {
     let node = &cluster.nodes()[0];
     let config = format!(
-        "[cluster]\nendpoints = [{{ zone = '{}', address = '{}' }}]\n\
-         root = 'callers/endpoint-root.pem'\n[proxy]\nsocket = 'agent.sock'\nnode-port = {}\n",
+        "[cluster]\nendpoints = [{{ zone = '{}', address = '{}' }}]\nroot = \
+         'callers/endpoint-root.pem'\n[proxy]\nsocket = 'agent.sock'\nnode-port = {}\n",
         node.zone,
         node.client_address,
         node.https_address.context("no HTTPS")?.port()

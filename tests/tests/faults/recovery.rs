@@ -276,8 +276,8 @@ async fn lost_keys(
             Err(twinkeep_client::Error::NotFound(_) | twinkeep_client::Error::Denied(_)) => {
                 ensure!(
                     *acknowledged_ms > complete_until_ms,
-                    "{key_id} was acknowledged at {acknowledged_ms}, is lost, and the order says that all is kept up \
-                     to {complete_until_ms}"
+                    "{key_id} was acknowledged at {acknowledged_ms}, is lost, and the order says \
+                     that all is kept up to {complete_until_ms}"
                 );
                 lost += 1;
             }
@@ -501,8 +501,8 @@ async fn drills(network: Option<&Network>) -> anyhow::Result<()> {
         let drilled =
             drill(network, kind).await.with_context(|| format!("round {round}: {kind:?}"))?;
         println!(
-            "round {} of {rounds}: {kind:?}: changes again {:.1} s after the plan, {} keys acknowledged, {} lost in the \
-             window that the order states",
+            "round {} of {rounds}: {kind:?}: changes again {:.1} s after the plan, {} keys \
+             acknowledged, {} lost in the window that the order states",
             round + 1,
             drilled.took.as_secs_f64(),
             drilled.acknowledged,
@@ -514,8 +514,9 @@ async fn drills(network: Option<&Network>) -> anyhow::Result<()> {
         beside += drilled.beside;
     }
     println!(
-        "{rounds} recoveries, the slowest {:.1} s; {acknowledged} keys acknowledged, {lost} lost in stated windows, 0 \
-         others; behind packet filters the survivors acknowledged {beside} changes, and the lost side none",
+        "{rounds} recoveries, the slowest {:.1} s; {acknowledged} keys acknowledged, {lost} lost \
+         in stated windows, 0 others; behind packet filters the survivors acknowledged {beside} \
+         changes, and the lost side none",
         slowest.as_secs_f64()
     );
     Ok(())

@@ -104,7 +104,8 @@ async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<(
     let [median, p99, longest] = [50, 99, 100].map(at);
     let verdict = if p99 < 50.0 { "holds" } else { "MISSED" };
     println!(
-        "disabled everywhere within {median:.1} ms (median), {p99:.1} ms (p99; target < 50 {verdict}), {longest:.1} ms (longest)"
+        "disabled everywhere within {median:.1} ms (median), {p99:.1} ms (p99; target < 50 \
+         {verdict}), {longest:.1} ms (longest)"
     );
     Ok(())
 }
@@ -489,7 +490,9 @@ async fn run_rounds(
     let Tally { cut, stopped, refused, paused, answered } = tally;
     ensure!(paused > 0 || stopped < STOPS_MIN, "none of {stopped} pauses interrupted a call");
     println!(
-        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} with paused nodes: all {refused} calls after the disable were refused; of earlier ones {paused} were paused and then refused, and {answered} had a response in transit"
+        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} \
+         with paused nodes: all {refused} calls after the disable were refused; of earlier ones \
+         {paused} were paused and then refused, and {answered} had a response in transit"
     );
     Ok(())
 }

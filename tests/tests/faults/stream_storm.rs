@@ -77,7 +77,8 @@ async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() ->
             .map(|count| count.load(Ordering::Relaxed));
     let rate = CALLS as f64 / began.elapsed().as_secs_f64();
     println!(
-        "{begun} calls, {killed} nodes killed: {served} served, {cancelled} cancelled, {failed} failed with a typed error; {rate:.0}/s"
+        "{begun} calls, {killed} nodes killed: {served} served, {cancelled} cancelled, {failed} \
+         failed with a typed error; {rate:.0}/s"
     );
     ensure!(
         begun == CALLS && served + cancelled + failed == CALLS,

@@ -204,7 +204,8 @@ impl Cluster {
         // A hedge could otherwise stay in the lost zone.
         ensure!(
             self.has_credential() || self.endpoints.iter().all(|node| node.zone.is_some()),
-            "without a credential the agent cannot discover zones; give each of cluster.endpoints a zone"
+            "without a credential the agent cannot discover zones; give each of cluster.endpoints \
+             a zone"
         );
         Ok(())
     }

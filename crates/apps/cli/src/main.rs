@@ -351,7 +351,8 @@ mod tests {
             "twinkeep dev start-node b1",
             "twinkeep drill zone-loss",
             "twinkeep --context dev drill zone-loss",
-            "twinkeep drill zone-loss --zone other --how silent --seconds 10 --rate 500 --out loss.svg",
+            "twinkeep drill zone-loss --zone other --how silent --seconds 10 --rate 500 --out \
+             loss.svg",
             "twinkeep --context prod key list",
             "twinkeep key list --context prod --output yaml",
             "twinkeep context set prod --endpoint a=10.0.1.11:7100 --root root.pem --zone a",

@@ -54,9 +54,9 @@ impl Agent {
         let fail = |code, cause: &str| explain(code, format!("{rpc} {subject}: {cause}"));
         let body = body.to_string();
         let head = format!(
-            "POST /v1/{rpc} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-             User-Agent: twinkeep-pkcs11/{}\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\nAuthorization: Bearer ",
+            "POST /v1/{rpc} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nUser-Agent: \
+             twinkeep-pkcs11/{}\r\nContent-Type: application/json\r\nContent-Length: \
+             {}\r\nAuthorization: Bearer ",
             env!("CARGO_PKG_VERSION"),
             body.len()
         );

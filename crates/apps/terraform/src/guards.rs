@@ -41,9 +41,9 @@ fn check_known(change: Change<'_>, replaced: &[&str]) -> Result<()> {
     ensure!(
         replaced.iter().any(|name| !change.new[name].has_unknown()),
         "{} is known only after apply, so {} would be replaced even if the value stays the same. \
-         Terraform reads a data source late if a resource that it depends on has changes. Refer to \
-         that resource directly, or apply it first with -target. If the value does change, the next \
-         plan shows the replacement.",
+         Terraform reads a data source late if a resource that it depends on has changes. Refer \
+         to that resource directly, or apply it first with -target. If the value does change, the \
+         next plan shows the replacement.",
         replaced.join(" or "),
         change.old["id"].as_str()
     );

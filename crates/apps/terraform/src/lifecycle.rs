@@ -114,6 +114,7 @@ fn with_untaint_advice(error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     error.context(
-        "it was created without some of its settings; run `terraform untaint` on it before the next apply",
+        "it was created without some of its settings; run `terraform untaint` on it before the \
+         next apply",
     )
 }

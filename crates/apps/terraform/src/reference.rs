@@ -10,7 +10,8 @@ const INTRODUCTION: &str = "\
 
 The [Terraform guide](../guides/terraform.md) explains installation, destroy, drift and import.
 
-Changing an argument marked **replaces** destroys the resource and creates another. Other changes are made in place.
+Changing an argument marked **replaces** destroys the resource and creates another. Other changes \
+                            are made in place.
 ";
 
 fn rows(prefix: &str, attribute: &Attribute) -> String {

@@ -46,13 +46,14 @@ pub struct AdminOrder {
 pub enum AdminOrderError {
     /// It names another cluster or incarnation.
     #[error(
-        "the order is for another cluster or incarnation; write a new one with `twinkeep recover admin-order`"
+        "the order is for another cluster or incarnation; write a new one with `twinkeep recover \
+         admin-order`"
     )]
     OtherCluster,
     /// It has expired, or would be valid for too long.
     #[error(
-        "the order has expired or expires more than a day from now, by this node's clock; write a new one with \
-         `twinkeep recover admin-order`"
+        "the order has expired or expires more than a day from now, by this node's clock; write a \
+         new one with `twinkeep recover admin-order`"
     )]
     Expiry,
     /// The approvals are wrong or too few.

@@ -21,7 +21,8 @@ pub struct Approval {
 /// The text is no approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "an approval is written `<operator>:<128 lower-case hex digits>`, as `twinkeep operator approve` prints it"
+    "an approval is written `<operator>:<128 lower-case hex digits>`, as `twinkeep operator \
+     approve` prints it"
 )]
 pub struct InvalidApproval;
 

@@ -40,7 +40,8 @@ pub fn is_region(text: &str) -> bool {
 
 fn region(text: &str) -> Result<String, &'static str> {
     Some(text.to_ascii_lowercase()).filter(|text| is_region(text)).ok_or(
-        "give an AWS region such as us-east-1 or eu-west-1; those of other partitions, such as China and GovCloud, are not supported",
+        "give an AWS region such as us-east-1 or eu-west-1; those of other partitions, such as \
+         China and GovCloud, are not supported",
     )
 }
 

@@ -4,7 +4,18 @@
 macro_rules! closed_set {
     ($(#[$doc:meta])* $name:ident, $what:literal, { $($(#[$vdoc:meta])* $variant:ident = $number:literal, $text:literal;)+ }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, minicbor::Encode, minicbor::Decode)]
+        #[derive(
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            PartialOrd,
+            Ord,
+            Hash,
+            minicbor::Encode,
+            minicbor::Decode
+        )]
         #[cbor(index_only)]
         pub enum $name {
             $($(#[$vdoc])* #[n($number)] $variant = $number,)+

@@ -23,7 +23,8 @@ impl KeyName {
         let text = text.trim();
         if text.starts_with("arn:") || text.starts_with("acs:") {
             return Self::parse_arn(text).ok_or(
-                "the ARN is not that of a Twinkeep key or alias; `twinkeep key describe` shows a key's ARN",
+                "the ARN is not that of a Twinkeep key or alias; `twinkeep key describe` shows a \
+                 key's ARN",
             );
         }
         if let Some(uuid) = KeyUuid::parse(&text.to_ascii_lowercase()) {

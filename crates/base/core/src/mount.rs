@@ -44,9 +44,8 @@ impl MountPath {
     /// The rule that the path breaks.
     pub fn secret_name(&self, path: &str) -> Result<SecretName, &'static str> {
         if self.as_str() == DEFAULT_KV && path.starts_with('@') {
-            return Err(
-                "a path in the mount `secret` cannot start with `@`, which marks the secrets of other mounts",
-            );
+            return Err("a path in the mount `secret` cannot start with `@`, which marks the \
+                        secrets of other mounts");
         }
         // Parsing trims white space, which would make two paths name one secret.
         if path.is_empty() || path.trim() != path {

@@ -97,7 +97,9 @@ impl FromStr for ResourcePattern {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "write `*`, `key/*`, `key/KEY_ID`, `alias/PATTERN`, `transit/PATTERN` or `secret/PATTERN`, optionally after `INSTANCE_ID/`";
+        const EXPECTED: &str = "write `*`, `key/*`, `key/KEY_ID`, `alias/PATTERN`, \
+                                `transit/PATTERN` or `secret/PATTERN`, optionally after \
+                                `INSTANCE_ID/`";
         let in_instance =
             text.split_once('/').and_then(|(id, rest)| Some((Some(id.parse().ok()?), rest)));
         let (instance, rest) = in_instance.unwrap_or((None, text));

@@ -96,18 +96,14 @@ mod tests {
         }
         assert_eq!(
             matrix,
-            "sync -> degraded, zone-a is lost\n\
-             sync -> degraded, zone-b is lost\n\
-             degraded, zone-a is lost -> degraded, zone-b is lost\n\
-             degraded, zone-a is lost -> recovering, zone-a catches up\n\
-             degraded, zone-b is lost -> degraded, zone-a is lost\n\
-             degraded, zone-b is lost -> recovering, zone-b catches up\n\
-             recovering, zone-a catches up -> sync\n\
-             recovering, zone-a catches up -> degraded, zone-a is lost\n\
-             recovering, zone-a catches up -> degraded, zone-b is lost\n\
-             recovering, zone-b catches up -> sync\n\
-             recovering, zone-b catches up -> degraded, zone-a is lost\n\
-             recovering, zone-b catches up -> degraded, zone-b is lost\n"
+            "sync -> degraded, zone-a is lost\nsync -> degraded, zone-b is lost\ndegraded, zone-a \
+             is lost -> degraded, zone-b is lost\ndegraded, zone-a is lost -> recovering, zone-a \
+             catches up\ndegraded, zone-b is lost -> degraded, zone-a is lost\ndegraded, zone-b \
+             is lost -> recovering, zone-b catches up\nrecovering, zone-a catches up -> \
+             sync\nrecovering, zone-a catches up -> degraded, zone-a is lost\nrecovering, zone-a \
+             catches up -> degraded, zone-b is lost\nrecovering, zone-b catches up -> \
+             sync\nrecovering, zone-b catches up -> degraded, zone-a is lost\nrecovering, zone-b \
+             catches up -> degraded, zone-b is lost\n"
         );
     }
 }

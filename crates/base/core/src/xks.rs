@@ -83,9 +83,8 @@ fn proxy_path(text: &str) -> Result<String, &'static str> {
 fn external_key_id(text: &str) -> Result<String, &'static str> {
     // `..` would be a step up in the request's path.
     if text.len() > 128 || !consists_of(text, b"-._") || text.bytes().all(|byte| byte == b'.') {
-        return Err(
-            "an external key id has 1 to 128 characters from A-Z, a-z, 0-9, `-`, `.` and `_`, and not only dots",
-        );
+        return Err("an external key id has 1 to 128 characters from A-Z, a-z, 0-9, `-`, `.` and \
+                    `_`, and not only dots");
     }
     Ok(text.to_owned())
 }
@@ -101,7 +100,8 @@ impl FromStr for Fingerprint {
     /// Reads hex digits in either case, with or without colons or spaces, or the whole line that
     /// OpenSSL prints.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "expected a SHA-256 fingerprint of 64 hex digits; `openssl x509 -noout -fingerprint -sha256 -in CERTIFICATE` prints it";
+        const EXPECTED: &str = "expected a SHA-256 fingerprint of 64 hex digits; `openssl x509 \
+                                -noout -fingerprint -sha256 -in CERTIFICATE` prints it";
         let value = text.rsplit('=').next().unwrap_or(text);
         let mut digits =
             value.chars().filter(|c| *c != ':' && !c.is_whitespace()).map(|c| c.to_digit(16));
@@ -167,7 +167,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(55), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(55),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn fingerprints_are_read_in_every_usual_form(bytes in any::<[u8; 32]>()) {

@@ -105,9 +105,9 @@ impl AdminOrderFile {
         let fields =
             toml::to_string_pretty(&fields).expect("strings, a number and a date are TOML");
         format!(
-            "# Makes the holder of one private key an administrator of the cluster. Operators: confirm spki-sha256 with\n\
-             # that person, then run `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
-             {fields}"
+            "# Makes the holder of one private key an administrator of the cluster. Operators: \
+             confirm spki-sha256 with\n# that person, then run `twinkeep operator approve --key \
+             FILE --name YOU THIS-FILE`.\n{fields}"
         )
     }
 
@@ -172,7 +172,11 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            cases: 64,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn order_round_trips(caller in "[a-z][a-z0-9._-]{0,60}[a-z]", expires_ms in 0..253_402_300_799_999_u64) {

@@ -98,9 +98,9 @@ impl NodeList {
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!(
-            "# Lets these nodes join the cluster. For an operator: compare each spki-sha256 with what the node itself\n\
-             # prints (`twinkeepd identity`), then `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
-             order = \"{KIND}\"\n"
+            "# Lets these nodes join the cluster. For an operator: compare each spki-sha256 with \
+             what the node itself\n# prints (`twinkeepd identity`), then `twinkeep operator \
+             approve --key FILE --name YOU THIS-FILE`.\norder = \"{KIND}\"\n"
         );
         for (name, file) in &self.0 {
             text += &format!("\n[nodes.\"{name}\"]\n");
@@ -162,10 +162,9 @@ mod tests {
         assert!(NodeList::is_one(GOLDEN) && !NodeList::is_one(&list.0["w"].to_text()));
         let key = |name: &str| hex::encode(list.0[name].order().spki_sha256);
         let shown = format!(
-            "cluster      clu-10101010101010101010101010101010, incarnation 1\n\
-             node's key   {}  data in zone b (b1)\n\
-             node's key   {}  witness in zone w (w)\n\
-             expires      2027-01-15T08:00:00Z",
+            "cluster      clu-10101010101010101010101010101010, incarnation 1\nnode's key   {}  \
+             data in zone b (b1)\nnode's key   {}  witness in zone w (w)\nexpires      \
+             2027-01-15T08:00:00Z",
             key("b1"),
             key("w")
         );
@@ -204,7 +203,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn edited_list_is_refused_or_round_trips(at in 0..GOLDEN.len(), edit in "[ -~\n]{0,2}") {

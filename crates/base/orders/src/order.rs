@@ -130,9 +130,9 @@ impl OrderFile {
         let fields =
             toml::to_string_pretty(&fields).expect("strings, a number and a date are TOML");
         format!(
-            "# Lets one node join the cluster. For an operator: compare spki-sha256 with what the node itself\n\
-             # prints (`twinkeepd identity`), then `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
-             {fields}"
+            "# Lets one node join the cluster. For an operator: compare spki-sha256 with what the \
+             node itself\n# prints (`twinkeepd identity`), then `twinkeep operator approve --key \
+             FILE --name YOU THIS-FILE`.\n{fields}"
         )
     }
 
@@ -263,11 +263,9 @@ mod tests {
         assert_eq!(
             file.to_string(),
             format!(
-                "cluster      clu-10101010101010101010101010101010, incarnation 1\n\
-                 node's key   {digest}\n\
-                 role         data\n\
-                 zone         zone-b\n\
-                 expires      2027-01-15T08:00:00Z"
+                "cluster      clu-10101010101010101010101010101010, incarnation 1\nnode's key   \
+                 {digest}\nrole         data\nzone         zone-b\nexpires      \
+                 2027-01-15T08:00:00Z"
             )
         );
     }

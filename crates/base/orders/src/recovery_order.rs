@@ -147,11 +147,9 @@ impl RecoveryOrderFile {
         let fields = toml::to_string_pretty(&fields).expect("strings, numbers and dates are TOML");
         let shown: String = self.to_string().lines().map(|line| format!("#   {line}\n")).collect();
         format!(
-            "# Recovers a cluster after permanent quorum loss.\n\
-             {shown}# Operators: make sure that the lost nodes are powered off and stay off, then \
-             run\n\
-             # `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
-             {fields}"
+            "# Recovers a cluster after permanent quorum loss.\n{shown}# Operators: make sure \
+             that the lost nodes are powered off and stay off, then run\n# `twinkeep operator \
+             approve --key FILE --name YOU THIS-FILE`.\n{fields}"
         )
     }
 
@@ -245,13 +243,12 @@ mod tests {
         assert_eq!(
             file.to_string(),
             format!(
-                "cluster      clu-10101010101010101010101010101010: incarnation 1 ends\n\
-                 powered off  permanently: node 1, node 2, node 5\n\
-                 survivor     node 3 as node 101 (provides the state; its key is {}\u{2026})\n\
-                 survivor     node 4 as node 102 (joins empty; its key is {}\u{2026})\n\
-                 kept         the log up to entry 77 of term 3\n\
-                 complete     every change that was acknowledged up to 2027-01-15T08:00:00.25Z is kept\n\
-                 expires      2027-01-15T08:09:00Z",
+                "cluster      clu-10101010101010101010101010101010: incarnation 1 ends\npowered \
+                 off  permanently: node 1, node 2, node 5\nsurvivor     node 3 as node 101 \
+                 (provides the state; its key is {}\u{2026})\nsurvivor     node 4 as node 102 \
+                 (joins empty; its key is {}\u{2026})\nkept         the log up to entry 77 of \
+                 term 3\ncomplete     every change that was acknowledged up to \
+                 2027-01-15T08:00:00.25Z is kept\nexpires      2027-01-15T08:09:00Z",
                 key(0),
                 key(1)
             )

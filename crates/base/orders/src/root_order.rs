@@ -183,9 +183,9 @@ impl RootOrderFile {
         };
         let fields = toml::to_string_pretty(&fields).expect("`with_csr` has checked the numbers");
         format!(
-            "# Replaces the root key, and gives its shares and recovery bundle to the people below. Operators: confirm each\n\
-             # new key with its owner, then run `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
-             {fields}"
+            "# Replaces the root key, and gives its shares and recovery bundle to the people \
+             below. Operators: confirm each\n# new key with its owner, then run `twinkeep \
+             operator approve --key FILE --name YOU THIS-FILE`.\n{fields}"
         )
     }
 
@@ -436,7 +436,11 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            cases: 64,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn order_round_trips_unless_toml_cannot_hold_it(

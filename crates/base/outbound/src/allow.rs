@@ -36,7 +36,8 @@ enum Host {
 /// A text that is not a [`Rule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected HOST:PORT, such as `s3.example.com:443`, `*.example.com:443`, `10.0.5.0/24:9000` or `[fd00::5]:9000`"
+    "expected HOST:PORT, such as `s3.example.com:443`, `*.example.com:443`, `10.0.5.0/24:9000` or \
+     `[fd00::5]:9000`"
 )]
 pub struct InvalidRule;
 
@@ -89,8 +90,8 @@ impl fmt::Display for Rule {
 pub enum Denied {
     /// No rule matches.
     #[error(
-        "{0} is not on the node's allow-list; add `allow = [\"{0}\"]` under [outbound] in every data node's configuration, \
-         and send the nodes SIGHUP"
+        "{0} is not on the node's allow-list; add `allow = [\"{0}\"]` under [outbound] in every \
+         data node's configuration, and send the nodes SIGHUP"
     )]
     NotListed(String),
     /// No rule can allow it.
@@ -103,8 +104,8 @@ pub enum Denied {
     Unencrypted(IpAddr),
     /// The directory is under no allowed one.
     #[error(
-        "the directory is not on the node's allow-list; add `directories = [{0:?}]` under [outbound] in every data node's \
-         configuration, and send the nodes SIGHUP"
+        "the directory is not on the node's allow-list; add `directories = [{0:?}]` under \
+         [outbound] in every data node's configuration, and send the nodes SIGHUP"
     )]
     Directory(PathBuf),
 }
@@ -355,7 +356,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
 
         #[test]
         fn rule_that_a_refusal_suggests_allows_the_address(ip: IpAddr, port in 1..=u16::MAX) {

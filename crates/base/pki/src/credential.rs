@@ -63,8 +63,8 @@ pub enum CredentialError {
     KeyForm(NotPem),
     /// The private key is password-protected.
     #[error(
-        "the private key is encrypted: write a decrypted copy with `openssl pkey -in KEY -out PLAIN.key`, and keep that \
-         at mode 0600"
+        "the private key is encrypted: write a decrypted copy with `openssl pkey -in KEY -out \
+         PLAIN.key`, and keep that at mode 0600"
     )]
     EncryptedKey,
     /// The first certificate is not one of ours.

@@ -19,7 +19,8 @@ use twinkeep_core::name::CallerName;
 /// Why a URI names nobody here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "an identity is written `spiffe://<cluster id>/caller/<name>` or `spiffe://<cluster id>/node/<id>/<incarnation>`"
+    "an identity is written `spiffe://<cluster id>/caller/<name>` or `spiffe://<cluster \
+     id>/node/<id>/<incarnation>`"
 )]
 pub struct InvalidIdentity;
 

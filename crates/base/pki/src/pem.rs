@@ -133,7 +133,8 @@ pub enum NotPem {
     },
     /// The line breaks were replaced, as happens in variables and JSON.
     #[error(
-        "the PEM text is on one line; restore its line breaks, which may have become spaces or `\\n`"
+        "the PEM text is on one line; restore its line breaks, which may have become spaces or \
+         `\\n`"
     )]
     OneLine,
     /// A private key as `ssh-keygen` writes it by default.

@@ -51,8 +51,8 @@ fn value(field: &FieldDescriptor) -> Result<String, String> {
     let is_secret = field.options().get_extension(&secret).as_bool().unwrap_or_default();
     if field.parent_message().parent_message().is_some() || in_oneof(field) {
         return Err(format!(
-            "{}: a message with secrets may have no oneof and not lie inside another: the redacting \
-             Debug does not know how to print it",
+            "{}: a message with secrets may have no oneof and not lie inside another: the \
+             redacting Debug does not know how to print it",
             field.full_name()
         ));
     }

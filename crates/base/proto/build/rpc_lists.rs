@@ -50,11 +50,13 @@ fn list(pool: &DescriptorPool, service: &ServiceDescriptor) -> Result<String, St
     }
     let (service, name) = (service.name(), snake(service.name()));
     Ok(format!(
-        "/// Passes the RPCs of `{service}` to a macro. The format is described in `build/rpc_lists.rs`.
+        "/// Passes the RPCs of `{service}` to a macro. The format is described in \
+         `build/rpc_lists.rs`.
 #[macro_export]
 macro_rules! {name}_rpcs {{
     ($callback:ident {{ $($arguments:tt)* }}) => {{
-        $callback! {{ {{ $($arguments)* }} unary {{ {unary} }} batch {{ {batch} }} stream {{ {stream} }} }}
+        $callback! {{ {{ $($arguments)* }} unary {{ {unary} }} batch {{ {batch} }} stream {{ \
+         {stream} }} }}
     }};
 }}
 "

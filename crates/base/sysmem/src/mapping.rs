@@ -38,7 +38,8 @@ impl fmt::Display for Protection {
 pub enum MapError {
     /// A system call failed; `call` says which.
     #[error(
-        "`{call}` failed for {len} bytes of protected memory; check the locked-memory limit (`ulimit -l`, RLIMIT_MEMLOCK)"
+        "`{call}` failed for {len} bytes of protected memory; check the locked-memory limit \
+         (`ulimit -l`, RLIMIT_MEMLOCK)"
     )]
     Call {
         /// The call, by its name in the manual.

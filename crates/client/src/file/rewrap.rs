@@ -57,7 +57,9 @@ impl Client {
         let key_id = if destination_key_id.is_empty() { old.key_id } else { destination_key_id };
         let data_key = self.data_key(&key_id, context).await?;
         if data_key.from_stale_node {
-            let message = "the node has lost contact with the leader and may not know the newest key version; retry when the cluster has a quorum".to_owned();
+            let message = "the node has lost contact with the leader and may not know the newest \
+                           key version; retry when the cluster has a quorum"
+                .to_owned();
             let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
             return Err(EncryptError::DataKey(error).into());
         }

@@ -25,7 +25,8 @@ use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::json::{self, FromJson, Schema, TIMEOUT_HEADER, ToJson};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
 
-const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
+const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run \
+                               `twinkeep cluster raise-version`";
 
 /// The outcome of a call, with its response as JSON if that could be written.
 type Written = Outcome<Option<Vec<u8>>>;

@@ -13,7 +13,11 @@ pub fn document() -> Value {
     schemas.insert("Error".to_owned(), error_schema());
     for rpc in EncodedRpc::all() {
         let method = json::descriptor(rpc.method);
-        let mut body = |message| json!({ "application/json": { "schema": schema(&Kind::Message(message), &mut schemas) } });
+        let mut body = |message| {
+            json!({
+                "application/json": { "schema": schema(&Kind::Message(message), &mut schemas) },
+            })
+        };
         let permission = rpc.method.permission.as_str_name().trim_start_matches("PERMISSION_");
         let post = json!({
             "operationId": method.name(),
@@ -23,13 +27,20 @@ pub fn document() -> Value {
             "requestBody": { "required": true, "content": body(method.input()) },
             "responses": {
                 "200": { "description": "Success.", "content": body(method.output()) },
-                "default": { "description": "Failure.", "content": { "application/json": { "schema": reference("Error") } } },
+                "default": {
+                    "description": "Failure.",
+                    "content": { "application/json": { "schema": reference("Error") } },
+                },
             },
         });
         paths.insert(format!("{PATH_PREFIX}{}", method.name()), json!({ "post": post }));
     }
     let ok = json!({ "description": "Yes." });
-    let check = |id, text, responses| json!({ "get": { "operationId": id, "description": text, "security": [], "responses": responses } });
+    let check = |id, text, responses| {
+        json!({
+            "get": { "operationId": id, "description": text, "security": [], "responses": responses },
+        })
+    };
     paths.insert(
         "/healthz".to_owned(),
         check("Health", "Whether the node is running.", json!({ "200": ok })),
@@ -45,7 +56,10 @@ pub fn document() -> Value {
         "security": [{ "clientCertificate": [] }, { "bearerToken": [] }],
         "paths": paths,
         "components": {
-            "securitySchemes": { "clientCertificate": { "type": "mutualTLS" }, "bearerToken": { "type": "http", "scheme": "bearer" } },
+            "securitySchemes": {
+                "clientCertificate": { "type": "mutualTLS" },
+                "bearerToken": { "type": "http", "scheme": "bearer" },
+            },
             "parameters": { "Timeout": {
                 "name": TIMEOUT_HEADER,
                 "in": "header",
@@ -105,7 +119,9 @@ fn schema(kind: &Kind, schemas: &mut Map<String, Value>) -> Value {
                     .map(|field| (field.json_name().to_owned(), property(&field, schemas)))
                     .collect();
                 let description = comment(&message.parent_file(), message.path());
-                schemas[message.name()] = json!({ "type": "object", "description": description, "properties": properties });
+                schemas[message.name()] = json!({
+                    "type": "object", "description": description, "properties": properties,
+                });
             }
             reference(message.name())
         }

@@ -288,7 +288,8 @@ fn associated_data(algorithm: &str, text: &[u8], aad: &[u8]) -> Result<Bytes, Er
     }
     if text.len() > TEXT_BYTES_MAX || aad.len() > AAD_BYTES_MAX {
         let message = format!(
-            "plaintext and ciphertext have at most {TEXT_BYTES_MAX} bytes, and additionalAuthenticatedData {AAD_BYTES_MAX}"
+            "plaintext and ciphertext have at most {TEXT_BYTES_MAX} bytes, and \
+             additionalAuthenticatedData {AAD_BYTES_MAX}"
         );
         return Err(error(ErrorName::UnsupportedOperation, message));
     }
@@ -428,7 +429,8 @@ impl Rpcs<'_> {
         {
             return Err(error(
                 ErrorName::InvalidCiphertext,
-                "this proxy's ciphertexts have an IV of 12 bytes, a tag of 16 bytes and no metadata",
+                "this proxy's ciphertexts have an IV of 12 bytes, a tag of 16 bytes and no \
+                 metadata",
             ));
         }
         let (ciphertext, algorithm) =

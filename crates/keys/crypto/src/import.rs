@@ -83,8 +83,9 @@ impl Checked {
             .iter()
             .filter(|spec| spec.is_asymmetric())
             .find_map(|spec| read(*spec).ok());
-        let problem = "is not a supported private key: RSA 2048, 3072 or 4096 with exponent 65537, P-256, P-384, P-521, \
-                       secp256k1, Ed25519, or ML-DSA or ML-KEM with its seed, unencrypted, as PKCS#8, PKCS#1 or SEC 1";
+        let problem = "is not a supported private key: RSA 2048, 3072 or 4096 with exponent \
+                       65537, P-256, P-384, P-521, secp256k1, Ed25519, or ML-DSA or ML-KEM with \
+                       its seed, unencrypted, as PKCS#8, PKCS#1 or SEC 1";
         found.ok_or_else(|| InvalidInput::Unfit { field: "key material", problem }.into())
     }
 

@@ -100,8 +100,8 @@ mod tests {
         let error = check_message(Algorithm::EcdsaSha256, MESSAGE_BYTES_MAX + 1).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "message of 65537 bytes is over the limit of 65536; hash it yourself and send the digest \
-             with message type DIGEST"
+            "message of 65537 bytes is over the limit of 65536; hash it yourself and send the \
+             digest with message type DIGEST"
         );
         assert!(check_message(Algorithm::EcdsaSha256, MESSAGE_BYTES_MAX).is_ok());
     }

@@ -35,8 +35,8 @@ pub struct OperatorKey {
 /// The text is not a valid operator public key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "an operator's public key is written `<age recipient>:<64 lower-case hex digits>`, as `twinkeepd operator-key` \
-     prints it: {0}"
+    "an operator's public key is written `<age recipient>:<64 lower-case hex digits>`, as \
+     `twinkeepd operator-key` prints it: {0}"
 )]
 pub struct InvalidOperatorKey(&'static str);
 

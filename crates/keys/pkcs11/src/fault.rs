@@ -107,7 +107,8 @@ impl Kind {
 /// What callers are told when the token refuses a mechanism.
 pub(crate) const NOT_OFFERED: InvalidInput = InvalidInput::Unfit {
     field: "spec or algorithm",
-    problem: "is refused by the HSM; after a reconnect `twinkeep instance hsm status` shows what it offers now",
+    problem: "is refused by the HSM; after a reconnect `twinkeep instance hsm status` shows what \
+              it offers now",
 };
 
 impl From<Fault> for Error {

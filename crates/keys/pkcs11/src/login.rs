@@ -100,7 +100,10 @@ impl Credential {
         if quirks.shows_wrong_pins || self.unclear.lock().await.count == 0 {
             return Ok(());
         }
-        Err(Kind::Device.fault("a login failed for an unknown reason, and the next attempt is reserved for an agent restart; `reconnect` retries now"))
+        Err(Kind::Device.fault(
+            "a login failed for an unknown reason, and the next attempt is reserved for an agent \
+             restart; `reconnect` retries now",
+        ))
     }
 
     /// Returns what `work` gives, in a moment when no login is under way: the branches of a
@@ -120,7 +123,8 @@ impl Credential {
         let has_counted = self.prepare(link).await?;
         if before.count >= UNCLEAR_LOGINS_MAX && (has_counted || !link.quirks.shows_wrong_pins) {
             return Err(before.fault(
-                "the token may have counted them, so give the password again with `reconnect`, or for the seal restart the node",
+                "the token may have counted them, so give the password again with `reconnect`, or \
+                 for the seal restart the node",
             ));
         }
         if has_counted {
@@ -202,7 +206,8 @@ impl UnclearLogins {
     fn fault(self, hint: &str) -> Fault {
         let Self { count, .. } = self;
         Kind::Device.fault(format!(
-            "{count} logins failed for an unknown reason, and more might lock the HSM's user; {hint}"
+            "{count} logins failed for an unknown reason, and more might lock the HSM's user; \
+             {hint}"
         ))
     }
 }

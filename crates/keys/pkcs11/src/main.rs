@@ -14,7 +14,8 @@ fn main() {
         harden().map_err(std::io::Error::other).and_then(|()| twinkeep_pkcs11::agent::serve());
     if let Err(error) = &served {
         eprintln!(
-            "twinkeep-hsm-agent: {error}; twinkeepd starts this program, with a socket as its input"
+            "twinkeep-hsm-agent: {error}; twinkeepd starts this program, with a socket as its \
+             input"
         );
     }
     // Workers may still be inside the vendor's library, whose destructors would not bear that.

@@ -99,7 +99,8 @@ impl Quirks {
         ] {
             if mechanism.is_some_and(|number| u64::from(number) < CKM_VENDOR_DEFINED) {
                 return Err(format!(
-                    "{field} must be from 0x80000000 to 0xFFFFFFFF; omit it for the standard mechanism"
+                    "{field} must be from 0x80000000 to 0xFFFFFFFF; omit it for the standard \
+                     mechanism"
                 ));
             }
         }

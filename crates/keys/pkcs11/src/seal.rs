@@ -81,7 +81,8 @@ pub(crate) async fn lock(
     }
     locked.map_err(|fault| match fault.kind {
         Kind::Unsupported => Kind::Device.fault(format!(
-            "the token refuses the required AES-256-GCM key ({fault}); check `vendor`, and that the HSM has CKM_AES_GCM"
+            "the token refuses the required AES-256-GCM key ({fault}); check `vendor`, and that \
+             the HSM has CKM_AES_GCM"
         )),
         _ => fault,
     })

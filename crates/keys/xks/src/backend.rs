@@ -106,7 +106,8 @@ impl XksBackend {
         if !CAPABILITIES.offers(template.spec, template.usage) {
             return Err(unfit(
                 "spec",
-                "must be AES_256 in an external instance: the XKS Proxy API has only symmetric encryption",
+                "must be AES_256 in an external instance: the XKS Proxy API has only symmetric \
+                 encryption",
             ));
         }
         let request = PlainRequest { request_metadata: self.metadata(template) };

@@ -76,8 +76,9 @@ impl ConfigFile {
                 ("rawsecretaccesskey", value) => self.secret = Some(text(value)?.into()),
                 _ => {
                     return Err(format!(
-                        "unknown field `{}`; the fields are XksProxyUriEndpoint, XksProxyUriPath, CertificateFingerprint, and \
-                         XksProxyAuthenticationCredential with AccessKeyId and RawSecretAccessKey",
+                        "unknown field `{}`; the fields are XksProxyUriEndpoint, XksProxyUriPath, \
+                         CertificateFingerprint, and XksProxyAuthenticationCredential with \
+                         AccessKeyId and RawSecretAccessKey",
                         printable(&name, 36)
                     ));
                 }
@@ -115,8 +116,9 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \"certificateFingerprint\": [\"ab\", \"cd\"],\r\n \
-                        \"XksProxyAuthenticationCredential\": {\"AccessKeyId\": \"ID\", \"RawSecretAccessKey\": \"canary-canary-canary-canary-canary-canary-canary\"}}\r\n";
+    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \"certificateFingerprint\": \
+         [\"ab\", \"cd\"],\r\n \"XksProxyAuthenticationCredential\": {\"AccessKeyId\": \"ID\", \
+         \"RawSecretAccessKey\": \"canary-canary-canary-canary-canary-canary-canary\"}}\r\n";
 
     #[test]
     fn field_that_is_given_twice_is_refused() {
@@ -169,7 +171,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(55), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(55),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn damaged_file_never_shows_its_secret(at in 3..FILE.len(), text in "[\"{}\\[\\]:,0]{0,2}") {

@@ -24,7 +24,8 @@ impl Credential {
         {
             return Err(InvalidSetting {
                 field: "secret_access_key",
-                problem: "an AccessKey secret has 43 to 64 characters from A-Z, a-z, 0-9, `/`, `+` and `=`",
+                problem: "an AccessKey secret has 43 to 64 characters from A-Z, a-z, 0-9, `/`, \
+                          `+` and `=`",
             });
         }
         Ok(Self {

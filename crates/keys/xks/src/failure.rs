@@ -15,10 +15,12 @@ pub(crate) fn failure(kind: Kind, what: impl Display) -> Error {
         Kind::Throttled => "; retry later",
         Kind::NotAllowed => "",
         Kind::Untrusted => {
-            "; an admin can correct the fingerprint or certificates with `twinkeep instance external connect`"
+            "; an admin can correct the fingerprint or certificates with `twinkeep instance \
+             external connect`"
         }
         Kind::Authentication => {
-            "; check the clocks, or have an admin give the AccessKey again with `twinkeep instance external connect`"
+            "; check the clocks, or have an admin give the AccessKey again with `twinkeep instance \
+             external connect`"
         }
         Kind::Path => "; an admin can correct the path with `twinkeep instance external connect`",
         Kind::InvalidResponse => "; check that the endpoint is an XKS proxy, and see its log",

@@ -61,7 +61,10 @@ macro_rules! messages {
         #[expect(missing_docs, reason = "the specification describes the fields")]
         pub struct $name {
             $(pub $field: $type,)*
-            $($(#[serde(default, skip_serializing_if = "Option::is_none")] pub $optional: Option<$inner>,)*)?
+            $($(#[serde(
+                default,
+                skip_serializing_if = "Option::is_none"
+            )] pub $optional: Option<$inner>,)*)?
         }
     )*};
 }

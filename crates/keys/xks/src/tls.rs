@@ -81,7 +81,8 @@ pub(crate) fn config(
     if verifier.pins.is_empty() && verifier.cas.is_empty() {
         return Err(InvalidSetting {
             field: "fingerprints",
-            problem: "give the fingerprint of the proxy's certificate or of its CA, or the CA certificate itself",
+            problem: "give the fingerprint of the proxy's certificate or of its CA, or the CA \
+                      certificate itself",
         });
     }
     let builder = ClientConfig::builder_with_provider(provider)
@@ -132,7 +133,8 @@ impl ServerCertVerifier for Verifier {
         }
         if anchors.is_empty() {
             return Err(Error::General(format!(
-                "neither the proxy's certificate nor a CA of it has a configured fingerprint; the certificate's is {}",
+                "neither the proxy's certificate nor a CA of it has a configured fingerprint; the \
+                 certificate's is {}",
                 fingerprint(own)
             )));
         }

@@ -13,7 +13,8 @@ use crate::segment::{InvalidHeader, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub enum OpenError {
     /// A segment would be too small or too large.
     #[error(
-        "audit segments of {0} bytes: give {SEGMENT_BYTES_MIN} to {SEGMENT_BYTES_MAX} (96 KiB to 256 MiB)"
+        "audit segments of {0} bytes: give {SEGMENT_BYTES_MIN} to {SEGMENT_BYTES_MAX} (96 KiB to \
+         256 MiB)"
     )]
     SegmentBytes(u64),
     /// The directory cannot be made or opened.

@@ -42,7 +42,8 @@ pub fn describe() {
     describe_counter!(COMMITS_TOTAL, "Audit log commits; each commit is one sync");
     describe_counter!(
         LOST_SEGMENTS_TOTAL,
-        "Times that audit segments were found deleted or truncated; starts at 1 until earlier gaps are acknowledged"
+        "Times that audit segments were found deleted or truncated; starts at 1 until earlier \
+         gaps are acknowledged"
     );
     describe_histogram!(SYNC_SECONDS, "Latency of an audit log commit, including its sync");
     describe_gauge!(WAITING_RECORDS, "Audit records waiting to be written to disk");

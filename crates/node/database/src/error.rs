@@ -48,12 +48,19 @@ impl Error {
 
     pub(crate) fn from_io(error: &io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => Self::Tls(
-                "the database's certificate is from an unknown CA; set the connection's CA certificate".into(),
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )) => Self::Tls(
+                "the database's certificate is from an unknown CA; set the connection's CA \
+                 certificate"
+                    .into(),
             ),
             Some(tls) => Self::Tls(sanitize(&tls.to_string())),
             None if error.kind() == io::ErrorKind::UnexpectedEof => Self::closed(),
-            None => Self::Unavailable(format!("the connection to the database failed: {}", sanitize(&error.to_string()))),
+            None => Self::Unavailable(format!(
+                "the connection to the database failed: {}",
+                sanitize(&error.to_string())
+            )),
         }
     }
 }

@@ -185,7 +185,8 @@ pub(crate) fn create_directory(url: &BucketUrl, guard: &Guard) -> Result<(), Buc
         guard.list().check_path(path).map_err(text)?;
         if path.iter().any(|part| crate::name::is_scope(&part.to_string_lossy())) {
             return Err(text(
-                "the path contains an instance's or cluster's id, like the folders that nodes create; choose another",
+                "the path contains an instance's or cluster's id, like the folders that nodes \
+                 create; choose another",
             ));
         }
         twinkeep_sysmem::file::create_dir_all(path, 0o777).map_err(|error| {

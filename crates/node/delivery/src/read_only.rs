@@ -9,8 +9,9 @@ pub(crate) fn hint(error: &(dyn Error + 'static)) -> &'static str {
     let causes = std::iter::successors(Some(error), |cause| (*cause).source());
     let mut failures = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
     if failures.any(|failure| failure.kind() == io::ErrorKind::ReadOnlyFilesystem) {
-        "; check the mount. Under systemd, list the directory in the drop-in outbound-directories.conf \
-         (ReadWritePaths=) and restart the node; see docs/reference/installation.md"
+        "; check the mount. Under systemd, list the directory in the drop-in \
+         outbound-directories.conf (ReadWritePaths=) and restart the node; see \
+         docs/reference/installation.md"
     } else {
         ""
     }

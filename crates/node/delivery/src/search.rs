@@ -117,7 +117,11 @@ impl<'a> Search<'a> {
         let (since_ms, until_ms) = (filter.time.start / 1_000_000, filter.time.end / 1_000_000);
         let scopes = bucket.scopes().await?;
         if scopes.is_empty() {
-            return Err(BucketError("there are no audit records at this URL; give the URL that delivery was enabled with".to_owned()));
+            return Err(BucketError(
+                "there are no audit records at this URL; give the URL that delivery was enabled \
+                 with"
+                    .to_owned(),
+            ));
         }
         let mut waiting = Vec::new();
         for scope in scopes {

@@ -585,7 +585,8 @@ async fn callers_text_forges_no_line_and_no_field() {
     assert_eq!(
         alibaba[0],
         format!(
-            "2027-01-15T22:30:00 [INFO] 10.0.0.7 - {request} Decrypt key-{key} sha256-{credential} app clu-{cluster} - {A} - 37 OK -"
+            "2027-01-15T22:30:00 [INFO] 10.0.0.7 - {request} Decrypt key-{key} \
+             sha256-{credential} app clu-{cluster} - {A} - 37 OK -"
         )
     );
 }

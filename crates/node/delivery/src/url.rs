@@ -109,7 +109,8 @@ impl Remote {
         // The check for overlaps would take the host for another server than the provider's.
         if is_cname && endpoint.as_deref().is_some_and(is_provider) {
             return Err(InvalidUrl(
-                "addressing=cname is for a custom domain; for Amazon S3's or OSS's own host names, leave it out and give the region's endpoint",
+                "addressing=cname is for a custom domain; for Amazon S3's or OSS's own host \
+                 names, leave it out and give the region's endpoint",
             ));
         }
         if is_oss && !is_cname {
@@ -133,7 +134,8 @@ impl Remote {
             Some("path") if !is_oss => false,
             Some(_) => {
                 return Err(InvalidUrl(
-                    "addressing is `virtual`, `path` (not on OSS), or `cname` with an endpoint that is the bucket's own domain",
+                    "addressing is `virtual`, `path` (not on OSS), or `cname` with an endpoint \
+                     that is the bucket's own domain",
                 ));
             }
         };
@@ -302,7 +304,11 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #![proptest_config(ProptestConfig {
+            cases: 2000,
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
 
         #[test]
         fn canonical_form_parses_to_the_same_bucket(

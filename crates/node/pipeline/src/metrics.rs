@@ -114,7 +114,8 @@ pub fn describe() {
     );
     describe_counter!(
         SCHEDULED_TASKS_TOTAL,
-        "Scheduled rotations, deletions and snapshots that this node ran as leader, by `task` and `outcome`"
+        "Scheduled rotations, deletions and snapshots that this node ran as leader, by `task` and \
+         `outcome`"
     );
     describe_gauge!(
         DELETIONS_HELD,
@@ -122,7 +123,8 @@ pub fn describe() {
     );
     describe_gauge!(
         SECRET_KEY_DELETIONS_HELD,
-        "Keys that are not destroyed after their waiting period because secrets use them; at most 1000"
+        "Keys that are not destroyed after their waiting period because secrets use them; at most \
+         1000"
     );
     describe_gauge!(
         BACKUP_AGE_LIMIT_SECONDS,
@@ -166,8 +168,8 @@ pub fn describe() {
     );
     describe_gauge!(
         ADMIN_CERTIFICATE_LEFT_SECONDS,
-        "Time until the first cluster-wide admin's last valid certificate expires; infinite if \
-         no such certificate is known"
+        "Time until the first cluster-wide admin's last valid certificate expires; infinite if no \
+         such certificate is known"
     );
     describe_gauge!(ROOT_KEY_AGE_SECONDS, "Time since the root key was created or last rotated");
     describe_gauge!(
@@ -184,7 +186,8 @@ pub fn describe() {
     );
     describe_gauge!(
         ROTATION_PROBLEM_SECRETS,
-        "Secrets whose rotation needs attention, by `problem`: `failing`, `paused`, `overdue` or `login`"
+        "Secrets whose rotation needs attention, by `problem`: `failing`, `paused`, `overdue` or \
+         `login`"
     );
     describe_histogram!(
         ROTATION_SECONDS,

@@ -109,13 +109,13 @@ pub fn describe() {
     );
     describe_gauge!(
         IS_IN_SYNC,
-        "1 while the node's applied replication mode is `sync`: acknowledged writes are in \
-         every zone"
+        "1 while the node's applied replication mode is `sync`: acknowledged writes are in every \
+         zone"
     );
     describe_gauge!(
         STATE_AGE_SECONDS,
-        "Age of a data node's state after its freshness lease has expired; 0 while the lease \
-         is valid"
+        "Age of a data node's state after its freshness lease has expired; 0 while the lease is \
+         valid"
     );
     describe_counter!(
         MODE_CHANGES_TOTAL,

@@ -52,7 +52,10 @@ pub enum RecoveryError {
     /// The node's log does not end with the entry that the order names.
     #[error(
         "the log of this node ends with entry {} of term {}, and the order is about entry {} of term {}: plan again",
-        .found.map_or(0, |last| last.index), .found.map_or(0, |last| last.term), .ordered.index, .ordered.term
+        .found.map_or(
+            0,
+            |last| last.index
+        ), .found.map_or(0, |last| last.term), .ordered.index, .ordered.term
     )]
     OtherLog {
         /// The last entry here.

@@ -103,7 +103,8 @@ impl Identity {
         let Some(JoinPass { identity: passed, .. }) = pass else { return Ok(()) };
         if (&passed.cluster, passed.node) != (&self.cluster, self.node) {
             bail!(
-                "it belongs to node {} of cluster {found}, and join.pass-file is for node {} of cluster {}; mount the right volume, or join with an empty folder",
+                "it belongs to node {} of cluster {found}, and join.pass-file is for node {} of \
+                 cluster {}; mount the right volume, or join with an empty folder",
                 self.node,
                 passed.node,
                 passed.cluster

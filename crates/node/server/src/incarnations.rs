@@ -254,10 +254,7 @@ pub(crate) fn check(data: &DataDir, identity: Option<&Identity>) -> anyhow::Resu
     }
     let Some(ended) = RecoveryMarker::read(data)? else {
         if is_partly_promoted(data) {
-            bail!(
-                "a restore was interrupted on this node: run `twinkeep backup restore` \
-                 again"
-            );
+            bail!("a restore was interrupted on this node: run `twinkeep backup restore` again");
         }
         return Ok(());
     };

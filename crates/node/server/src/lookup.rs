@@ -20,7 +20,8 @@ pub(crate) fn in_range(host: &HostName, port: u16, cidr: IpNet) -> anyhow::Resul
         found.partition(|address| cidr.contains(&address.ip()));
     ensure!(
         !inside.is_empty(),
-        "{host} resolves to {outside:?}, outside node.cidr {cidr}; correct the name in DNS or /etc/hosts"
+        "{host} resolves to {outside:?}, outside node.cidr {cidr}; correct the name in DNS or \
+         /etc/hosts"
     );
     inside.sort_unstable();
     inside.dedup();

@@ -84,7 +84,8 @@ fn describe() {
     );
     describe_counter!(
         ROOT_KEY_REQUESTS_TOTAL,
-        "Requests from peers for the current or the staged root key, by `outcome`: `released`, `denied` or `unavailable`"
+        "Requests from peers for the current or the staged root key, by `outcome`: `released`, \
+         `denied` or `unavailable`"
     );
     describe_counter!(SCRAPES_TOTAL, "Scrapes of the metrics endpoint, including the current one");
 }

@@ -77,11 +77,13 @@ pub(crate) fn prepare(config: &Config) -> anyhow::Result<()> {
         tracing::warn!(
             allowed,
             configured,
-            "the open-file limit is too low for api.connections-max; raise `ulimit -Hn` or LimitNOFILE"
+            "the open-file limit is too low for api.connections-max; raise `ulimit -Hn` or \
+             LimitNOFILE"
         );
     }
     Arena::new(Keyring::SLOTS).map(drop).context(
-        "cannot lock memory for keys: raise the limit to at least 1 MiB (`ulimit -l 1024`, or LimitMEMLOCK in the unit)",
+        "cannot lock memory for keys: raise the limit to at least 1 MiB (`ulimit -l 1024`, or \
+         LimitMEMLOCK in the unit)",
     )
 }
 

@@ -83,7 +83,8 @@ mod tests {
         assert_eq!(
             message,
             format!(
-                "this is the data of node 4 of cluster {cluster}, not of node 3 of cluster {cluster}"
+                "this is the data of node 4 of cluster {cluster}, not of node 3 of cluster \
+                 {cluster}"
             )
         );
     }

@@ -23,8 +23,8 @@ const START_MAX: Duration = Duration::from_secs(60);
 const CERTIFICATES: &str = "
     new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
     $new -subj /CN=ca -keyout ca.key -out ca.pem
-    $new -subj /CN=127.0.0.1 -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key \
-        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
+    $new -subj /CN=127.0.0.1 -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key -addext \
+                            subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
 
 /// A database engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,10 +129,13 @@ impl Database {
         run(&mut replica.command(&format!("cp -a {from}/data .")), "")?;
         self.restart()?;
         replica.restart()?;
-        replica.sql(&format!("SET GLOBAL gtid_slave_pos = '{position}';
-             CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'replica',
+        replica.sql(&format!(
+            "SET GLOBAL gtid_slave_pos = '{position}';
+             CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = \
+             'replica',
                  MASTER_PASSWORD = 'replica', MASTER_USE_GTID = slave_pos;
-             START SLAVE"))?;
+             START SLAVE"
+        ))?;
         Ok(replica)
     }
 
@@ -176,7 +179,8 @@ impl Database {
     fn initialize(&self) -> Result<()> {
         let script = format!("CREATE DATABASE {DATABASE};\n");
         if self.kind == Kind::Postgres {
-            let initdb = "initdb -D data -U root -E UTF8 --no-locale --no-sync --auth-local=trust --auth-host=scram-sha-256";
+            let initdb = "initdb -D data -U root -E UTF8 --no-locale --no-sync --auth-local=trust \
+                          --auth-host=scram-sha-256";
             run(&mut self.unprivileged(initdb)?, "")?;
             return run(&mut self.unprivileged("postgres --single -F -D data postgres")?, &script)
                 .map(drop);
@@ -285,8 +289,9 @@ impl Database {
         let folder = self.folder.path().display();
         let mut server = match self.kind {
             Kind::Postgres => self.unprivileged(&format!(
-                "postgres -D data -h 127.0.0.1 -k {folder} --fsync=off --jit=off --log_statement=all \
-                 --ssl=on --ssl_cert_file=../server.pem --ssl_key_file=../server.key"
+                "postgres -D data -h 127.0.0.1 -k {folder} --fsync=off --jit=off \
+                 --log_statement=all --ssl=on --ssl_cert_file=../server.pem \
+                 --ssl_key_file=../server.key"
             ))?,
             Kind::MariaDb => self.mariadb("mariadbd")?,
         };
@@ -343,7 +348,8 @@ impl Database {
 
     fn mariadb(&self, program: &str) -> Result<Command> {
         let mut command = self.unprivileged(&format!(
-            "{program} --no-defaults --skip-name-resolve --innodb-use-native-aio=0 --innodb-log-file-size=8M"
+            "{program} --no-defaults --skip-name-resolve --innodb-use-native-aio=0 \
+             --innodb-log-file-size=8M"
         ))?;
         command.arg(format!("--basedir={}/usr", self.kind.unpacked().display()));
         command.arg(format!("--datadir={}/data", self.folder.path().display()));

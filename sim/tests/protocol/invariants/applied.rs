@@ -35,7 +35,8 @@ impl Applied {
                 // A node applies what is on its own disk.
                 let Some(entry) = world.machines[node].disk.synced_entry(index) else {
                     return Err(format!(
-                        "node {node} has applied entry {index}, which a power cut would take from its log"
+                        "node {node} has applied entry {index}, which a power cut would take from \
+                         its log"
                     ));
                 };
                 let first = self.entries.entry(index).or_insert_with(|| {

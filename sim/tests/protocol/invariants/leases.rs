@@ -20,8 +20,8 @@ pub(super) fn check(world: &World, number: u8) -> Result<(), Violation> {
             let until = running.node.sync_lease().map_or(0, |lease| lease.until_ms);
             if u128::from(until) > now {
                 return Err(format!(
-                    "key {number} is acknowledged and not in zone {zone}, whose node {node} is sure to have all for {} \
-                     ms more",
+                    "key {number} is acknowledged and not in zone {zone}, whose node {node} is \
+                     sure to have all for {} ms more",
                     u128::from(until) - now
                 ));
             }

@@ -35,7 +35,8 @@ pub(super) fn check_at_once(
 pub(super) fn check(load: &Load, number: u8, called: Duration) -> Result<(), Violation> {
     match load.keys[&number].disabled {
         Some(disabled) if called > disabled => Err(format!(
-            "key {number} was used for a call of {called:?}, and disabled everywhere at {disabled:?}"
+            "key {number} was used for a call of {called:?}, and disabled everywhere at \
+             {disabled:?}"
         )),
         _ => Ok(()),
     }

@@ -33,7 +33,8 @@ impl Votes {
                 }
                 let LeaderId { term, node_id } = leader;
                 return Err(format!(
-                    "node {node_id} leads in term {term}, and a power cut would leave its votes on {bound} disks"
+                    "node {node_id} leads in term {term}, and a power cut would leave its votes \
+                     on {bound} disks"
                 ));
             }
         }

@@ -70,7 +70,8 @@ fn guide_leads_to_a_first_encryption_on_five_containers() -> anyhow::Result<()> 
     // The first free /22 of the range that RFC 2544 reserves for tests.
     let create = |n| {
         format!(
-            "docker network create --internal --subnet 198.18.{n}.0/22 twinkeep-install-{n} >network"
+            "docker network create --internal --subnet 198.18.{n}.0/22 twinkeep-install-{n} \
+             >network"
         )
     };
     let base = (0..64).step_by(4).find(|n| shell.succeeds(&create(*n)).is_ok());

@@ -71,7 +71,11 @@ impl Hosts {
         let shell = Workstation::new()?;
         shell.script("bin/host-shell", HOST_SHELL)?;
         shell.script("bin/node-service", NODE)?;
-        shell.script("bin/approve", "twinkeep operator approve --key $1.age --name ${2:-$1} prod/nodes.order >prod/approvals/$1")?;
+        shell.script(
+            "bin/approve",
+            "twinkeep operator approve --key $1.age --name ${2:-$1} prod/nodes.order \
+             >prod/approvals/$1",
+        )?;
         shell.succeeds(SETUP)?;
         Ok(Self(shell))
     }
@@ -117,7 +121,10 @@ fn slow_bootstrap_continues_after_being_killed_at_every_step() -> anyhow::Result
     )?;
     shell.succeeds("approve ann; approve cai")?;
     hosts.rerun_until(0)?;
-    shell.succeeds("ls interrupt/{before,after}-{{configure,start_first,initialize,clean_up}-a1,join_cluster-{b1,w}}")?;
+    shell.succeeds(
+        "ls interrupt/{before,after}-{{configure,start_first,initialize,clean_up}-a1,\
+         join_cluster-{b1,w}}",
+    )?;
 
     let snapshot = "sha256sum Ann*/*/{pid,twinkeepd.toml} prod/{admin,ops,shares}/*";
     let before = shell.succeeds(&format!(
@@ -191,12 +198,18 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     )?;
 
     // While the operators approve, a1 restarts, and somebody starts b1 without a pass.
-    shell.succeeds("approve ann; approve bob; node-service stop a1; node-service start a1; node-service start b1")?;
+    shell.succeeds(
+        "approve ann; approve bob; node-service stop a1; node-service start a1; node-service \
+         start b1",
+    )?;
     eventually(|| shell.succeeds("test -S Ann*/b1/data/admin.sock"))?;
     eventually(|| {
         shell.exits(&format!("{BOOTSTRAP} --wait 1"), 1, &["it is sealed; 2 share holders"])
     })?;
-    shell.succeeds("for n in 1 3; do twinkeep unseal --socket Ann*/a1/data/admin.sock --from prod/shares/share-$n.txt; done")?;
+    shell.succeeds(
+        "for n in 1 3; do twinkeep unseal --socket Ann*/a1/data/admin.sock --from \
+         prod/shares/share-$n.txt; done",
+    )?;
     shell.exits(BOOTSTRAP, 0, &["is ready"])?;
 
     // A node is added later, without the administrator.

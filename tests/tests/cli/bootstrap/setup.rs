@@ -54,7 +54,10 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.exits("twinkeep rewrap --to ' ' hello.enc", 2, &["is blank"])?;
     shell.succeeds("echo value | twinkeep secret create first")?;
     shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
-    shell.succeeds("twinkeep access issue-certificate ops --days 1 --out short; cp short/ops.{pem,key} my*/setup/cluster/ops")?;
+    shell.succeeds(
+        "twinkeep access issue-certificate ops --days 1 --out short; cp short/ops.{pem,key} \
+         my*/setup/cluster/ops",
+    )?;
     shell.exits("twinkeep doctor", 1, &["ops/ops.pem", "ops/ops.toml"])?;
     ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
     shell.succeeds("mv my*/setup/recovery .")?;
@@ -89,14 +92,15 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     // The second run has not granted the role again.
     shell.exits("twinkeep key create", 3, &[])?;
     shell.succeeds(
-        "cd recovery; twinkeep backup rehearse --bucket file://$HOME/other --bundle recovery-bundle \
-         --identity operator-1.age --identity operator-2.age",
+        "cd recovery; twinkeep backup rehearse --bucket file://$HOME/other --bundle \
+         recovery-bundle --identity operator-1.age --identity operator-2.age",
     )?;
 
     // Setup checks the certificate that the context names, which need not be its own.
     shell.succeeds(
         "twinkeep access issue-certificate admin --days 30 --out new
-         twinkeep --config new/admin.toml access revoke-certificate my*/setup/cluster/admin/admin.pem",
+         twinkeep --config new/admin.toml access revoke-certificate \
+         my*/setup/cluster/admin/admin.pem",
     )?;
     let refused = setup("", 3, &["is revoked", "twinkeep recover admin-order"])?;
     ensure!(!refused.contains("is ready"), "{refused}");

@@ -43,7 +43,8 @@ impl Rig {
         )?;
         let (engine, address) = (db.kind().name(), db.address());
         let create = format!(
-            "twinkeep --as admin database create rm-test --instance main --engine {engine} --address {address} --database {DATABASE}"
+            "twinkeep --as admin database create rm-test --instance main --engine {engine} \
+             --address {address} --database {DATABASE}"
         );
         cluster.fails(&create, 4, "allow-list")?;
         cluster.succeeds(&format!(
@@ -93,7 +94,10 @@ impl Rig {
 
     /// Reads a secret, logs in with it and runs statements. Returns the account and password.
     fn use_secret(&self, secret: &str, statements: &str) -> Result<(String, String)> {
-        let printed = self.cluster.succeeds(&format!("twinkeep secret exec --env U={secret}#username --env P={secret}#password -- printenv U P"))?;
+        let printed = self.cluster.succeeds(&format!(
+            "twinkeep secret exec --env U={secret}#username --env P={secret}#password -- printenv \
+             U P"
+        ))?;
         let (account, password) = printed.trim_end().split_once('\n').context("no password")?;
         self.db.sql_as(account, password, statements)?;
         Ok((account.into(), password.into()))
@@ -165,8 +169,11 @@ impl Rig {
     }
 
     async fn one_account_rotates_without_an_administrator(&self) -> Result<()> {
-        self.cluster.succeeds("for name in shop odd; do twinkeep secret set-rotation $name --remove; done
-            twinkeep --as admin database update rm-test --instance main --no-admin-secret --remove-account shop_clone")?;
+        self.cluster.succeeds(
+            "for name in shop odd; do twinkeep secret set-rotation $name --remove; done
+            twinkeep --as admin database update rm-test --instance main --no-admin-secret \
+             --remove-account shop_clone",
+        )?;
         self.cluster.until_caught_up().await?;
         if self.db.kind() == Kind::MariaDb {
             self.db.sql("GRANT SELECT (User, Host) ON mysql.global_priv TO PUBLIC")?;
@@ -175,7 +182,10 @@ impl Rig {
         self.rotate("single", 1)?;
         self.use_secret("single", "SELECT 1")?;
         ensure!(self.use_secret("single:ACSPrevious", "SELECT 1").is_err());
-        let shown = self.cluster.succeeds("twinkeep secret describe single; twinkeep --as admin database describe rm-test --instance main")?;
+        let shown = self.cluster.succeeds(
+            "twinkeep secret describe single; twinkeep --as admin database describe rm-test \
+             --instance main",
+        )?;
         ensure!(shown.contains("every 90d") && shown.contains("rotated by single"), "{shown}");
         ensure!(!shown.contains("shop_clone") && !shown.contains("db/admin"), "{shown}");
         Ok(())
@@ -191,7 +201,8 @@ async fn command_line(kind: Kind) -> Result<()> {
     rig.add_secret("shop", "shop", "--two-accounts --min-interval 0s").await?;
     if kind == Kind::Postgres {
         // With the guide's rule, a missing clone is rejected before its password is checked.
-        let rules = "hostssl all +shop 127.0.0.1/32 scram-sha-256\nhostssl all shop_clone 127.0.0.1/32 reject\n";
+        let rules = "hostssl all +shop 127.0.0.1/32 scram-sha-256\nhostssl all shop_clone \
+                     127.0.0.1/32 reject\n";
         let path = rig.db.sql("SHOW hba_file")?;
         std::fs::write(&path, rules.to_owned() + &std::fs::read_to_string(&path)?)?;
         rig.db.sql("SELECT pg_reload_conf()")?;
@@ -279,7 +290,8 @@ async fn alibaba_sdk_creates_and_rotates_rds_secrets() -> Result<()> {
     }
     let printed = rig.cluster.succeeds(&format!(
         ". alibaba/env; unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
-         ALIBABA_CLOUD_ECS_METADATA_DISABLED=true '{python}' -B '{TESTS}/python/alibaba_openapi/rds.py'"
+         ALIBABA_CLOUD_ECS_METADATA_DISABLED=true '{python}' -B \
+         '{TESTS}/python/alibaba_openapi/rds.py'"
     ))?;
     for (account, password) in serde_json::from_str::<[(String, String); 3]>(&printed)? {
         rig.db.sql_as(&account, &password, "SELECT 1")?;
@@ -304,7 +316,8 @@ async fn python_client_rotates_a_secret() -> Result<()> {
     rig.add_account("shop").await?;
     let (address, cli) = (rig.cluster.node("a1")?.client_address, program("twinkeep")?);
     rig.cluster.succeeds(&format!(
-        "ROTATION_ENDPOINT={address} ROTATION_CALLERS=$PWD/callers '{TESTS}/../clients/python/tests/run' '{}' -o python_files=rotation.py",
+        "ROTATION_ENDPOINT={address} ROTATION_CALLERS=$PWD/callers \
+         '{TESTS}/../clients/python/tests/run' '{}' -o python_files=rotation.py",
         cli.display()
     ))?;
     ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop_clone");

@@ -48,8 +48,10 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
 
     cluster.succeeds(&format!(
         "{ADMIN} instance audit enable other --bucket file://$PWD/buckets/other
-         {ADMIN} access issue-certificate eve --out callers-eve; {ADMIN} access grant eve --role AUDITOR --instance other
-         echo moved | twinkeep crypto encrypt --key $KEY -o one; twinkeep crypto re-encrypt --to {other_key} one -o two"
+         {ADMIN} access issue-certificate eve --out callers-eve; {ADMIN} access grant eve --role \
+         AUDITOR --instance other
+         echo moved | twinkeep crypto encrypt --key $KEY -o one; twinkeep crypto re-encrypt --to \
+         {other_key} one -o two"
     ))?;
     cluster.until_caught_up().await?;
     let eve = "--certificate callers-eve/eve.pem --private-key callers-eve/eve.key";
@@ -69,7 +71,10 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
         3,
         "permission",
     )?;
-    let own = cluster.succeeds(&format!("twinkeep {eve} audit search --operation SearchAudit --outcome PERMISSION_DENIED --output json"))?;
+    let own = cluster.succeeds(&format!(
+        "twinkeep {eve} audit search --operation SearchAudit --outcome PERMISSION_DENIED --output \
+         json"
+    ))?;
     ensure!(!own.is_empty() && !own.contains(&cluster.first_key()?), "{own}");
     cluster.fails("twinkeep audit search --operation Decrpyt", 2, "such as Decrypt")?;
     cluster.fails(
@@ -94,7 +99,10 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
     ensure!(!search(&cluster, &format!("{eve} --key $KEY --operation decrypt"))?.is_empty());
     let forged = cluster.shell("cp -r buckets/main/kst-* buckets/main/old; twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem")?;
     ensure!(forged.code != 0 && forged.out.contains("is in no instance's folder"), "{forged:?}");
-    let times = cluster.succeeds("twinkeep audit search --output json | jq -r '[.event, .duplicates[]?.event] | min | .[:16]'")?;
+    let times = cluster.succeeds(
+        "twinkeep audit search --output json | jq -r '[.event, .duplicates[]?.event] | min | \
+         .[:16]'",
+    )?;
     ensure!(times.lines().is_sorted() && times.lines().count() > 20);
 
     cluster.succeeds(&format!("{ADMIN} instance audit disable other"))?;
@@ -187,7 +195,10 @@ async fn full_backlog_stops_one_instance_and_a_node_delivers_before_it_leaves() 
         ensure!(cluster.pid(node).is_none());
         Ok(())
     })?;
-    cluster.succeeds("twinkeep audit flush; twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem")?;
+    cluster.succeeds(
+        "twinkeep audit flush; twinkeep audit verify --bucket file://$PWD/buckets/main \
+         --public-key audit.pem",
+    )?;
     let delivered =
         search(&cluster, "--bucket file://$PWD/buckets/main --operation Encrypt --outcome OK")?;
     ensure!(delivered.len() == served + 1, "{} of {}", delivered.len(), served + 1);

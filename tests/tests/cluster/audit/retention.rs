@@ -35,6 +35,7 @@ async fn slow_node_writes_ten_times_its_cap_and_stays_within_it() -> anyhow::Res
     )?;
     cluster.succeeds(&format!(
         "{ADMIN} audit retention --max-size 8MiB --yes; twinkeep audit public-key >audit.pem
+         \
          {ADMIN} instance audit enable main --bucket file://$PWD/buckets/main"
     ))?;
     let (node, key) = (cluster.node("a1")?, cluster.first_key()?);
@@ -80,7 +81,10 @@ async fn slow_node_writes_ten_times_its_cap_and_stays_within_it() -> anyhow::Res
             .err
             .contains("no longer have all records")
     );
-    let delivered = cluster.succeeds("twinkeep audit flush >&2; find buckets -name '*.gz' | xargs zcat | grep -c '\"operation\":\"EncryptBatch\"'")?;
+    let delivered = cluster.succeeds(
+        "twinkeep audit flush >&2; find buckets -name '*.gz' | xargs zcat | grep -c \
+         '\"operation\":\"EncryptBatch\"'",
+    )?;
     ensure!(delivered.trim() == calls.to_string(), "{delivered} of {calls}");
     cluster.succeeds("twinkeep dev down; rm $(ls a1/data/audit/segment-* | head -1)")?;
     ensure!(cluster.shell(verify)?.out.contains("are missing"));

@@ -90,7 +90,10 @@ async fn every_record_is_delivered_once_through_crashes_and_outages() -> anyhow:
     let until = cluster.succeeds("sleep 0.01; date -u +%FT%T.%3NZ")?;
     let window = format!("--since {} --until {}", since.trim(), until.trim());
     eventually(|| cluster.succeeds("twinkeep audit flush"))?;
-    cluster.succeeds(&format!("twinkeep audit public-key >audit.pem; {ADMIN} instance audit disable main; {ADMIN} instance audit disable other"))?;
+    cluster.succeeds(&format!(
+        "twinkeep audit public-key >audit.pem; {ADMIN} instance audit disable main; {ADMIN} \
+         instance audit disable other"
+    ))?;
     cluster.succeeds(&format!("{ADMIN} audit disable"))?;
     // They are listed until every node has delivered its last manifest.
     eventually(|| {

@@ -16,14 +16,16 @@ const DELETIONS: [&str; 5] = [
     "find copy -name '*_node-[12]_*' -delete",
     "find copy -name '*_node-2_*' -delete",
     // The last period of node 2, with its records, so that no object is left without a manifest.
-    "period=$(ls copy/*/manifests/*/*_node-2_* | sed -E 's/.*(_node-2_.*)_.*/\\1/' | sort | tail -n 1)
+    "period=$(ls copy/*/manifests/*/*_node-2_* | sed -E 's/.*(_node-2_.*)_.*/\\1/' | sort | tail \
+     -n 1)
      find copy -name \"*$period*\" -delete",
     "rm -r copy/*/acknowledgements",
 ];
 
 fn verify(cluster: &Cluster, folder: &str, flags: &str, code: i32) -> anyhow::Result<Value> {
     let ran = cluster.shell(&format!(
-        "twinkeep audit verify --bucket file://$PWD/{folder} --public-key audit.pem --output json {flags}"
+        "twinkeep audit verify --bucket file://$PWD/{folder} --public-key audit.pem --output json \
+         {flags}"
     ))?;
     ensure!(ran.code == code, "verifying {folder} with `{flags}`, expected {code}: {ran:?}");
     Ok(serde_json::from_str(&ran.out)?)
@@ -54,7 +56,8 @@ async fn deleting_the_trail_before_a_restore_fails_verification() -> anyhow::Res
     ensure!(report["lost_nodes"].as_array().is_some_and(|lost| lost.len() == 2), "{report}");
 
     cluster.succeeds(&format!(
-        "{twinkeep} audit acknowledge {AUDIT} --public-key audit.pem --all --reason '{REASON}' --yes"
+        "{twinkeep} audit acknowledge {AUDIT} --public-key audit.pem --all --reason '{REASON}' \
+         --yes"
     ))?;
     cluster.kill(cluster.nodes())?;
     for flags in ["", since.as_str()] {

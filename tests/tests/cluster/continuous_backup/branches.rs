@@ -80,7 +80,8 @@ async fn branches_of_the_previous_release_are_restored() -> anyhow::Result<()> {
     incident.restore(&abandoned.too_early)?;
     incident.resume()?;
     incident.run(&format!(
-        "admin access revoke-token {token}; admin access delete-jwt-issuer branch; a1 key disable {key}"
+        "admin access revoke-token {token}; admin access delete-jwt-issuer branch; a1 key disable \
+         {key}"
     ))?;
     incident.stop()?;
     incident.restore_file("early.snapshot")?;

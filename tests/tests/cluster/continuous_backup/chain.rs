@@ -45,7 +45,8 @@ fn check_admin_is_needed(
 /// Damages the snapshots under the second root key, in a copy of the bucket.
 fn check_fallback(cluster: &Cluster, bundles: &str, first_snapshot: &str) -> anyhow::Result<()> {
     cluster.succeeds(&format!(
-        "cp -r {LOCAL_FOLDER} copy; find copy -name '*_root-*.snapshot' -exec truncate -s -1 {{}} +"
+        "cp -r {LOCAL_FOLDER} copy; find copy -name '*_root-*.snapshot' -exec truncate -s -1 {{}} \
+         +"
     ))?;
     let restore = Backup::in_folder(cluster, "copy").restore_on_a1(bundles);
     let refused = cluster.fails(&restore, 1, "damaged or incomplete")?;

@@ -167,8 +167,8 @@ impl Incident {
     pub(super) fn restore_file(&self, file: &str) -> anyhow::Result<Ran> {
         let ran = self.cluster.shell(&format!(
             "rm -rf a1/data
-             twinkeep cluster snapshot restore {file} --config a1/twinkeepd.toml {} \
-                 --identity operator-1.age --identity operator-2.age",
+             twinkeep cluster snapshot restore {file} --config a1/twinkeepd.toml {} --identity \
+             operator-1.age --identity operator-2.age",
             self.restore_flags()
         ))?;
         ensure!(ran.code == 0, "restoring {file}: {ran:?}");

@@ -12,7 +12,8 @@ async fn slow_restore_ends_tokens_and_revives_no_role_or_secret_id() -> anyhow::
         let uses = if name == "used" { "--uses 1" } else { "" };
         incident.run(&format!(
             "admin access login-role put approle/{name} --role-id {name} --caller app
-             admin access secret-id create approle/{name} {uses} -o {name} --output json >{name}.json"
+             admin access secret-id create approle/{name} {uses} -o {name} --output json \
+             >{name}.json"
         ))?;
     }
     incident.run(&login("kept"))?;

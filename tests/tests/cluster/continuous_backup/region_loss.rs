@@ -137,7 +137,7 @@ fn rebuild(cluster: &Cluster, backup: &Backup<'_>) -> anyhow::Result<u64> {
     cluster.succeeds(
         "for who in operator-1 operator-2; do
              twinkeep operator approve --key $who.age --name $who restored/nodes.order \
-                 >restored/approvals/$who
+         >restored/approvals/$who
          done",
     )?;
     let report = cluster.succeeds(&format!("{bootstrap} --output json"))?;

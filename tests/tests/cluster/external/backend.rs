@@ -89,7 +89,10 @@ fn fingerprint(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
 }
 
 async fn create_key(cluster: &Cluster, external: &str) -> anyhow::Result<String> {
-    let key = cluster.succeeds(&format!("twinkeep key create --instance ext --external-key-id {external} --output json | jq -j .key.key_id"))?;
+    let key = cluster.succeeds(&format!(
+        "twinkeep key create --instance ext --external-key-id {external} --output json | jq -j \
+         .key.key_id"
+    ))?;
     cluster.until_caught_up().await?;
     Ok(key)
 }
@@ -114,7 +117,8 @@ async fn round_trip(client: &Client, key: &str) -> anyhow::Result<()> {
 /// Returns the reason of one attempt at one node, without the client library's retries.
 fn reason(cluster: &Cluster, rpc: &str, body: &str) -> anyhow::Result<String> {
     let address = cluster.node("a1")?.https_address.context("no HTTPS address")?;
-    let curl = "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --cert callers/app.pem --key callers/app.key";
+    let curl = "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --cert callers/app.pem \
+                --key callers/app.key";
     let response =
         cluster.succeeds(&format!("{curl} --json '{body}' https://{address}/v1/{rpc}"))?;
     ensure!(!response.contains("\\u001b") && !response.contains("\\n"), "{response}");
@@ -141,7 +145,8 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     ))?;
     let connect = format!("{ADMIN} instance external connect ext");
     let first = format!(
-        "{connect} --path {PATH} --fingerprint {} --access-key-id {ID} --secret-file secret --proxy-timeout-ms 10000 --endpoint-service",
+        "{connect} --path {PATH} --fingerprint {} --access-key-id {ID} --secret-file secret \
+         --proxy-timeout-ms 10000 --endpoint-service",
         fingerprint(&cluster, "server")?
     );
     cluster.fails(
@@ -152,7 +157,10 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     cluster.fails(&format!("{first} hsm"), 4, "does not allow instance")?;
     cluster.succeeds(&format!("{service} update hsm --allow ext"))?;
     cluster.fails(&format!("{first} hsm"), 4, "does not accept connections automatically")?;
-    cluster.succeeds(&format!("{service} update hsm --auto-accept true; {first} hsm; {ADMIN} instance enable ext --vpc vpc-dev --vswitch vsw-a --vswitch vsw-b"))?;
+    cluster.succeeds(&format!(
+        "{service} update hsm --auto-accept true; {first} hsm; {ADMIN} instance enable ext --vpc \
+         vpc-dev --vswitch vsw-a --vswitch vsw-b"
+    ))?;
     for change in ["delete hsm", "update hsm --disallow ext"] {
         cluster.fails(&format!("{service} {change}"), 4, "in use by instance ext")?;
     }
@@ -188,7 +196,8 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
          twinkeep crypto encrypt --key {key} --encryption-context who=canary-context big -o big.ct
          twinkeep crypto decrypt --encryption-context who=canary-context big.ct | cmp - big
          twinkeep encrypt --key {key} big -o big.enc; twinkeep decrypt big.enc | cmp - big
-         twinkeep crypto encrypt --key $KEY big -o main.ct; twinkeep crypto re-encrypt --to {key} main.ct -o moved.ct
+         twinkeep crypto encrypt --key $KEY big -o main.ct; twinkeep crypto re-encrypt --to {key} \
+         main.ct -o moved.ct
          twinkeep crypto decrypt moved.ct | cmp - big"
     ))?;
     cluster.fails(
@@ -390,7 +399,10 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
 
     // Connecting takes longer than a request may.
     std::fs::write(cluster.path("proxy/fault"), "slow-handshake")?;
-    let shown = cluster.succeeds(&format!("{ADMIN} instance external connect ext --proxy-timeout-ms 500 --proxy-ca proxy/ca.pem --secret-file secret"))?;
+    let shown = cluster.succeeds(&format!(
+        "{ADMIN} instance external connect ext --proxy-timeout-ms 500 --proxy-ca proxy/ca.pem \
+         --secret-file secret"
+    ))?;
     ensure!(shown.contains("raise --proxy-timeout") && shown.contains("\nfingerprint"), "{shown}");
     recovers()
 }

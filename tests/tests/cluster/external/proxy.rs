@@ -18,12 +18,17 @@ struct Curl<'a> {
 
 impl Curl<'_> {
     fn post(&self, options: &str, path: &str, mut body: Value) -> anyhow::Result<Value> {
-        body["requestMetadata"] = json!({"kmsOperation": "Test", "kmsRequestId": "id\n1", "awsPrincipalArn": "arn:aws:iam::1:user/ann"});
+        body["requestMetadata"] = json!({
+            "kmsOperation": "Test",
+            "kmsRequestId": "id\n1",
+            "awsPrincipalArn": "arn:aws:iam::1:user/ann",
+        });
         std::fs::write(self.cluster.path("body.json"), body.to_string())?;
         let Self { url, user, .. } = self;
         let curl = format!(
-            "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --aws-sigv4 aws:amz:eu-west-1:kms-xks-proxy --user '{user}' \
-             -H Content-Type:application/json --data-binary \"$(cat body.json)\" {options} {url}/{path}"
+            "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --aws-sigv4 \
+             aws:amz:eu-west-1:kms-xks-proxy --user '{user}' -H Content-Type:application/json \
+             --data-binary \"$(cat body.json)\" {options} {url}/{path}"
         );
         // Another node's HSM may take a moment to show a new key.
         eventually(|| {
@@ -51,14 +56,20 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
     let software = cluster.succeeds(&format!(
         "{ADMIN} instance create soft --output json | jq -j '.instances[0].instance_id'"
     ))?;
-    let id = cluster.succeeds(&format!("{ADMIN} access create-access-key aws --secret-file aws.secret --output json | jq -j .access_key.access_key_id"))?;
+    let id = cluster.succeeds(&format!(
+        "{ADMIN} access create-access-key aws --secret-file aws.secret --output json | jq -j \
+         .access_key.access_key_id"
+    ))?;
     let user = format!(
         "{id}:{}",
         cluster.succeeds("test $(stat -c %a aws.secret) = 600; cat aws.secret")?.trim()
     );
     cluster.fails("twinkeep access create-access-key admin", 3, "CREATE_ACCESS_KEY")?;
     let create = |instance: &str, spec: &str| {
-        cluster.succeeds(&format!("twinkeep key create --instance {instance} --spec {spec} --output json | jq -j .key.key_id"))
+        cluster.succeeds(&format!(
+            "twinkeep key create --instance {instance} --spec {spec} --output json | jq -j \
+             .key.key_id"
+        ))
     };
     let instances = [cluster.first_instance()?, software];
     let keys = [create(&instances[0], "AES_256_GCM")?, create(&instances[1], "AES_256_GCM")?];
@@ -84,19 +95,29 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
         cluster.until_caught_up().await?;
         ensure!(
             curl.post("--http1.1", &metadata, json!({}))?
-                == json!({"keySpec": "AES_256", "keyUsage": ["ENCRYPT", "DECRYPT"], "keyStatus": "ENABLED"})
+                == json!({
+                    "keySpec": "AES_256",
+                    "keyUsage": ["ENCRYPT", "DECRYPT"],
+                    "keyStatus": "ENABLED",
+                })
         );
 
         for (text_len, aad_len) in [(1, 0), (32, 8184), (4300, 8192)] {
             let (plaintext, aad) =
                 (STANDARD.encode(vec![7; text_len]), STANDARD.encode(vec![9; aad_len]));
-            let request = json!({"plaintext": plaintext, "additionalAuthenticatedData": aad, "encryptionAlgorithm": "AES_GCM", "ciphertextDataIntegrityValueAlgorithm": "SHA_256"});
+            let request = json!({
+                "plaintext": plaintext,
+                "additionalAuthenticatedData": aad,
+                "encryptionAlgorithm": "AES_GCM",
+                "ciphertextDataIntegrityValueAlgorithm": "SHA_256",
+            });
             let mut sealed = curl.post("", &encrypt, request)?;
             (sealed["encryptionAlgorithm"], sealed["additionalAuthenticatedData"]) =
                 ("AES_GCM".into(), aad.into());
             std::fs::write(cluster.path("sealed.json"), sealed.to_string())?;
             let integrity = cluster.succeeds(
-                "for field in additionalAuthenticatedData initializationVector ciphertext authenticationTag; do jq -r .$field sealed.json | base64 -d; done | sha256sum",
+                "for field in additionalAuthenticatedData initializationVector ciphertext \
+                 authenticationTag; do jq -r .$field sealed.json | base64 -d; done | sha256sum",
             )?;
             ensure!(
                 integrity[..64]
@@ -134,7 +155,11 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
             &json!({"plaintext": "A".repeat(40_000)}),
             "UnsupportedOperationException",
         )?;
-        cluster.succeeds(&format!("test $(curl -s --noproxy '*' --cacert callers/endpoint-root.pem -o /dev/null -w '%{{http_code}}' {}/health) = 405", curl.url))?;
+        cluster.succeeds(&format!(
+            "test $(curl -s --noproxy '*' --cacert callers/endpoint-root.pem -o /dev/null -w \
+             '%{{http_code}}' {}/health) = 405",
+            curl.url
+        ))?;
         Curl { user: format!("{user}x"), ..curl }.refuses(
             &encrypt,
             &plain,
@@ -165,7 +190,10 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
         cluster.succeeds(&format!("{ADMIN} access revoke-access-key {id}"))?.contains("everywhere")
     );
     curl.refuses("health", &none, "AuthenticationFailedException")?;
-    cluster.succeeds(&format!("twinkeep access list-access-keys aws --output json | jq -e '.access_keys[0].revoked'; {ADMIN} instance xks-proxy disable soft"))?;
+    cluster.succeeds(&format!(
+        "twinkeep access list-access-keys aws --output json | jq -e '.access_keys[0].revoked'; \
+         {ADMIN} instance xks-proxy disable soft"
+    ))?;
     curl.refuses("health", &none, "InvalidUriPathException")
 }
 
@@ -192,6 +220,9 @@ async fn disabling_the_key_at_the_proxy_stops_decryption_at_once() -> anyhow::Re
         "{ran:?}"
     );
     ensure!(ran.err.contains("the external key or its key store is disabled"), "{ran:?}");
-    cluster.succeeds("twinkeep dev kill-zone a; twinkeep decrypt message.enc; twinkeep dev down; twinkeep dev up; twinkeep decrypt message.enc")?;
+    cluster.succeeds(
+        "twinkeep dev kill-zone a; twinkeep decrypt message.enc; twinkeep dev down; twinkeep dev \
+         up; twinkeep decrypt message.enc",
+    )?;
     Ok(())
 }

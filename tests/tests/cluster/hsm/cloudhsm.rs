@@ -23,8 +23,8 @@ async fn connect_key_creation_and_aes_import_follow_the_documented_rules() -> an
     let shims = [imitate("hsm/hsm-a.toml")?, imitate("hsm/hsm-b.toml")?];
     site.cli("instance create aws --type HARDWARE --as admin")?;
     site.cli(
-        "instance hsm connect aws --via a=hsm-a --via b=hsm-b --as admin \
-         --security-domain hsm/security-domain.pem --password-file hsm/password",
+        "instance hsm connect aws --via a=hsm-a --via b=hsm-b --as admin --security-domain \
+         hsm/security-domain.pem --password-file hsm/password",
     )?;
     assert_eq!(site.json("instance hsm status aws")?["shown_as"], "Enabled");
     ensure!(shims.iter().all(|shim| shim.logins() > 0), "a zone does not use the shim");

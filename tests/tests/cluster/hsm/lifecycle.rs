@@ -117,7 +117,8 @@ async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
     let keys =
         listed.matches("Secret Key Object").count() + listed.matches("Private Key Object").count();
     println!(
-        "{kinds} kinds of keys work again; pkcs11-tool lists {keys} keys, with the first and the probe's"
+        "{kinds} kinds of keys work again; pkcs11-tool lists {keys} keys, with the first and the \
+         probe's"
     );
     ensure!(kinds > 15 && keys >= kinds + 2 && listed.contains(&site.key_id), "{listed}");
     ensure!(

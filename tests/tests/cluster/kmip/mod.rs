@@ -111,8 +111,8 @@ fn isolation(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
     eventually(|| eve.on(&anns, Get, &[]))?;
     assert_fails(eve.ids(Locate, &[]), Reason::PermissionDenied, "");
     cluster.succeeds(
-        "twinkeep --as admin access put-policy --caller eve --instance main \
-         --template secret-reader --resource 'secret/kmip/ann/*'",
+        "twinkeep --as admin access put-policy --caller eve --instance main --template \
+         secret-reader --resource 'secret/kmip/ann/*'",
     )?;
     assert_eq!(eventually(|| eve.locate("disk"))?, [anns.as_str()]);
     assert_eq!(eve.on(&anns, Get, &[])?, ann.on(&anns, Get, &[])?);

@@ -62,8 +62,8 @@ async fn slow_forced_recovery_after_an_operator_change() -> anyhow::Result<()> {
     )?;
     let apply = |node: &str, operator: &str, rest: &str| {
         format!(
-            "twinkeep recover apply --config {node}/twinkeepd.toml order.toml \
-             --approval operator-1.approval --approval {operator}.approval {rest}"
+            "twinkeep recover apply --config {node}/twinkeepd.toml order.toml --approval \
+             operator-1.approval --approval {operator}.approval {rest}"
         )
     };
     cluster.fails(&apply(other, "operator-2", ""), 1, "operator-2")?;

@@ -11,8 +11,8 @@ const OLD_BUNDLE: &str = "callers/recovery-bundle";
 
 fn snapshot(action: &str, file: &str, bundle: &str) -> String {
     format!(
-        "twinkeep cluster snapshot {action} {file} --bundle {bundle} \
-         --identity operator-1.age --identity operator-2.age"
+        "twinkeep cluster snapshot {action} {file} --bundle {bundle} --identity operator-1.age \
+         --identity operator-2.age"
     )
 }
 

@@ -61,13 +61,15 @@ impl Config {
             ensure!(!instance.is_empty(), "kmip.client.instance of {name:?} is empty");
             ensure!(
                 !fingerprints.is_empty() && fingerprints.iter().all(|one| seen.insert(one)),
-                "kmip.client.fingerprints of {name:?} is empty or repeats a fingerprint; give each client its own certificate"
+                "kmip.client.fingerprints of {name:?} is empty or repeats a fingerprint; give \
+                 each client its own certificate"
             );
             ensure!(
                 folder.len() <= FOLDER_BYTES_MAX
                     && folder.parse::<SecretName>().is_ok()
                     && folder.split('/').all(|part| !part.is_empty() && !part.contains('*')),
-                "kmip.client.folder of {name:?} must be a path of at most {FOLDER_BYTES_MAX} bytes such as kmip/ceph, without a final slash or *"
+                "kmip.client.folder of {name:?} must be a path of at most {FOLDER_BYTES_MAX} \
+                 bytes such as kmip/ceph, without a final slash or *"
             );
         }
         Ok(())
@@ -82,14 +84,14 @@ mod tests {
     fn mistakes_name_their_key() {
         let client = |name: &str, fingerprint: String| {
             format!(
-                "[[kmip.client]]\nname = '{name}'\nfingerprints = ['{fingerprint}']\n\
-             token-file = 't'\ninstance = 'main'\nfolder = 'kmip/{name}'\n"
+                "[[kmip.client]]\nname = '{name}'\nfingerprints = ['{fingerprint}']\ntoken-file = \
+                 't'\ninstance = 'main'\nfolder = 'kmip/{name}'\n"
             )
         };
         let valid = format!(
-            "[cluster]\nendpoints = [{{ zone = 'a', address = '127.0.0.1:1' }}]\nroot = 'r'\n\
-             [monitoring]\nlisten = '127.0.0.1:7111'\n\
-             [kmip]\nlisten = '0.0.0.0:5696'\ntls-certificate = 'c'\ntls-key = 'k'\n{}{}",
+            "[cluster]\nendpoints = [{{ zone = 'a', address = '127.0.0.1:1' }}]\nroot = \
+             'r'\n[monitoring]\nlisten = '127.0.0.1:7111'\n[kmip]\nlisten = \
+             '0.0.0.0:5696'\ntls-certificate = 'c'\ntls-key = 'k'\n{}{}",
             client("one", format!("sha256 Fingerprint={}", ["AB"; 32].join(":"))),
             client("two", "cd".repeat(32)),
         );

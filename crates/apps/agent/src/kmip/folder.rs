@@ -100,7 +100,8 @@ impl Folder {
                 require!(
                     !bytes.is_empty(),
                     GeneralFailure,
-                    "the current version of {name} is deleted; restore it with `twinkeep secret undelete-versions`"
+                    "the current version of {name} is deleted; restore it with `twinkeep secret \
+                     undelete-versions`"
                 );
                 Ok(Entry::Value { bytes, revision })
             }

@@ -13,14 +13,15 @@ use http::request::Parts;
 const HEDGED_BATCH_BYTES_MAX: usize = 16 << 10;
 
 /// The actions of AWS and Alibaba Cloud that use a key or read a secret.
-const CRYPTO_ACTIONS: &str = "AsymmetricDecrypt AsymmetricEncrypt AsymmetricSign AsymmetricVerify \
-    BatchGetSecretValue Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt ExportDataKey \
-    GenerateAndExportDataKey GenerateDataKey GenerateDataKeyPair \
-    GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext GenerateMac GenerateRandom \
-    GetPublicKey GetRandomPassword GetSecretValue ReEncrypt Sign Verify VerifyMac";
+const CRYPTO_ACTIONS: &str = "AsymmetricDecrypt AsymmetricEncrypt AsymmetricSign AsymmetricVerify BatchGetSecretValue \
+     Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt ExportDataKey \
+     GenerateAndExportDataKey GenerateDataKey GenerateDataKeyPair \
+     GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext GenerateMac \
+     GenerateRandom GetPublicKey GetRandomPassword GetSecretValue ReEncrypt Sign Verify VerifyMac";
 /// Their reads, besides `Describe…` and `List…`. `GetParametersForImport` is a write.
 const READ_ACTIONS: &str = "GetClientKey GetDefaultKmsInstance GetKeyLastUsage GetKeyPolicy \
-    GetKeyRotationStatus GetKmsInstance GetKmsInstanceQuotaInfos GetSecretPolicy OpenKmsService";
+                            GetKeyRotationStatus GetKmsInstance GetKmsInstanceQuotaInfos \
+                            GetSecretPolicy OpenKmsService";
 /// A renewal is safe to repeat. A node responds 428 to a login that would use a counted secret id.
 const AUTH_READS: [&str; 5] = ["/login", "/lookup", "/lookup-self", "/renew-self", "/token/create"];
 const STS_MARKS: [(&str, &str); 2] =

@@ -62,7 +62,8 @@ impl Config {
         for (key, address) in [("listen", self.listen), ("tls-listen", self.tls_listen)] {
             ensure!(
                 address.is_none_or(|address| address.ip().is_loopback()),
-                "proxy.{key} must be a loopback address such as 127.0.0.1:7110; run one agent per host or pod"
+                "proxy.{key} must be a loopback address such as 127.0.0.1:7110; run one agent per \
+                 host or pod"
             );
         }
         let has_tls = self.tls_listen.is_some();

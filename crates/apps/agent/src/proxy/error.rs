@@ -82,7 +82,8 @@ impl Error {
                 let code = if number < 500 { "ValidationError" } else { "ServiceUnavailable" };
                 let message = message.replace('&', "&amp;").replace('<', "&lt;");
                 let xml = format!(
-                    "<ErrorResponse><Error><Code>{code}</Code><Message>{message}</Message></Error></ErrorResponse>"
+                    "<ErrorResponse><Error><Code>{code}</Code><Message>{message}</Message></\
+                     Error></ErrorResponse>"
                 );
                 ("text/xml", xml.into_bytes())
             }

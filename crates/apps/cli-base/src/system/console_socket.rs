@@ -84,7 +84,8 @@ impl Socket {
     pub async fn bind(path: PathBuf) -> anyhow::Result<Self> {
         ensure!(
             connect(&path).await.is_err(),
-            "a console is already running; use `twinkeep console link` or `twinkeep console stop`, or give this one its own --socket"
+            "a console is already running; use `twinkeep console link` or `twinkeep console \
+             stop`, or give this one its own --socket"
         );
         let bind = || {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;

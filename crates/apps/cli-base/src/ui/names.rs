@@ -131,7 +131,8 @@ mod tests {
         let error = v1::KeyUsage::parse("signing").unwrap_err();
         assert_eq!(
             error,
-            "`signing` is not a valid key usage; possible values: ENCRYPT_DECRYPT, SIGN_VERIFY, GENERATE_VERIFY_MAC, KEY_AGREEMENT, ENCAPSULATE_DECAPSULATE"
+            "`signing` is not a valid key usage; possible values: ENCRYPT_DECRYPT, SIGN_VERIFY, \
+             GENERATE_VERIFY_MAC, KEY_AGREEMENT, ENCAPSULATE_DECAPSULATE"
         );
         assert!(v1::KeyUsage::parse("unspecified").is_err());
         assert!(v1::KeyUsage::parse("").is_err());

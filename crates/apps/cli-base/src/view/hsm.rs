@@ -209,7 +209,8 @@ impl Cluster {
         let Self { suite, data_bytes_max, rotate_after, bad_tag_code, .. } = self;
         writeln!(
             out,
-            "ciphertexts  suite {suite:#04x}, up to {data_bytes_max} bytes; a new version after {rotate_after}"
+            "ciphertexts  suite {suite:#04x}, up to {data_bytes_max} bytes; a new version after \
+             {rotate_after}"
         )?;
         writeln!(out, "wrong tag    {bad_tag_code}")
     }
@@ -250,7 +251,8 @@ impl Endpoint {
         let checked = if self.domain_checked { "checked" } else { "not checked" };
         let state = match self.serving {
             true => format!(
-                "serves: agent {agent_pid}, {sessions} sessions, probe {probe_us} µs, domain {checked}"
+                "serves: agent {agent_pid}, {sessions} sessions, probe {probe_us} µs, domain \
+                 {checked}"
             ),
             false => format!("DOWN: {}", plain(&self.problem)),
         };

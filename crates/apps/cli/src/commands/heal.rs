@@ -288,8 +288,8 @@ fn ask_operators(order: &OrderFile, path: &Path, needed: u32) -> anyhow::Result<
     std::fs::write(path, order.to_text()).with_context(|| format!("cannot write {shown}"))?;
     eprintln!(
         "{needed} operators must approve {shown}, each on their own machine, with\n  twinkeep \
-         operator approve --key FILE --name NAME {shown}\n\
-         They must compare `node's key` with {}. Paste their approvals here, one per line:",
+         operator approve --key FILE --name NAME {shown}\nThey must compare `node's key` with {}. \
+         Paste their approvals here, one per line:",
         hex::encode(order.order().spki_sha256)
     );
     read_approvals(io::stdin().lock(), needed as usize)

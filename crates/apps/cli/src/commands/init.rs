@@ -85,10 +85,9 @@ fn shamir(text: &str) -> Result<Shamir, String> {
     };
     let shamir = Shamir { threshold: number(threshold)?, shares: number(shares)? };
     if shamir.threshold < 2 || shamir.threshold > shamir.shares {
-        return Err(
-            "the threshold must be at least 2 and at most the number of shares, such as 3/5"
-                .to_owned(),
-        );
+        return Err("the threshold must be at least 2 and at most the number of shares, such as \
+                    3/5"
+        .to_owned());
     }
     Ok(shamir)
 }

@@ -38,7 +38,12 @@ pub(crate) struct Unseal {
     from: Option<PathBuf>,
     /// Send only to a node with this key, or with a key in the share file: the SHA-256 of the
     /// public key in its `node.pem`. Can be repeated.
-    #[arg(long = "node-key", value_name = "HEX", value_parser = node_key, conflicts_with = "socket")]
+    #[arg(
+        long = "node-key",
+        value_name = "HEX",
+        value_parser = node_key,
+        conflicts_with = "socket"
+    )]
     node_keys: Vec<SpkiSha256>,
     /// Discard the shares submitted so far, without submitting a new one.
     #[arg(long, conflicts_with = "from")]
@@ -122,8 +127,9 @@ fn advise(
 const NOT_PINNED: Advice = Advice {
     what: "nothing was sent to an endpoint whose key is not pinned",
     hint: "if the node joined after the share was issued, get its key on its host with `openssl \
-         x509 -in node.pem -noout -pubkey | openssl pkey -pubin -outform DER | sha256sum` and pass \
-         it with `--node-key`, or run `twinkeep unseal --socket <data directory>/admin.sock` there",
+           x509 -in node.pem -noout -pubkey | openssl pkey -pubin -outform DER | sha256sum` and \
+           pass it with `--node-key`, or run `twinkeep unseal --socket <data \
+           directory>/admin.sock` there",
 };
 
 fn is_not_pinned(error: &anyhow::Error) -> bool {
@@ -138,9 +144,9 @@ fn is_unpinned_endpoint(error: &twinkeep_client::Error) -> bool {
 /// The advice for a node that accepts no connection.
 const NOT_CONNECTED: Advice = Advice {
     what: "no node accepts connections at this address",
-    hint: "check the address. If the node just started, retry in a few seconds. Otherwise it is not \
-         running, or it is sealed and has no valid endpoint certificate; in that case run `twinkeep \
-         unseal --socket <data directory>/admin.sock` on its host, as its user",
+    hint: "check the address. If the node just started, retry in a few seconds. Otherwise it is \
+           not running, or it is sealed and has no valid endpoint certificate; in that case run \
+           `twinkeep unseal --socket <data directory>/admin.sock` on its host, as its user",
 };
 
 /// Whether the call never reached a node. A node that responds gives a reason.
@@ -203,7 +209,10 @@ impl Seal {
             results = one_per_node(results, &ids, members);
         }
         advise(report(context, results), is_unreachable, MAY_BE_UNSEALED)?;
-        listed.map(drop).context("the members could not be listed, so nodes that are not configured may still be unsealed")
+        listed.map(drop).context(
+            "the members could not be listed, so nodes that are not configured may still be \
+             unsealed",
+        )
     }
 }
 

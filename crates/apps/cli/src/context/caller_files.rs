@@ -41,9 +41,8 @@ impl CallerFiles<'_> {
             return Ok(None);
         }
         let text = format!(
-            "# Use with `twinkeep --config FILE`. Paths are relative to this file.\n\
-             # To try the nodes of this machine's zone first:\n\
-             # zone = \"NAME\"\n{}",
+            "# Use with `twinkeep --config FILE`. Paths are relative to this file.\n# To try the \
+             nodes of this machine's zone first:\n# zone = \"NAME\"\n{}",
             toml::to_string(&self.config(Path::new(""), endpoints))?
         );
         replace(&path, text.as_bytes(), 0o600)?;

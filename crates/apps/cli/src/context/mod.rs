@@ -86,7 +86,12 @@ pub(crate) struct Context {
     #[arg(long = "as", id = "as", global = true, value_name = "CALLER")]
     caller: Option<String>,
     /// Call timeout, including retries, from 1s to 1d.
-    #[arg(long, global = true, value_name = "DURATION", value_parser = duration::seconds(1..=86_400_u64))]
+    #[arg(
+        long,
+        global = true,
+        value_name = "DURATION",
+        value_parser = duration::seconds(1..=86_400_u64)
+    )]
     timeout: Option<u64>,
     /// If a change needs approval, wait for the approvers instead of failing.
     #[arg(long, global = true)]
@@ -547,8 +552,8 @@ mod tests {
             // Nodes would say that they do not know the caller.
             assert!(matches!(error.downcast_ref(), Some(Error::Unauthenticated(_))), "{error:#}");
             let expected = format!(
-                "the caller's certificate {what}: prod/app.pem is valid from 2027-01-15T05:13:20Z to \
-                 2027-01-15T08:00:00Z, and the current time is {now}"
+                "the caller's certificate {what}: prod/app.pem is valid from 2027-01-15T05:13:20Z \
+                 to 2027-01-15T08:00:00Z, and the current time is {now}"
             );
             assert_eq!(format!("{error:#}"), expected);
             let advice = error.downcast_ref::<Advice>().unwrap();

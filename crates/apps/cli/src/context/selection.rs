@@ -31,7 +31,8 @@ impl Context {
         let config = self.overlaid(config);
         ensure!(
             !config.endpoints.is_empty() && config.root.is_some(),
-            "no cluster is configured; add one with `twinkeep context set`, or pass --endpoint and --root"
+            "no cluster is configured; add one with `twinkeep context set`, or pass --endpoint \
+             and --root"
         );
         let current = match source {
             Some(Source::Named(name)) => name,

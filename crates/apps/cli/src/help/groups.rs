@@ -64,8 +64,8 @@ pub(super) fn template(command: &Command, path: &str) -> Option<String> {
     }
     let header = command.get_styles().get_header();
     Some(format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n\
-         {lists}{header}Options:{header:#}\n{{options}}{{after-help}}"
+        "{{about-with-newline}}\n{{usage-heading}} \
+         {{usage}}\n\n{lists}{header}Options:{header:#}\n{{options}}{{after-help}}"
     ))
 }
 

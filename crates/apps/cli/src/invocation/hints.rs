@@ -4,9 +4,10 @@ use twinkeep_client::Error;
 
 use super::Invocation;
 
-const NODES_DOWN: &str = "check the endpoints with `twinkeep context show`, and the nodes' logs on their \
-    hosts. Start a stopped node with `systemctl start twinkeepd`, its container, or your `twinkeep \
-    setup` command; start a development cluster with `twinkeep dev up`";
+const NODES_DOWN: &str = "check the endpoints with `twinkeep context show`, and the nodes' logs \
+                          on their hosts. Start a stopped node with `systemctl start twinkeepd`, \
+                          its container, or your `twinkeep setup` command; start a development \
+                          cluster with `twinkeep dev up`";
 
 impl Invocation {
     /// Returns a hint for a failed call.

@@ -111,7 +111,10 @@ mod tests {
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn arn_names_its_key_and_a_truncated_one_is_refused(key: [u8; 16], instance: [u8; 16], cut in 4..75_usize) {

@@ -11,9 +11,10 @@ use super::failure::Failure;
 use super::output::Format;
 
 /// How a caller gets a certificate.
-pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep access issue-certificate`; in a \
-     development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order \
-     --help`";
+pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep \
+                                          access issue-certificate`; in a development cluster add \
+                                          `--as admin`. If no admin is left, see `twinkeep \
+                                          recover admin-order --help`";
 
 /// An error context: what failed, and a hint that only the call site knows.
 #[derive(Debug, Clone, Copy)]
@@ -133,14 +134,17 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
     let built = error.chain().find_map(|cause| cause.downcast_ref::<BuildError>());
     Some(match (called, built) {
         (Some(error), _) if error.reason() == Some(ErrorReason::NetworkDenied) => {
-            "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc list` their CIDRs"
+            "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc \
+             list` their CIDRs"
         }
         (Some(error), _) if error.approval_id().is_some() => match error.outcome() {
             Outcome::NotDone => {
                 "run the same command again after the approval, or now with --wait-for-approval"
             }
             Outcome::Unknown => {
-                "a response was lost, so an approved change may have been applied: if it was, withdraw this request with `twinkeep approval reject`; otherwise run the command again"
+                "a response was lost, so an approved change may have been applied: if it was, \
+                 withdraw this request with `twinkeep approval reject`; otherwise run the command \
+                 again"
             }
         },
         // The message names the remedy, and another role would not help.
@@ -148,11 +152,14 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::CeremonyNotYours) => return None,
         (Some(error), _) if error.reason() == Some(ErrorReason::NodeNotLost) => return None,
         (Some(Error::Denied(_)), _) => {
-            "an admin can check access with `twinkeep access list` or `access explain`, and give it with `twinkeep \
-             access grant` or `access put-policy`; in a development cluster add `--as admin`"
+            "an admin can check access with `twinkeep access list` or `access explain`, and give \
+             it with `twinkeep access grant` or `access put-policy`; in a development cluster add \
+             `--as admin`"
         }
         (Some(Error::Unauthenticated(_)), _) => {
-            "`twinkeep context show` shows the credential in use; sign in again with `twinkeep login`, or an admin can replace it with `twinkeep access issue-certificate` or `access create-token`, or check a JWT with `access list-jwt-issuers`"
+            "`twinkeep context show` shows the credential in use; sign in again with `twinkeep \
+             login`, or an admin can replace it with `twinkeep access issue-certificate` or \
+             `access create-token`, or check a JWT with `access list-jwt-issuers`"
         }
         (Some(Error::CertificateRefused { .. }), _) => {
             "`twinkeep context show` shows which certificate, private key and root are used"
@@ -165,10 +172,12 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              key list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::HsmUnavailable) => {
-            "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot; if an HSM lacks the key, see docs/runbook.md#hsm-key-missing"
+            "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot; \
+             if an HSM lacks the key, see docs/runbook.md#hsm-key-missing"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::AuditBacklogFull) => {
-            "an admin can fix the bucket, or run `twinkeep instance audit enable` with a larger --max-backlog or --when-full DROP"
+            "an admin can fix the bucket, or run `twinkeep instance audit enable` with a larger \
+             --max-backlog or --when-full DROP"
         }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
             "check that the cluster is running, unsealed and has a quorum with `twinkeep cluster \
@@ -183,13 +192,15 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep key import FILE --into KEY` restores the material"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::KeyNotRotatable) => {
-            "an imported AES_256 software key rotates with `twinkeep key import FILE --into KEY --rotate`"
+            "an imported AES_256 software key rotates with `twinkeep key import FILE --into KEY \
+             --rotate`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
             "`twinkeep key unprotect KEY` or `twinkeep instance unprotect INSTANCE` turns it off"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::RotationState) => {
-            "`twinkeep secret describe` shows a secret's rotation, and `twinkeep secret set-rotation` sets it up or removes it"
+            "`twinkeep secret describe` shows a secret's rotation, and `twinkeep secret \
+             set-rotation` sets it up or removes it"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \

@@ -65,7 +65,8 @@ pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
     };
     if value.split_once(',').is_some_and(|(_, rest)| rest.contains('=')) {
         eprintln!(
-            "twinkeep: warning: the encryption context has one pair, `{}` with the value `{}`; for several pairs, repeat the flag",
+            "twinkeep: warning: the encryption context has one pair, `{}` with the value `{}`; \
+             for several pairs, repeat the flag",
             plain(key),
             plain(value)
         );

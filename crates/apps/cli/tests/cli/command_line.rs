@@ -145,7 +145,8 @@ fn put_jwt_issuer(flags: &str, rules: &str) -> Output {
     let folder = configured(&node.local_addr().unwrap().to_string());
     std::fs::write(folder.path().join("rules.json"), rules).unwrap();
     let command = format!(
-        "--config twinkeep.toml --timeout 1 access put-jwt-issuer corp --audience a --rules-file rules.json {flags}"
+        "--config twinkeep.toml --timeout 1 access put-jwt-issuer corp --audience a --rules-file \
+         rules.json {flags}"
     );
     twinkeep(folder.path(), &command.split(' ').collect::<Vec<_>>())
 }

@@ -103,7 +103,8 @@ fn wrong_length(bytes: &[u8], spec: KeySpec, field: &str) -> String {
     };
     if spec.is_hmac() && bytes.len() > expected {
         return format!(
-            "key material has {} bytes; {remedy}. If these exact bytes are the key, use `twinkeep key import --raw`",
+            "key material has {} bytes; {remedy}. If these exact bytes are the key, use `twinkeep \
+             key import --raw`",
             bytes.len()
         );
     }
@@ -135,7 +136,11 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn without_a_spec_only_32_random_bytes_are_a_key(first in prop_oneof![Just(0x30_u8), Just(0xff), any::<u8>()], rest in proptest::collection::vec(any::<u8>(), 28..36)) {

@@ -27,8 +27,9 @@ impl Secret {
             return Err("no share and no passphrase was given".to_owned());
         }
         if NON_SHARE_PREFIXES.iter().any(|beginning| visible.starts_with(beginning)) {
-            let problem = "the input is a key, certificate or recovery bundle, and cannot unseal a node; \
-                 provide a share, which starts with `tkshare1`, or the passphrase";
+            let problem = "the input is a key, certificate or recovery bundle, and cannot unseal \
+                           a node; provide a share, which starts with `tkshare1`, or the \
+                           passphrase";
             return Err(problem.to_owned());
         }
         let pins =

@@ -99,9 +99,10 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
     );
     if !report.holds() {
         eprintln!(
-            "no call failed and no key was lost, but a timing target was missed. All five nodes share this machine's cores \
-             and disk. Calls wait when the audit log syncs slowly, for example while the kernel writes out a fresh build. Run \
-             the demo again when the machine is idle."
+            "no call failed and no key was lost, but a timing target was missed. All five nodes \
+             share this machine's cores and disk. Calls wait when the audit log syncs slowly, for \
+             example while the kernel writes out a fresh build. Run the demo again when the \
+             machine is idle."
         );
     }
     Ok(())

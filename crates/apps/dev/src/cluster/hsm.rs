@@ -102,8 +102,9 @@ fn prepare(folder: &Path) -> anyhow::Result<()> {
             format!("directories.tokendir = {}\nlog.level = ERROR\n", tokens.display()),
         )?;
         let endpoint = format!(
-            "library = {library:?}\nvendor = \"softhsm\"\ntoken-label = \"twinkeep\"\nsecurity-domain-file = {domain:?}\n\n\
-             [environment]\nSOFTHSM2_CONF = {config:?}\n"
+            "library = {library:?}\nvendor = \"softhsm\"\ntoken-label = \
+             \"twinkeep\"\nsecurity-domain-file = {domain:?}\n\n[environment]\nSOFTHSM2_CONF = \
+             {config:?}\n"
         );
         fs::write(folder.join(format!("hsm-{zone}.toml")), endpoint)?;
     }

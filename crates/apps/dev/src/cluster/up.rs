@@ -442,10 +442,8 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
         }
         if process::running(layout, node).is_none() {
             bail!(
-                "node {} has exited:\n\
-                 {}\n\
-                 The other nodes are still running. Fix the error and run `twinkeep dev up` \
-                 again, or stop them with `twinkeep dev down`",
+                "node {} has exited:\n{}\nThe other nodes are still running. Fix the error and \
+                 run `twinkeep dev up` again, or stop them with `twinkeep dev down`",
                 node.name,
                 process::log_tail(layout, node, 5)
             );
@@ -487,8 +485,7 @@ async fn wait_for(
     while !there() {
         if process::running(layout, node).is_none() || started.elapsed() > READY_MAX {
             bail!(
-                "node {} is still missing {what}:\n\
-                 {}",
+                "node {} is still missing {what}:\n{}",
                 node.name,
                 process::log_tail(layout, node, 5)
             );

@@ -152,7 +152,8 @@ fn head(svg: &mut Page, timeline: &Timeline, report: &Report) {
     svg.text(24.0, 34.0, &format!("Zone {zone} {how}, {with}"), Style::new(20.0, INK));
     let seconds = (timeline.back - timeline.lost.0).as_secs_f64();
     let what = format!(
-        "lost for {seconds:.1} s · {leader} led before · {rate} calls/s through the client library, one new key after another · {} at {}",
+        "lost for {seconds:.1} s · {leader} led before · {rate} calls/s through the client \
+         library, one new key after another · {} at {}",
         report.machine(),
         report.commit()
     );

@@ -62,7 +62,12 @@ pub struct ZoneLoss {
     #[arg(default_value = "5s", value_parser = duration::seconds(2..=600_u64))]
     seconds: u64,
     /// Total calls per second from both applications, 10 to 20000.
-    #[arg(long, value_name = "CALLS", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=20_000))]
+    #[arg(
+        long,
+        value_name = "CALLS",
+        default_value_t = 1000,
+        value_parser = clap::value_parser!(u32).range(10..=20_000)
+    )]
     rate: u32,
     /// Output file for the SVG timeline.
     #[arg(long, value_name = "FILE", default_value = "reports/drill.svg")]
@@ -326,8 +331,7 @@ impl<'l> LoadedCluster<'l> {
                 }
                 Err(error) if began.elapsed() > HEALTHY_MAX => {
                     return Err(error).context(
-                        "all processes are running again, but no node reports the cluster \
-                             status",
+                        "all processes are running again, but no node reports the cluster status",
                     );
                 }
                 Ok(Some(_)) | Err(_) => sleep(POLL_INTERVAL).await,
@@ -383,7 +387,8 @@ impl<'l> LoadedCluster<'l> {
         let left =
             left.context("cannot disable the drill's keys; the next drill will disable them")?;
         progress(&format!(
-            "the last {left} keys of the drill are disabled; keys cannot be deleted yet, so all of them stay"
+            "the last {left} keys of the drill are disabled; keys cannot be deleted yet, so all \
+             of them stay"
         ));
         Ok(())
     }

@@ -242,7 +242,8 @@ impl Layout {
     ) -> anyhow::Result<(Self, ReservedPorts)> {
         anyhow::ensure!(
             settings.backend != Backend::External || !settings.topology().is_single_zone(),
-            "--backend external uses an endpoint service, which needs two zones; use --topology 1+1+1"
+            "--backend external uses an endpoint service, which needs two zones; use --topology \
+             1+1+1"
         );
         // Save the topology explicitly, because a later version may have another default.
         settings.topology = Some(settings.topology());
@@ -256,7 +257,8 @@ impl Layout {
         for name in names.chain(["callers", "hsm", "passphrase"]) {
             if home.join(name).exists() {
                 bail!(
-                    "{} exists and belongs to no development cluster; move it away, or choose another directory with --home",
+                    "{} exists and belongs to no development cluster; move it away, or choose \
+                     another directory with --home",
                     home.join(name).display()
                 );
             }
@@ -476,33 +478,13 @@ impl Layout {
         let cluster = std::fs::read_to_string(self.path("cluster-id"))
             .map_or_else(|_| String::new(), |id| format!("cluster-id = \"{id}\"\n"));
         let mut text = format!(
-            "[node]\n\
-             data-dir = {data}\n\
-             role = \"{role}\"\n\
-             zone = \"{zone}\"\n\
-             vpc = \"vpc-dev\"\n\
-             vswitch = \"vsw-{zone}\"\n\
-             cidr = \"{first}.{second}.{third}.0/24\"\n\
-             client-address = \"{client}\"\n\
-             peer-address = \"{peer}\"\n\
-             {cluster}\
-             \n\
-             [join]\n\
-             pass-file = {pass}\n\
-             \n\
-             [api]\n\
-             dns-names = [\"localhost\"]\n\
-             reflection = true\n\
-             \n\
-             [audit]\n\
-             reserve-mib = 8\n\
-             \n\
-             [snapshot]\n\
-             every-entries = {every}\n\
-             kept-entries = {kept}\n\
-             \n\
-             [leadership]\n\
-             fail-back-after = \"{fail_back}ms\"\n",
+            "[node]\ndata-dir = {data}\nrole = \"{role}\"\nzone = \"{zone}\"\nvpc = \
+             \"vpc-dev\"\nvswitch = \"vsw-{zone}\"\ncidr = \
+             \"{first}.{second}.{third}.0/24\"\nclient-address = \"{client}\"\npeer-address = \
+             \"{peer}\"\n{cluster}\n[join]\npass-file = {pass}\n\n[api]\ndns-names = \
+             [\"localhost\"]\nreflection = true\n\n[audit]\nreserve-mib = \
+             8\n\n[snapshot]\nevery-entries = {every}\nkept-entries = \
+             {kept}\n\n[leadership]\nfail-back-after = \"{fail_back}ms\"\n",
             fail_back = self.settings.fail_back_after_ms,
             every = self.settings.snapshot_every,
             kept = self.settings.snapshot_every / 2,

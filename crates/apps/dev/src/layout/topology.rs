@@ -67,11 +67,9 @@ impl FromStr for Topology {
                 return Err("only one witness is supported: the third number must be 1".to_owned());
             }
             _ => {
-                return Err(
-                    "specify the voters in zone a, the voters in zone b, and optionally 1 for a \
-                     witness"
-                        .to_owned(),
-                );
+                return Err("specify the voters in zone a, the voters in zone b, and optionally \
+                            1 for a witness"
+                    .to_owned());
             }
         };
         if !(1..=ZONE_NODES_MAX).contains(&a) || !(1..=ZONE_NODES_MAX).contains(&b) {
@@ -85,11 +83,9 @@ impl FromStr for Topology {
             ));
         }
         if !has_witness && a == b {
-            return Err(
-                "without a witness, losing either of two equal zones stops writes; give the \
-                 preferred zone one more voter"
-                    .to_owned(),
-            );
+            return Err("without a witness, losing either of two equal zones stops writes; give \
+                        the preferred zone one more voter"
+                .to_owned());
         }
         Ok(Self { a, b, has_witness })
     }

@@ -9,9 +9,11 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let callers =
         reports.map(|own| &own.callers_without_default_instance).find(|c| !c.is_empty())?;
     let text = format!(
-        "these callers have no default instance, so their unqualified names work only while they have a single instance: {}",
+        "these callers have no default instance, so their unqualified names work only while they \
+         have a single instance: {}",
         callers.join(", ")
     );
-    let hint = "`twinkeep access set-default-instances CALLER --instance INSTANCE`, or name the default instance in the JWT issuer's rule; at most 20 callers are listed";
+    let hint = "`twinkeep access set-default-instances CALLER --instance INSTANCE`, or name the \
+                default instance in the JWT issuer's rule; at most 20 callers are listed";
     Some(note("no-default-instance", text, hint))
 }

@@ -42,7 +42,8 @@ fn zone_down(facts: &Facts, zone: &str, nodes: &[&Node]) -> Finding {
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     let mut text = format!("zone {zone} is unreachable: {noun} {}", labels.join(", "));
     if up < majority {
-        let action = "restart the zone's nodes; if a majority is permanently lost, run `twinkeep recover plan`";
+        let action = "restart the zone's nodes; if a majority is permanently lost, run `twinkeep \
+                      recover plan`";
         return warning(
             "zone-down",
             text,

@@ -85,8 +85,8 @@ fn leader(facts: &Facts) -> Option<Finding> {
         if serves { "keys remain usable for their grace period" } else { "no key can be used" };
     if voters_up < majority {
         let text = format!(
-            "writes are unavailable: {voters_up} of {all} voters are up, and {majority} are needed; \
-             {keys}"
+            "writes are unavailable: {voters_up} of {all} voters are up, and {majority} are \
+             needed; {keys}"
         );
         return Some(warning("no-majority", text, "start the unreachable nodes"));
     }
@@ -171,8 +171,8 @@ fn unreachable_node(facts: &Facts, node: &Node) -> Option<Finding> {
         )
         .see("incidents.md", "loss of a zone and the witness"),
         false => Remedy::from(format!(
-            "restart the node; if it is permanently lost, run `twinkeep cluster remove {id} --yes` \
-             and admit a replacement"
+            "restart the node; if it is permanently lost, run `twinkeep cluster remove {id} \
+             --yes` and admit a replacement"
         )),
     };
     if !node.is_voter {
@@ -205,20 +205,20 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
     }
     if !own.is_disk_confirmed {
         let text = "cannot use keys: since it started, no peer has confirmed that its disk was \
-             not rolled back";
+                    not rolled back";
         let hint = Remedy::from(
-            "start other nodes; if they are lost and the disk was not restored from a copy, \
-             run `twinkeep recover override` on the node's host",
+            "start other nodes; if they are lost and the disk was not restored from a copy, run \
+             `twinkeep recover override` on the node's host",
         )
         .see("incidents.md", "loss of a zone and the witness");
         found.push(warning("disk-unconfirmed", text, hint).with_subject(id));
     }
     if !own.takes_part {
         let text = "does not vote: since it started, it has not reached enough peers, or none \
-             that stayed up throughout";
+                    that stayed up throughout";
         let hint = Remedy::from(
-            "start the other zone; if that zone is lost and the cluster was not recovered \
-             without this node, run `twinkeep recover override` on the node's host",
+            "start the other zone; if that zone is lost and the cluster was not recovered without \
+             this node, run `twinkeep recover override` on the node's host",
         )
         .see("incidents.md", "loss of a zone and the witness");
         found.push(warning("takes-no-part", text, hint).with_subject(id));
@@ -241,13 +241,14 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
         let text = format!(
             "audit segments of node {id} were deleted or truncated, and their records are lost"
         );
-        let remedy = "find out who did it; `twinkeep audit verify` on the node shows the gap. To clear this \
-             warning, delete audit.gaps in the node's data directory and restart the node";
+        let remedy = "find out who did it; `twinkeep audit verify` on the node shows the gap. To \
+                      clear this warning, delete audit.gaps in the node's data directory and \
+                      restart the node";
         found.push(warning("audit-gap", text, remedy).with_node(id));
     }
     if !own.is_fresh {
-        let text = "has had no leader contact for longer than the freshness lease, so it does \
-             not see newly disabled keys";
+        let text = "has had no leader contact for longer than the freshness lease, so it does not \
+                    see newly disabled keys";
         found.push(
             warning("state-old", text, Remedy::page("runbook.md", "state-old")).with_subject(id),
         );
@@ -334,8 +335,8 @@ fn slack(facts: &Facts) -> Vec<Finding> {
                  remaining node",
                 tolerance.loss
             );
-            let hint = "this is inherent in the topology; after such a loss, protect the remaining nodes \
-                 first";
+            let hint = "this is inherent in the topology; after such a loss, protect the \
+                        remaining nodes first";
             found.push(note("survivor-no-slack", text, hint));
         }
     }
@@ -389,8 +390,8 @@ fn leadership(facts: &Facts) -> Vec<Finding> {
         && leads_in != home
     {
         let text = format!("zone {home} is preferred, but the leader is in zone {leads_in}");
-        let hint = "leadership moves back once both zones have been in sync for a while; otherwise check \
-             the preferred zone for missing nodes";
+        let hint = "leadership moves back once both zones have been in sync for a while; \
+                    otherwise check the preferred zone for missing nodes";
         found.push(warning("preferred-not-leading", text, hint));
     }
     found
@@ -485,8 +486,9 @@ fn cluster_clock(facts: &Facts) -> Option<Finding> {
     let ahead_ms =
         current.map(|own| own.cluster_clock_ahead_ms).min().filter(|ms| *ms > CLOCK_SKEW_MAX_MS)?;
     let text = format!(
-        "the cluster time is {} s ahead of the nodes' clocks, which must have been stepped back. Writes succeed, but are \
-         dated in the future; nothing expires, and admissions may be refused",
+        "the cluster time is {} s ahead of the nodes' clocks, which must have been stepped back. \
+         Writes succeed, but are dated in the future; nothing expires, and admissions may be \
+         refused",
         ahead_ms / 1000
     );
     Some(warning(
@@ -512,7 +514,8 @@ fn secret_keys(facts: &Facts) -> Vec<Finding> {
         if key.expiry {
             let text = format!("secrets use {id}, whose material expires at {due}");
             let hint = format!(
-                "import it again with `twinkeep key import FILE --into {id}`, or move them with `twinkeep secret re-encrypt`"
+                "import it again with `twinkeep key import FILE --into {id}`, or move them with \
+                 `twinkeep secret re-encrypt`"
             );
             return warning("secret-key-expires", text, hint);
         }
@@ -635,8 +638,8 @@ fn bundle(facts: &Facts) -> Option<Finding> {
         "all {all} operators are required to decrypt the recovery bundle, recover the cluster or \
          admit a node: one lost key makes these impossible"
     );
-    let hint = "keep a backup of each operator's key in a separate location, and test the backups with \
-         `twinkeep recover verify-bundle`; `twinkeep operator change` adds operators";
+    let hint = "keep a backup of each operator's key in a separate location, and test the backups \
+                with `twinkeep recover verify-bundle`; `twinkeep operator change` adds operators";
     Some(note("bundle-no-slack", text, hint))
 }
 

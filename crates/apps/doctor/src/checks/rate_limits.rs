@@ -11,7 +11,8 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
         note(
             "rate-limits-unset",
             "control calls have no rate limit, so one tenant's writes can slow down all others",
-            "an admin can run `twinkeep cluster rate-limits --defaults`, or `--off` to stay without limits",
+            "an admin can run `twinkeep cluster rate-limits --defaults`, or `--off` to stay \
+             without limits",
         )
     })
 }

@@ -15,7 +15,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         note(
             "root-ceremony-staged",
             format!(
-                "{} has staged a new root key, which waits for confirmations until {}; no node can join meanwhile",
+                "{} has staged a new root key, which waits for confirmations until {}; no node \
+                 can join meanwhile",
                 staged.starter,
                 time(staged.expires_unix_ms)
             ),
@@ -23,11 +24,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         )
     });
     let rewrap = root.rewrap.map(|progress| {
-        let text = format!("the old keys are kept until all records are re-wrapped: {}", Rewrap::from(progress));
+        let text = format!(
+            "the old keys are kept until all records are re-wrapped: {}",
+            Rewrap::from(progress)
+        );
         if facts.now_unix.saturating_sub(root.created_unix_ms / 1000) <= REWRAP_S_MAX {
             return note("root-rewrapping", text, "`twinkeep cluster root-key` shows the progress");
         }
-        let hint = "this began over an hour ago; check that the leader is unsealed, and search its log for `re-wrap`";
+        let hint = "this began over an hour ago; check that the leader is unsealed, and search \
+                    its log for `re-wrap`";
         warning("root-rewrap-stalled", text, hint)
     });
     staged.into_iter().chain(rewrap).collect()

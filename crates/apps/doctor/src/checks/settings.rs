@@ -43,7 +43,8 @@ fn finding(key: &str, reports: &[Report<'_>], has_dns: bool) -> Option<Finding> 
     let reload = if key.starts_with("outbound.") { "send SIGHUP to" } else { "restart" };
     let text = format!("the data nodes differ in {key} ({difference}){effect}");
     let remedy = format!(
-        "to make them agree, edit twinkeepd.toml and the cluster file, then {reload} each changed node"
+        "to make them agree, edit twinkeepd.toml and the cluster file, then {reload} each changed \
+         node"
     );
     Some(Finding::new(level, "config-differs", text, remedy.into()))
 }

@@ -10,13 +10,15 @@ pub(super) fn limit(facts: &Facts) -> Option<Finding> {
     let (code, text, action) = match facts.voters().count() {
         1 => (
             "one-node",
-            "the cluster has one node: calls fail while it is down, and only a backup survives the loss of its disk",
+            "the cluster has one node: calls fail while it is down, and only a backup survives \
+             the loss of its disk",
             "to survive the loss of a node, add two more",
         ),
         2 => return None,
         _ => (
             "one-zone",
-            "all nodes are in one zone: calls fail while that zone is down, and only a backup survives its loss",
+            "all nodes are in one zone: calls fail while that zone is down, and only a backup \
+             survives its loss",
             "to survive the loss of a zone, add a second zone and a witness",
         ),
     };
@@ -30,8 +32,9 @@ pub(super) fn on_host(facts: &Facts) -> Vec<Finding> {
     for (id, own) in reports().filter(|(_, own)| !own.operator_key_files.is_empty()) {
         let text =
             "has operator keys on its host, where an intruder could decrypt every backup with them";
-        let action = "store the keys on another machine, and delete them on the host; if they are gone \
-            already, the node cannot search their directory: remove `doctor.operator-key-files`";
+        let action = "store the keys on another machine, and delete them on the host; if they are \
+                      gone already, the node cannot search their directory: remove \
+                      `doctor.operator-key-files`";
         let files = format!(": {}", own.operator_key_files.join(", "));
         found.push(
             warning("operator-keys-on-host", text, action).with_detail(files).with_subject(id),
@@ -39,8 +42,8 @@ pub(super) fn on_host(facts: &Facts) -> Vec<Finding> {
     }
     if !facts.dev && reports().any(|(_, own)| own.backup_on_host) {
         let text = "backups are stored on a node's own host, and would be lost with that host";
-        let action = "back up to a bucket or a network file system; if you copy the directory yourself, \
-            set `doctor.backup-copied-off-host`";
+        let action = "back up to a bucket or a network file system; if you copy the directory \
+                      yourself, set `doctor.backup-copied-off-host`";
         found.push(warning("backup-on-host", text, Remedy::from(action).see("backups.md", "")));
     }
     found

@@ -575,7 +575,8 @@ fn two_two_one_survives_any_zone_and_the_witness_but_not_both() {
     );
     assert_eq!(
         lost(&tolerances, "zone a").sentence,
-        "writes continue, but stop if one more node fails; keys remain usable; no acknowledged write is lost"
+        "writes continue, but stop if one more node fails; keys remain usable; no acknowledged \
+         write is lost"
     );
     assert_eq!(
         lost(&tolerances, "zone a and the witness").sentence,

@@ -10,7 +10,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     if facts.timing_profile == TimingProfile::WideArea {
         found.push(note(
             "wide-area-timing",
-            "the timing profile is wide-area: writes pause for about 3 s when the leader's zone fails",
+            "the timing profile is wide-area: writes pause for about 3 s when the leader's zone \
+             fails",
             "if all nodes are within 30 ms of each other, `twinkeep cluster set-timing default`",
         ));
     }
@@ -20,11 +21,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 fn pending_restart(facts: &Facts, node: &Node) -> Option<Finding> {
     let (id, wanted) = (node.id, facts.timing_profile);
     let running = running_profile(facts, node).filter(|running| *running != wanted)?;
-    Some(warning(
-        "timing-restart",
-        format!("still runs the {running} timing profile, but the cluster's is {wanted}"),
-        "restart the node; with several, wait until each is unsealed before restarting the next",
-    ).with_subject(id))
+    Some(
+        warning(
+            "timing-restart",
+            format!("still runs the {running} timing profile, but the cluster's is {wanted}"),
+            "restart the node; with several, wait until each is unsealed before restarting the \
+             next",
+        )
+        .with_subject(id),
+    )
 }
 
 /// Returns the profile that a node runs. A witness is known only by its peers' reports.
@@ -41,10 +46,9 @@ fn running_profile(facts: &Facts, node: &Node) -> Option<TimingProfile> {
 fn slow_links(facts: &Facts) -> Vec<Finding> {
     let profile = facts.timing_profile;
     let limit = profile.round_trip_max();
-    let mut remedy =
-        "check the network between the nodes and the load on their hosts; zones should be \
-                      within a few milliseconds of each other"
-            .to_owned();
+    let mut remedy = "check the network between the nodes and the load on their hosts; zones \
+                      should be within a few milliseconds of each other"
+        .to_owned();
     if profile == TimingProfile::Default {
         remedy += "; for a distant witness, `twinkeep cluster set-timing wide-area`";
     }

@@ -48,7 +48,8 @@ impl Resource for DatabaseConnection {
             output("id", Text, "`INSTANCE_ID/NAME`."),
         ];
         Schema {
-            description: "A database server whose passwords secrets can rotate. Each change tests the connection.",
+            description: "A database server whose passwords secrets can rotate. Each change tests \
+                          the connection.",
             attributes,
         }
     }

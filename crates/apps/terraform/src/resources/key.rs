@@ -72,7 +72,8 @@ impl Resource for Key {
             fields::pending_deletion(),
         ];
         Schema {
-            description: "A key. Destroying it moves its secrets to another key and schedules its deletion.",
+            description: "A key. Destroying it moves its secrets to another key and schedules its \
+                          deletion.",
             attributes,
         }
     }
@@ -114,8 +115,8 @@ impl Resource for Key {
             }
             Action::Replace | Action::Destroy => {
                 "Those that are not deleted or moved first are re-encrypted under the instance's \
-                 default key, or under their newer key if they have one. That includes secrets that \
-                 Terraform does not manage."
+                 default key, or under their newer key if they have one. That includes secrets \
+                 that Terraform does not manage."
             }
             Action::Create | Action::Update => return Ok(()),
         };

@@ -142,8 +142,8 @@ async fn leave_if_held(
     session.warn(
         format!("{name} stays in the cluster"),
         format!(
-            "An instance that is pending release uses it until {until}. Then run `twinkeep network \
-             {kind} delete {name}`, or import it to use it again."
+            "An instance that is pending release uses it until {until}. Then run `twinkeep \
+             network {kind} delete {name}`, or import it to use it again."
         ),
     );
     Ok(())

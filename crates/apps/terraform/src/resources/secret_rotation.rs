@@ -63,7 +63,8 @@ impl Resource for SecretRotation {
             output("accounts", Set, "The accounts that rotate."),
         ];
         Schema {
-            description: "The rotation of a secret's database password. Destroying it keeps the secret and the accounts.",
+            description: "The rotation of a secret's database password. Destroying it keeps the \
+                          secret and the accounts.",
             attributes,
         }
     }

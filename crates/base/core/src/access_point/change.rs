@@ -88,7 +88,10 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
 pub enum AccessPointRefusal {
     /// No such object.
-    #[error("{0} {1} does not exist; see `twinkeep access-point {command}`", command = .0.list_command())]
+    #[error(
+        "{0} {1} does not exist; see `twinkeep access-point {command}`",
+        command = .0.list_command()
+    )]
     #[n(1)]
     Missing(#[n(0)] Kind, #[n(1)] String),
     /// The name is taken.
@@ -105,13 +108,15 @@ pub enum AccessPointRefusal {
     RuleInUse(#[n(0)] NetworkRuleName, #[n(1)] PolicyName),
     /// The compiled policy would replace one of the caller's own.
     #[error(
-        "caller {0} already has its own policy named {1} in that instance; delete it, or choose another name"
+        "caller {0} already has its own policy named {1} in that instance; delete it, or choose \
+         another name"
     )]
     #[n(5)]
     OwnPolicy(#[n(0)] CallerName, #[n(1)] PolicyName),
     /// A compiled policy cannot be changed directly.
     #[error(
-        "policy {1} of {0} belongs to an access point; change it with `twinkeep access-point update-policy`, or detach it with `access-point update`"
+        "policy {1} of {0} belongs to an access point; change it with `twinkeep access-point \
+         update-policy`, or detach it with `access-point update`"
     )]
     #[n(6)]
     Managed(#[n(0)] CallerName, #[n(1)] PolicyName),

@@ -75,7 +75,8 @@ pub enum ApprovalRefusal {
     NoRule,
     /// The request is not pending.
     #[error(
-        "approval request {0} is not pending: it may have been used, rejected or replaced, or have expired; see `twinkeep approval list`"
+        "approval request {0} is not pending: it may have been used, rejected or replaced, or \
+         have expired; see `twinkeep approval list`"
     )]
     #[n(3)]
     NoRequest(#[n(0)] ApprovalId),

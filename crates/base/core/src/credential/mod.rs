@@ -273,7 +273,8 @@ impl CredentialChange {
 pub enum CredentialRefusal {
     /// No such token.
     #[error(
-        "token {0} does not exist; see `twinkeep access list-tokens`. A token from a login is not stored: revoke its secret id or role"
+        "token {0} does not exist; see `twinkeep access list-tokens`. A token from a login is not \
+         stored: revoke its secret id or role"
     )]
     #[n(1)]
     NoToken(#[n(0)] TokenId),
@@ -299,7 +300,8 @@ pub enum CredentialRefusal {
     LoginNameTaken,
     /// The role has a record of this secret id.
     #[error(
-        "the role already has this secret id, which may have expired; revoke it first, or choose another"
+        "the role already has this secret id, which may have expired; revoke it first, or choose \
+         another"
     )]
     #[n(7)]
     SecretIdExists,

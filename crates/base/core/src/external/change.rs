@@ -65,19 +65,22 @@ impl ExternalChange {
 pub enum ExternalRefusal {
     /// The instance is of another type.
     #[error(
-        "instance {0} is not an external instance; create one with `twinkeep instance create NAME --type EXTERNAL`"
+        "instance {0} is not an external instance; create one with `twinkeep instance create NAME \
+         --type EXTERNAL`"
     )]
     #[n(1)]
     NotExternal(#[n(0)] InstanceId),
     /// The instance has no credential.
     #[error(
-        "instance {0} is not connected to its key manager; an admin can run `twinkeep instance external connect {0}`"
+        "instance {0} is not connected to its key manager; an admin can run `twinkeep instance \
+         external connect {0}`"
     )]
     #[n(2)]
     NotConnected(#[n(0)] InstanceId),
     /// The endpoint service is elsewhere.
     #[error(
-        "endpoint service {service} is in zones {has}, but the instance is in {needed}; use an endpoint service in the instance's zones"
+        "endpoint service {service} is in zones {has}, but the instance is in {needed}; use an \
+         endpoint service in the instance's zones"
     )]
     #[n(3)]
     OtherZones {
@@ -93,13 +96,15 @@ pub enum ExternalRefusal {
     },
     /// The endpoint service does not list the instance.
     #[error(
-        "endpoint service {0} does not allow instance {1}; an admin can run `twinkeep network endpoint-service update {0} --allow {1}`"
+        "endpoint service {0} does not allow instance {1}; an admin can run `twinkeep network \
+         endpoint-service update {0} --allow {1}`"
     )]
     #[n(4)]
     NotAllowed(#[n(0)] EndpointServiceName, #[n(1)] InstanceId),
     /// The endpoint service accepts no connections by itself.
     #[error(
-        "endpoint service {0} does not accept connections automatically; an admin can run `twinkeep network endpoint-service update {0} --auto-accept true`"
+        "endpoint service {0} does not accept connections automatically; an admin can run \
+         `twinkeep network endpoint-service update {0} --auto-accept true`"
     )]
     #[n(5)]
     NoAutoAccept(#[n(0)] EndpointServiceName),
@@ -109,7 +114,8 @@ pub enum ExternalRefusal {
     KeyInUse(#[n(0)] ExternalKeyId, #[n(1)] KeyId),
     /// An external instance's keys cannot be offered to others.
     #[error(
-        "instance {0} is an external instance; only software and hardware instances can be served as an XKS proxy"
+        "instance {0} is an external instance; only software and hardware instances can be served \
+         as an XKS proxy"
     )]
     #[n(7)]
     CannotServe(#[n(0)] InstanceId),

@@ -177,7 +177,8 @@ pub enum HsmRefusal {
     },
     /// One zone's loss would be the instance's.
     #[error(
-        "zones: a hardware instance needs two different zones, unless the cluster has only one; specify HSM endpoints for each"
+        "zones: a hardware instance needs two different zones, unless the cluster has only one; \
+         specify HSM endpoints for each"
     )]
     #[n(3)]
     NotTwoZones,

@@ -94,13 +94,15 @@ impl InstanceChange {
 pub enum InstanceRefusal {
     /// It has no placement yet.
     #[error(
-        "instance {0} is not enabled in a VPC; an admin can do that with `twinkeep instance enable`"
+        "instance {0} is not enabled in a VPC; an admin can do that with `twinkeep instance \
+         enable`"
     )]
     #[n(1)]
     NotEnabled(#[n(0)] InstanceId),
     /// Its release is scheduled.
     #[error(
-        "instance {0} is pending release; an admin can keep it with `twinkeep instance cancel-release`"
+        "instance {0} is pending release; an admin can keep it with `twinkeep instance \
+         cancel-release`"
     )]
     #[n(2)]
     PendingRelease(#[n(0)] InstanceId),
@@ -118,7 +120,8 @@ pub enum InstanceRefusal {
     Protected(#[n(0)] InstanceId),
     /// It has another placement.
     #[error(
-        "instance {0} is already enabled in other vSwitches; associate another VPC, or move it with `twinkeep instance enable --move`"
+        "instance {0} is already enabled in other vSwitches; associate another VPC, or move it \
+         with `twinkeep instance enable --move`"
     )]
     #[n(6)]
     EnabledElsewhere(#[n(0)] InstanceId),
@@ -128,7 +131,8 @@ pub enum InstanceRefusal {
     SameZone(#[n(0)] ZoneName),
     /// A vSwitch is too full.
     #[error(
-        "vSwitch {vswitch} lacks {lacking} of the {needed} free addresses that the instance needs; choose another vSwitch"
+        "vSwitch {vswitch} lacks {lacking} of the {needed} free addresses that the instance \
+         needs; choose another vSwitch"
     )]
     #[n(8)]
     AddressesLacking {
@@ -158,19 +162,22 @@ pub enum InstanceRefusal {
     },
     /// The HSM's zones are not the instance's.
     #[error(
-        "the HSM endpoints must be given for the instance's zones, {0} and {1}; `twinkeep instance enable --move` takes new ones with `--via`"
+        "the HSM endpoints must be given for the instance's zones, {0} and {1}; `twinkeep \
+         instance enable --move` takes new ones with `--via`"
     )]
     #[n(10)]
     HsmZones(#[n(0)] ZoneName, #[n(1)] ZoneName),
     /// Renewal makes no sense.
     #[error(
-        "the instance has no end date, so it needs no renewal; set one with `twinkeep instance upgrade --expires`"
+        "the instance has no end date, so it needs no renewal; set one with `twinkeep instance \
+         upgrade --expires`"
     )]
     #[n(11)]
     NoEndDate,
     /// The HSM's zones are not the instance's only zone.
     #[error(
-        "the HSM endpoints must be given for the instance's only zone, {0}; add a zone with `twinkeep instance enable`"
+        "the HSM endpoints must be given for the instance's only zone, {0}; add a zone with \
+         `twinkeep instance enable`"
     )]
     #[n(20)]
     HsmZone(#[n(0)] ZoneName),

@@ -263,7 +263,8 @@ pub enum LifecycleRefusal {
     NoAlias(#[n(0)] AliasName),
     /// Callers of the alias could not use the new key in the same way.
     #[error(
-        "{0} can only move to a key with the same usage, symmetric or asymmetric like its current key"
+        "{0} can only move to a key with the same usage, symmetric or asymmetric like its current \
+         key"
     )]
     #[n(7)]
     AliasKind(#[n(0)] AliasName),
@@ -292,13 +293,15 @@ pub enum LifecycleRefusal {
     NoFormerAlias(#[n(0)] AliasName),
     /// A key has one pending material at most.
     #[error(
-        "key {0} already has other material waiting, as version {1}; rotate the key, or delete that version's material"
+        "key {0} already has other material waiting, as version {1}; rotate the key, or delete \
+         that version's material"
     )]
     #[n(30)]
     RotationPending(#[n(0)] KeyId, #[n(1)] KeyVersionId),
     /// An imported key rotates only to imported material.
     #[error(
-        "key {0} cannot be rotated: its material was imported; import the material of its next version first"
+        "key {0} cannot be rotated: its material was imported; import the material of its next \
+         version first"
     )]
     #[n(31)]
     NoPendingMaterial(#[n(0)] KeyId),

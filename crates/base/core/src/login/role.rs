@@ -36,13 +36,15 @@ fn auth_mount(text: &str) -> Result<String, &'static str> {
         && text.split('/').all(is_word)
         && text.split('/').next() != Some("token");
     is_valid.then(|| text.to_owned()).ok_or(
-        "a mount is a path such as `approle` or `k8s/prod`, other than `token`, with at most 128 letters, digits, `-`, `.`, `_`, `@` and `/`",
+        "a mount is a path such as `approle` or `k8s/prod`, other than `token`, with at most 128 \
+         letters, digits, `-`, `.`, `_`, `@` and `/`",
     )
 }
 
 fn role_name(text: &str) -> Result<String, &'static str> {
     (text.len() <= 128 && is_word(text)).then(|| text.to_ascii_lowercase()).ok_or(
-        "a login role's name has 1 to 128 letters, digits, `-`, `.`, `_` and `@`, and starts with a letter, digit or `_`",
+        "a login role's name has 1 to 128 letters, digits, `-`, `.`, `_` and `@`, and starts with \
+         a letter, digit or `_`",
     )
 }
 

@@ -43,9 +43,8 @@ impl RoleKey {
         } else if self.instance == InstanceId::CLUSTER {
             Err("a role on the mount `sts` must belong to an instance, which is its AWS account")
         } else if settings.caller.as_str() != self.name.as_str() {
-            Err(
-                "on the mount `sts`, the caller must have the role's name, because key policies name it by the role's ARN",
-            )
+            Err("on the mount `sts`, the caller must have the role's name, because key policies \
+                 name it by the role's ARN")
         } else if matches!(settings.method, Method::AppRole(_)) {
             Err("a role on the mount `sts` needs a JWT issuer or source callers")
         } else {

@@ -9,13 +9,14 @@ use std::str::FromStr;
 pub enum InvalidAddress {
     /// The port is missing or out of range.
     #[error(
-        "write HOST:PORT with a port from 1 to 65535, such as kms-a1.example.com:7100, 10.0.1.11:7100 or [fd00::11]:7100"
+        "write HOST:PORT with a port from 1 to 65535, such as kms-a1.example.com:7100, \
+         10.0.1.11:7100 or [fd00::11]:7100"
     )]
     Port,
     /// The host is malformed.
     #[error(
-        "the host must be an IP address, or a DNS name of at most 253 characters whose labels have 1 to 63 letters, digits \
-         or inner hyphens"
+        "the host must be an IP address, or a DNS name of at most 253 characters whose labels \
+         have 1 to 63 letters, digits or inner hyphens"
     )]
     Host,
 }
@@ -151,7 +152,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn parsed_address_round_trips(text in "[a-cA-C01.-]{0,8}:[0-9]{0,5}|\\PC{0,20}") {

@@ -30,19 +30,24 @@ pub enum PolicyRefusal {
     Missing(#[n(0)] Target),
     /// No admin would be left who can manage access.
     #[error(
-        "no cluster-wide admin would be allowed to manage access; exempt one admin from the Deny, or grant the role to another caller first"
+        "no cluster-wide admin would be allowed to manage access; exempt one admin from the Deny, \
+         or grant the role to another caller first"
     )]
     #[n(2)]
     Lockout,
     /// New tags or aliases would widen the caller's own access.
     #[error(
-        "a policy depends on this tag or alias, and the change would widen your own access; have another caller make it, such as an admin who can change that policy"
+        "a policy depends on this tag or alias, and the change would widen your own access; have \
+         another caller make it, such as an admin who can change that policy"
     )]
     #[n(3)]
     OwnGain,
     /// An instance's admin would give a second instance to a caller that has no default.
     #[error(
-        "caller {0} has no default instance, and this would be its second instance, counting those where its access has ended; ask a cluster admin to run `twinkeep access set-default-instances {0} --instance NAME`, or to name a default instance in its JWT issuer's rule"
+        "caller {0} has no default instance, and this would be its second instance, counting \
+         those where its access has ended; ask a cluster admin to run `twinkeep access \
+         set-default-instances {0} --instance NAME`, or to name a default instance in its JWT \
+         issuer's rule"
     )]
     #[n(4)]
     SecondInstance(#[n(0)] CallerName),

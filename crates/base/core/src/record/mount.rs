@@ -51,9 +51,8 @@ fn mount_path(text: &str) -> Result<String, &'static str> {
             && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
     if path.len() > 64 || !path.split('/').all(is_segment) {
-        return Err(
-            "a mount's path has 1 to 64 letters, digits, `-`, `_` and `.`, with `/` between segments",
-        );
+        return Err("a mount's path has 1 to 64 letters, digits, `-`, `_` and `.`, with `/` \
+                    between segments");
     }
     if matches!(path.split('/').next(), Some("sys" | "auth" | "identity" | "cubbyhole")) {
         return Err(

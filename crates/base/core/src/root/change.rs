@@ -100,8 +100,8 @@ pub enum RootRefusal {
     /// The new operators or share holders are not valid.
     #[error(
         "the operators and the share holders each need up to {} people with unique names and \
-         keys, and a threshold from 2 to their number; a person has the same name and key in \
-         both groups, and a cluster with a passphrase seal has no share holders",
+         keys, and a threshold from 2 to their number; a person has the same name and key in both \
+         groups, and a cluster with a passphrase seal has no share holders",
         ClusterRecord::OPERATORS_MAX
     )]
     #[n(3)]

@@ -41,7 +41,8 @@ impl FromStr for RootLabel {
             Some(Self { epoch: epoch.parse().ok()?, check: unhex(check)? })
         });
         parsed.filter(|label| label.to_string() == text).ok_or(
-            "a root key's label is its epoch, a hyphen and 8 lower-case hex digits, such as `2-9fb2a169`",
+            "a root key's label is its epoch, a hyphen and 8 lower-case hex digits, such as \
+             `2-9fb2a169`",
         )
     }
 }

@@ -179,7 +179,9 @@ impl InstanceRecord {
     ) -> Result<Result<(), Refusal>, Fault> {
         Ok(match self.settings.terms.keys.map(u64::from) {
             Some(max) if KeyCount::of(state, self.id)?.keys >= max => {
-                let what = "keys in this instance; an admin can raise the quota with `twinkeep instance upgrade --keys`".to_owned();
+                let what = "keys in this instance; an admin can raise the quota with `twinkeep \
+                            instance upgrade --keys`"
+                    .to_owned();
                 Err(Refusal::LimitReached { what, max })
             }
             _ => Ok(()),

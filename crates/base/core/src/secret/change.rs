@@ -310,7 +310,8 @@ pub enum SecretRefusal {
     Exists(#[n(0)] SecretName),
     /// It is in its recovery window.
     #[error(
-        "secret {0} is scheduled for deletion; `twinkeep secret restore` brings it back, and `twinkeep secret delete --force` frees its name"
+        "secret {0} is scheduled for deletion; `twinkeep secret restore` brings it back, and \
+         `twinkeep secret delete --force` frees its name"
     )]
     #[n(3)]
     PendingDeletion(#[n(0)] SecretName),
@@ -328,7 +329,8 @@ pub enum SecretRefusal {
     VersionExists(#[n(0)] SecretName, #[n(1)] VersionId),
     /// A precondition does not hold.
     #[error(
-        "secret {0} has changed: its current version is {1} and its revision {2}; read it again before writing"
+        "secret {0} has changed: its current version is {1} and its revision {2}; read it again \
+         before writing"
     )]
     #[n(7)]
     Changed(#[n(0)] SecretName, #[n(1)] VersionId, #[n(2)] Revision),
@@ -346,7 +348,8 @@ pub enum SecretRefusal {
     ChangedWithoutValue(#[n(0)] SecretName, #[n(1)] Revision),
     /// Its settings require a precondition. Vault's clients know the first words.
     #[error(
-        "check-and-set parameter required for this call: a write to secret {0} must name the version or revision that it expects"
+        "check-and-set parameter required for this call: a write to secret {0} must name the \
+         version or revision that it expects"
     )]
     #[n(11)]
     CasRequired(#[n(0)] SecretName),

@@ -69,9 +69,8 @@ fn is_word(text: &str, max: usize, symbols: &str) -> bool {
 
 fn secret_name(text: &str) -> Result<String, &'static str> {
     if !(1..=SecretName::LEN_MAX).contains(&text.len()) || !text.chars().all(is_secret_char) {
-        return Err(
-            "a secret's name has 1 to 192 bytes of letters, digits, spaces and `_ / + = . @ - : , *`",
-        );
+        return Err("a secret's name has 1 to 192 bytes of letters, digits, spaces and `_ / + = \
+                    . @ - : , *`");
     }
     if text.contains(" /") || text.contains("/ ") {
         return Err("a secret's name cannot have a space next to a `/`");

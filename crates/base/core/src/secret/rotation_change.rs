@@ -171,8 +171,8 @@ pub enum RotationRefusal {
     NeedsAdmin(#[n(0)] ConnectionName),
     /// A connection uses the secret as its administrator.
     #[error(
-        "secret {0} is the administrator secret of database connection {1}; change or delete \
-         the connection first"
+        "secret {0} is the administrator secret of database connection {1}; change or delete the \
+         connection first"
     )]
     #[n(7)]
     IsAdmin(#[n(0)] SecretName, #[n(1)] ConnectionName),

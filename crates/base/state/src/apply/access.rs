@@ -261,7 +261,9 @@ impl Apply<'_> {
             );
         }
         if (unused.len() as u64) < excess {
-            let what = "callers can be added by the admins of one instance, and fewer in a nearly full cluster; revoke unused callers and wait a day, or ask a cluster-wide admin";
+            let what = "callers can be added by the admins of one instance, and fewer in a nearly \
+                        full cluster; revoke unused callers and wait a day, or ask a cluster-wide \
+                        admin";
             return Err(Refusal::limit(what, Usage::SPONSORED_MAX).into());
         }
         for binding in unused.iter().take(excess as usize) {

@@ -97,7 +97,8 @@ impl Apply<'_> {
         }
         if old.is_none() {
             if Destination::of_scope(self.state, new.scope)?.len() > DRAINING_MAX {
-                let what = "earlier audit destinations may have undelivered records; wait for them, or discard their backlog";
+                let what = "earlier audit destinations may have undelivered records; wait for \
+                            them, or discard their backlog";
                 return Err(Refusal::LimitReached {
                     what: what.to_owned(),
                     max: DRAINING_MAX as u64,

@@ -125,7 +125,8 @@ impl Apply<'_> {
 
     fn check_credential_room(&self, caller: &CallerName) -> Result<(), Stop> {
         if !Credential::has_room(&*self.state, caller, now_ms(self.state)?)? {
-            let what = "valid certificates and tokens of one caller; revoke some, or wait until they expire";
+            let what = "valid certificates and tokens of one caller; revoke some, or wait until \
+                        they expire";
             return Err(Refusal::limit(what, Credential::PER_CALLER_MAX as u64).into());
         }
         Ok(())

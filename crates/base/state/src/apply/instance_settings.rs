@@ -201,7 +201,8 @@ impl Apply<'_> {
         (instance.name, instance.settings.properties) = (name, properties);
         match instance.settings.terms.vpcs.map(u64::from) {
             Some(max) if instance.settings.associated_vpcs().count() as u64 > max => limit(
-                "VPCs for this instance; an admin can raise the quota with `twinkeep instance upgrade --vpcs`",
+                "VPCs for this instance; an admin can raise the quota with `twinkeep instance \
+                 upgrade --vpcs`",
                 max,
             ),
             _ => Ok(()),

@@ -287,7 +287,8 @@ impl Apply<'_> {
             ];
             for (count, max) in counts {
                 if count >= if is_revoked { max } else { max / 2 } {
-                    let what = "renewed or revoked tokens; shorten their TTL, and revoke this one's role, secret id or parent instead";
+                    let what = "renewed or revoked tokens; shorten their TTL, and revoke this \
+                                one's role, secret id or parent instead";
                     return Err(Refusal::limit(what, max).into());
                 }
             }

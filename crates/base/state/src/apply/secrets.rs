@@ -135,7 +135,8 @@ impl Apply<'_> {
         check_revision(count.revision, expected)?;
         let max = owner.settings.terms.secrets.map_or(SECRETS_MAX, u64::from).min(SECRETS_MAX);
         if count.secrets >= max {
-            let what = "secrets in this instance, including those scheduled for deletion; an admin can raise the quota with `twinkeep instance upgrade --secrets`";
+            let what = "secrets in this instance, including those scheduled for deletion; an \
+                        admin can raise the quota with `twinkeep instance upgrade --secrets`";
             return Err(Refusal::limit(what, max).into());
         }
         self.check_secret_key(instance, key)?;

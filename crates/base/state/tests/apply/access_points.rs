@@ -126,7 +126,7 @@ fn compiled_policy_is_frozen() {
     let actions: Vec<_> = statement.actions.iter().map(|action| action.as_str()).collect();
     assert_eq!(
         format!("{} {}", statement.sid, actions.join(" ")),
-        "AccessPointPolicy Encrypt Decrypt Sign Verify GetPublicKey GenerateDataKey GenerateDataKeyWithoutPlaintext \
-         GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext"
+        "AccessPointPolicy Encrypt Decrypt Sign Verify GetPublicKey GenerateDataKey \
+         GenerateDataKeyWithoutPlaintext GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext"
     );
 }

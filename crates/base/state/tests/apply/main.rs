@@ -605,9 +605,11 @@ fn each_wrong_placement_is_refused_by_its_name() {
     assert_eq!(
         errors,
         [
-            "the client address 127.0.2.9 is not in the CIDR 127.0.1.0/24 of vSwitch vsw-a: use an address in that range, or specify the vSwitch that the address belongs to",
+            "the client address 127.0.2.9 is not in the CIDR 127.0.1.0/24 of vSwitch vsw-a: use \
+             an address in that range, or specify the vSwitch that the address belongs to",
             "the cluster is in VPC vpc-1, but the node reports vpc-2",
-            "vSwitch vsw-a is recorded as zone a, VPC vpc-1, CIDR 127.0.1.0/24, but the node reports zone a, VPC vpc-1, CIDR 127.0.0.0/16",
+            "vSwitch vsw-a is recorded as zone a, VPC vpc-1, CIDR 127.0.1.0/24, but the node \
+             reports zone a, VPC vpc-1, CIDR 127.0.0.0/16",
             "the CIDR 127.0.1.0/24 of vSwitch vsw-x overlaps 127.0.1.0/24 of vSwitch vsw-a",
             "address 127.0.1.1:7101 belongs to node 1",
         ]

@@ -134,11 +134,10 @@ fn message(reason: ErrorReason, rpc: &str, message: String) -> String {
         }
         ErrorReason::KeyDisabled => format!("the key is disabled: {message}"),
         ErrorReason::KeyPendingImport => format!("the key is pending import: {message}"),
-        ErrorReason::AmbiguousName => {
-            "the caller has several accounts; give an ARN, connect to the \
-             instance's DNS name, or have an admin run `twinkeep access set-default-instances`"
-                .to_owned()
-        }
+        ErrorReason::AmbiguousName => "the caller has several accounts; give an ARN, connect to \
+                                       the instance's DNS name, or have an admin run `twinkeep \
+                                       access set-default-instances`"
+            .to_owned(),
         _ => message,
     }
 }

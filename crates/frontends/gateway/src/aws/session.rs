@@ -121,9 +121,10 @@ impl<'a> Session<'a> {
         }
         let region = home.and_then(|home| directory.aws_region(home));
         Err(Code::SIGNATURE.with(format!(
-"Credential should be scoped to a valid region: set AWS_REGION and AWS_DEFAULT_REGION, or the client's region, to {}",
-region.as_deref().unwrap_or("the region in the key's ARN")
-)))
+            "Credential should be scoped to a valid region: set AWS_REGION and \
+             AWS_DEFAULT_REGION, or the client's region, to {}",
+            region.as_deref().unwrap_or("the region in the key's ARN")
+        )))
     }
 
     async fn on_current_state(&self) -> Reply {
@@ -161,7 +162,8 @@ region.as_deref().unwrap_or("the region in the key's ARN")
         match texts.find(|text| KeyName::parse(text).as_ref().is_some_and(is_missing)) {
             // Terraform would conclude that the key is deleted, and create another.
             Some(text) if !self.operations().is_fresh() => Code::UNAVAILABLE.with(format!(
-                "this node has lost contact with the leader and does not know {text}; call another node"
+                "this node has lost contact with the leader and does not know {text}; call \
+                 another node"
             )),
             Some(text) => {
                 let named = KeyName::parse(text).and_then(|name| name.region);
@@ -203,7 +205,8 @@ region.as_deref().unwrap_or("the region in the key's ARN")
         }
         KeyName::parse(text).ok_or_else(|| {
             Code::NOT_FOUND.with(format!(
-                "{param} names no key; give a UUID, alias/NAME, or an ARN as DescribeKey returns it"
+                "{param} names no key; give a UUID, alias/NAME, or an ARN as DescribeKey returns \
+                 it"
             ))
         })
     }

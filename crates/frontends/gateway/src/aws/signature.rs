@@ -24,7 +24,8 @@ type Refusal = (Code, &'static str);
 const UNKNOWN: Refusal = (Code::UNKNOWN_CLIENT, "the AccessKey does not exist or is revoked");
 const UNKNOWN_SESSION: Refusal = (
     Code::UNKNOWN_CLIENT,
-    "the session token is missing, damaged, or predates a restore or recovery; assume the role again",
+    "the session token is missing, damaged, or predates a restore or recovery; assume the role \
+     again",
 );
 const MISMATCH: Refusal = (
     Code::SIGNATURE,
@@ -183,7 +184,8 @@ fn refusal(rejection: Rejection) -> Refusal {
         Rejection::Day => invalid("Credential should be scoped to the day of x-amz-date"),
         // SDKs that correct their clock look for the first two words.
         Rejection::Expired => invalid(
-            "Signature expired: x-amz-date is more than 5 minutes from this node's time; check both clocks",
+            "Signature expired: x-amz-date is more than 5 minutes from this node's time; check \
+             both clocks",
         ),
     }
 }

@@ -26,7 +26,10 @@ fn values() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(19), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(19),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn errors_never_repeat_a_value(action in 0..ACTIONS.len(), param in 0..9_usize, value in values(), cut in 0..3_usize) {

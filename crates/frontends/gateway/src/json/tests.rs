@@ -22,7 +22,8 @@ fn both_spellings_of_a_field_and_a_byte_order_mark_are_accepted() {
         (&*camel.items[0].key_id, &camel.items[0].plaintext[..], camel.min_state_index),
         ("alias/a", &b"hi"[..], 7)
     );
-    let snake = "\u{feff}{\"items\":[{\"key_id\":\"alias/a\",\r\n\"plaintext\":\"aGk\"}],\"min_state_index\":7}\r\n";
+    let snake = "\u{feff}{\"items\":[{\"key_id\":\"alias/a\",\r\n\"plaintext\":\"aGk\"}],\"\
+                 min_state_index\":7}\r\n";
     assert_eq!(parse(snake).unwrap(), camel);
     assert_eq!(parse(" \n").unwrap(), v1::EncryptBatchRequest::default());
 }
@@ -242,7 +243,11 @@ fn brackets_inside_strings_are_not_nesting() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn any_request_survives_the_round_trip(key_id in r#"[\[{"\\,a-z]{0,60}"#, plaintext: Vec<u8>, min_state_index: u64) {

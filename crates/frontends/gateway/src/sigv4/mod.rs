@@ -213,7 +213,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(55), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(55),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn whatever_the_library_signs_verifies(

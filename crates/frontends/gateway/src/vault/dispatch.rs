@@ -143,7 +143,8 @@ impl VaultApi {
         .map_err(Error::invalid)?;
         if !matches!(header(&head, &WRAP_TTL), "" | "0") {
             return Err(Error::invalid(
-                "response wrapping is not supported; omit X-Vault-Wrap-TTL, and hand over a secret id with num_uses=1 and a short ttl",
+                "response wrapping is not supported; omit X-Vault-Wrap-TTL, and hand over a \
+                 secret id with num_uses=1 and a short ttl",
             ));
         }
         if named_instance(&head).is_some_and(|name| operations.directory().is_root_namespace(name))
@@ -183,7 +184,8 @@ impl VaultApi {
     fn check_version(&self) -> Result<(), Error> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             if self.operations.cluster_version() < Some(ClusterVersion::VAULT_API) {
-                let message = "the Vault API needs cluster version 20; upgrade all nodes, then run `twinkeep cluster raise-version`";
+                let message = "the Vault API needs cluster version 20; upgrade all nodes, then \
+                               run `twinkeep cluster raise-version`";
                 return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
             }
             self.is_enabled.store(true, Ordering::Relaxed);
@@ -274,7 +276,8 @@ impl Incoming {
             }
             Err(NamespaceError::Ambiguous) => {
                 return Err(Error::invalid(
-                    "the caller has several instances; set VAULT_NAMESPACE to one, or run `twinkeep access set-default-instances`",
+                    "the caller has several instances; set VAULT_NAMESPACE to one, or run \
+                     `twinkeep access set-default-instances`",
                 ));
             }
             Err(NamespaceError::Unavailable) => {
@@ -289,7 +292,8 @@ impl Incoming {
     async fn refuse(&self, operations: &Operations, rpc: &str, request: Vec<u8>) -> Error {
         let denied = Error::new(
             StatusCode::FORBIDDEN,
-            "permission denied: the caller has no access to the instance, or it does not exist; check VAULT_NAMESPACE and the caller's roles",
+            "permission denied: the caller has no access to the instance, or it does not exist; \
+             check VAULT_NAMESPACE and the caller's roles",
         );
         let Some(rpc) = rpc_named(rpc) else { return denied };
         let instance = operations.gate().intended_instance(&self.peer, named_instance(&self.head));
@@ -357,7 +361,8 @@ impl Incoming {
     fn locate(&self) -> Result<Located<'_>, Error> {
         let mounts = self.namespace.as_ref().map(Namespace::mounts);
         let Some((section, mount, rest)) = self.section(mounts) else {
-            let message = "no handler for route: the instance has no such mount; add it with `twinkeep instance mount`";
+            let message = "no handler for route: the instance has no such mount; add it with \
+                           `twinkeep instance mount`";
             return Err(Error::new(StatusCode::NOT_FOUND, message));
         };
         let (route, args) = section.find(self.target.verb, rest)?;
@@ -396,7 +401,9 @@ impl Incoming {
             notes.instance = self.namespace.as_ref().map(Namespace::id)
         });
         if self.namespace.as_ref().zip(mount).is_some_and(|(own, at)| own.has_outdated_rules(at)) {
-            let message = "permission denied: the caller's Vault policy was written for another engine or KV version at this mount; update it with `twinkeep access put-policy`";
+            let message = "permission denied: the caller's Vault policy was written for another \
+                           engine or KV version at this mount; update it with `twinkeep access \
+                           put-policy`";
             return Err(Error::new(StatusCode::FORBIDDEN, message));
         }
         let call = Call {

@@ -32,7 +32,8 @@ pub(super) fn respond(
             json!({
                 "initialized": true, "sealed": !is_ready, "standby": false,
                 "performance_standby": false, "replication_performance_mode": "disabled",
-                "replication_dr_mode": "disabled", "server_time_utc": operations.directory().unix_ms() / 1000,
+                "replication_dr_mode": "disabled",
+                "server_time_utc": operations.directory().unix_ms() / 1000,
                 "version": VERSION, "enterprise": false,
             })
         }

@@ -37,7 +37,8 @@ pub(super) const REFUSED: &[Refused] = &[
     Refused { path: "remount", reason: "a mount's path is part of its keys' and secrets' names" },
     Refused {
         path: "wrapping/*action",
-        reason: "Twinkeep has no response wrapping; hand over a secret id with num_uses=1 and a short ttl",
+        reason: "Twinkeep has no response wrapping; hand over a secret id with num_uses=1 and a \
+                 short ttl",
     },
 ];
 

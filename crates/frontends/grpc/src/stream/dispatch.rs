@@ -109,7 +109,7 @@ dispatch! {
 
 /// An older node sees a newer client's request as an empty body.
 fn unknown() -> CallResult {
-    let message = "the message contains no request known to this node; set one field of `body`, or call a \
-         node of the client's version";
+    let message = "the message contains no request known to this node; set one field of `body`, \
+                   or call a node of the client's version";
     error(ErrorReason::Unimplemented, message)
 }

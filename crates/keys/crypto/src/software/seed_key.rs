@@ -65,8 +65,8 @@ impl Format {
                 seed_at(BOTH_SEED_OFFSET)
                     .filter(|seed| self.both_form(seed).as_ref().is_some_and(is_input))
             });
-        let problem = "is not a key of this spec in PKCS#8 DER with its seed; give the seed alone, \
-                       or the seed and its expanded key";
+        let problem = "is not a key of this spec in PKCS#8 DER with its seed; give the seed \
+                       alone, or the seed and its expanded key";
         seed.map(|seed| self.seed_form(seed)).ok_or_else(|| invalid_input("key material", problem))
     }
 

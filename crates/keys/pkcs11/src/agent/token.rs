@@ -59,7 +59,8 @@ impl Token {
                 labels.take(8).map(|label| format!("`{}`", plain(label))).collect();
             let labels = if labels.is_empty() { "none".to_owned() } else { labels.join(", ") };
             return Err(Kind::Device.fault(format!(
-                "the library shows {count} tokens with the label `{token_label}`; other labels: {labels}"
+                "the library shows {count} tokens with the label `{token_label}`; other labels: \
+                 {labels}"
             )));
         };
         let workers = match info.max_rw_session_count() {
@@ -216,7 +217,8 @@ impl<'a> Login<'a> {
         }
         if info.user_pin_final_try() {
             return Err(Kind::Device.fault(
-                "one more wrong password would lock the HSM's user, so none is sent; log in once with the vendor's tool",
+                "one more wrong password would lock the HSM's user, so none is sent; log in once \
+                 with the vendor's tool",
             ));
         }
         self.session.take_if(|session| session.get_session_info().is_err());

@@ -28,7 +28,8 @@ const KEY_WRAP_OVERHEAD: usize = 8;
 const NO_POST_QUANTUM: &str =
     "is not available in a hardware instance; create ML-DSA and ML-KEM keys in a software instance";
 const NO_ECDH: &str = "KEY_AGREEMENT is not offered by this HSM for this curve; if the HSM was \
-    connected before cluster version 19, run `twinkeep instance hsm reconnect` to detect ECDH";
+                       connected before cluster version 19, run `twinkeep instance hsm reconnect` \
+                       to detect ECDH";
 
 impl Pkcs11Backend {
     /// Has the HSM make a key, which is not tested yet.
@@ -135,11 +136,22 @@ impl Pkcs11Backend {
             transport_key,
             material,
         };
-        self.route.submit(call, &Job::Unwrap(self.new_key(template)?, wrapped_material)).await.map_err(|fault| match fault.kind {
-            Kind::Data => invalid("wrapped_material", "does not unwrap to a key of this spec; start a new import, and wrap the key with the parameters from BeginImport"),
-            Kind::Unsupported => invalid("spec", "cannot be imported into this HSM, which lacks the mechanism; generate the key in the HSM instead"),
-            _ => fault.into(),
-        })?;
+        self.route
+            .submit(call, &Job::Unwrap(self.new_key(template)?, wrapped_material))
+            .await
+            .map_err(|fault| match fault.kind {
+                Kind::Data => invalid(
+                    "wrapped_material",
+                    "does not unwrap to a key of this spec; start a new import, and wrap the key \
+                     with the parameters from BeginImport",
+                ),
+                Kind::Unsupported => invalid(
+                    "spec",
+                    "cannot be imported into this HSM, which lacks the mechanism; generate the \
+                     key in the HSM instead",
+                ),
+                _ => fault.into(),
+            })?;
         self.test_new_key(call, &key).await.map_err(|error| match error {
             Error::Internal(Failure::PairwiseTest) => {
                 invalid("public_key_der", "is not the public half of the wrapped key")

@@ -104,7 +104,8 @@ impl Fixture {
         let fixture = Self { vendor, folder, target };
         // Tokens in software make RSA keys under a lock that all sessions share.
         let endpoint = format!(
-            "library = {library:?}\nvendor = {vendor:?}\ntoken-label = \"test\"\nsessions = 4\nhang-limit = \"2m\"\n[environment]\n{variable} = {config_file:?}\n"
+            "library = {library:?}\nvendor = {vendor:?}\ntoken-label = \"test\"\nsessions = \
+             4\nhang-limit = \"2m\"\n[environment]\n{variable} = {config_file:?}\n"
         );
         fs::write(fixture.endpoint_file(), endpoint).unwrap();
         fixture

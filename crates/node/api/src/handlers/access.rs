@@ -72,8 +72,8 @@ fn lifetime(seconds: u64) -> Result<Duration, Invalid> {
         Duration::ZERO => Ok(CERTIFICATE_LIFETIME_DEFAULT),
         lifetime if lifetime <= CERTIFICATE_LIFETIME_MAX => Ok(lifetime),
         _ => {
-            let range = "a certificate is valid for at most 397 days (34300800 s); renew it before it \
-                 expires";
+            let range = "a certificate is valid for at most 397 days (34300800 s); renew it \
+                         before it expires";
             Err(Invalid::OutOfRange { field: "lifetime_s", number: seconds, range })
         }
     }

@@ -55,7 +55,8 @@ impl Requested<'_> {
         let has_any = !(access_key_id.is_empty() && secret.is_empty() && ca_pem.is_empty());
         let missing = |field| Invalid::Missing {
             field,
-            hint: "give the access key's id and secret; they can be left out only for a URL that is already in use",
+            hint: "give the access key's id and secret; they can be left out only for a URL that \
+                   is already in use",
         };
         match given.url {
             BucketUrl::Directory(_) if has_any => Err(Invalid::Both {

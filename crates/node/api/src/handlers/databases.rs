@@ -34,7 +34,7 @@ use super::secrets::RotationTarget;
 
 const CA_BYTES_MAX: usize = 16 << 10;
 const NOT_ASSIGNED: &str = "address: only a cluster admin can change a connection's address, or \
-    create the instance's first connection to an address";
+                            create the instance's first connection to an address";
 
 /// `twinkeep.v1.DatabaseService`.
 pub(crate) struct Connections {

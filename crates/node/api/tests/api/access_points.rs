@@ -28,7 +28,13 @@ fn rule(cidr: &str) -> Value {
 async fn with_access_point() -> (Json, Value) {
     let node = Json::start().await;
     node.ok("admin", "PutNetworkRule", rule("10.1.0.0/16")).await;
-    let policy = json!({"name": "keys", "instanceId": "main", "permissions": [1], "resources": ["key/*"], "networkRules": ["lan"]});
+    let policy = json!({
+        "name": "keys",
+        "instanceId": "main",
+        "permissions": [1],
+        "resources": ["key/*"],
+        "networkRules": ["lan"],
+    });
     node.ok("admin", "PutAccessPointPolicy", json!({"policy": policy})).await;
     for name in ["shop", "till"] {
         let point = json!({"name": name, "policies": ["keys"]});
@@ -81,7 +87,12 @@ async fn compiled_policy_is_scoped_explained_and_overridden_by_a_deny() {
         node.reason("shop", "Encrypt", json!({"keyId": foreign})).await,
         "PERMISSION_DENIED"
     );
-    let question = json!({"caller": "shop", "action": "Encrypt", "keyId": encrypt["keyId"], "sourceAddress": "10.1.0.1"});
+    let question = json!({
+        "caller": "shop",
+        "action": "Encrypt",
+        "keyId": encrypt["keyId"],
+        "sourceAddress": "10.1.0.1",
+    });
     assert_eq!(node.ok("auditor", "ExplainAccess", question).await["policy"]["name"], "keys");
     let deny = json!([{"Effect": "Deny", "Action": "kms:Encrypt", "Principal": "shop"}]);
     node.policy(json!({"keyId": encrypt["keyId"]}), deny).await;
@@ -98,27 +109,89 @@ async fn bad_changes_are_refused_with_a_remedy() {
         ["DeleteNetworkRule", {"name": "lan"}, "IN_USE", "policy keys"],
         ["DeleteAccessPointPolicy", {"name": "keys"}, "IN_USE", "access point shop"],
         ["DeletePolicy", {"target": target("shop")}, "IN_USE", "update-policy"],
-        ["PutPolicy", {"target": target("shop"), "template": "sign-only"}, "IN_USE", "update-policy"],
-        ["PutAccessPoint", {"accessPoint": {"name": "own", "policies": ["keys"]}}, "ALREADY_EXISTS", "its own policy"],
+        [
+            "PutPolicy",
+            {"target": target("shop"), "template": "sign-only"},
+            "IN_USE",
+            "update-policy",
+        ],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "own", "policies": ["keys"]}},
+            "ALREADY_EXISTS",
+            "its own policy",
+        ],
         ["PutAccessPoint", {"accessPoint": {"name": "key-user"}}, "INVALID_FIELD", "would inherit"],
-        ["PutAccessPoint", {"accessPoint": {"name": "shop"}, "createOnly": true}, "ALREADY_EXISTS", "update it"],
-        ["PutAccessPoint", {"accessPoint": {"name": "new"}, "updateFields": ["policies"]}, "NOT_FOUND", "access point new"],
-        ["PutAccessPoint", {"accessPoint": {"name": "shop"}, "updateFields": ["name"]}, "INVALID_FIELD", "description or policies"],
-        ["PutAccessPoint", {"accessPoint": {"name": "new", "policies": ["none"]}}, "NOT_FOUND", "policy none"],
-        ["PutAccessPoint", {"accessPoint": {"name": "new", "policies": ["a", "b", "c", "d"]}}, "REQUEST_TOO_LARGE", "3"],
-        ["PutAccessPointPolicy", {"policy": {"name": "keys"}, "updateFields": ["resources"]}, "INVALID_FIELD", "key/*"],
-        ["PutAccessPointPolicy", {"policy": {"name": "keys", "networkRules": ["x"]}, "updateFields": ["network_rules"]}, "NOT_FOUND", "rule x"],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "shop"}, "createOnly": true},
+            "ALREADY_EXISTS",
+            "update it",
+        ],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "new"}, "updateFields": ["policies"]},
+            "NOT_FOUND",
+            "access point new",
+        ],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "shop"}, "updateFields": ["name"]},
+            "INVALID_FIELD",
+            "description or policies",
+        ],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "new", "policies": ["none"]}},
+            "NOT_FOUND",
+            "policy none",
+        ],
+        [
+            "PutAccessPoint",
+            {"accessPoint": {"name": "new", "policies": ["a", "b", "c", "d"]}},
+            "REQUEST_TOO_LARGE",
+            "3",
+        ],
+        [
+            "PutAccessPointPolicy",
+            {"policy": {"name": "keys"}, "updateFields": ["resources"]},
+            "INVALID_FIELD",
+            "key/*",
+        ],
+        [
+            "PutAccessPointPolicy",
+            {"policy": {"name": "keys", "networkRules": ["x"]}, "updateFields": ["network_rules"]},
+            "NOT_FOUND",
+            "rule x",
+        ],
         ["PutNetworkRule", rule("10.0.0.1/8"), "INVALID_FIELD", "10.0.0.0/8"],
         ["PutNetworkRule", {"networkRule": {"name": "lan"}}, "INVALID_FIELD", "at least one"],
-        ["CreateClientKey", {"accessPoint": "shop", "password": "lowercase"}, "INVALID_FIELD", "two of"],
-        ["CreateClientKey", {"accessPoint": "shop", "password": "Password", "notAfterUnixMs": 1}, "INVALID_FIELD", "1970-01-01T00:00:00.001Z; a client key must expire"],
-        ["CreateClientKey", {"accessPoint": "admin", "password": "Password"}, "NOT_FOUND", "access point admin"],
+        [
+            "CreateClientKey",
+            {"accessPoint": "shop", "password": "lowercase"},
+            "INVALID_FIELD",
+            "two of",
+        ],
+        [
+            "CreateClientKey",
+            {"accessPoint": "shop", "password": "Password", "notAfterUnixMs": 1},
+            "INVALID_FIELD",
+            "1970-01-01T00:00:00.001Z; a client key must expire",
+        ],
+        [
+            "CreateClientKey",
+            {"accessPoint": "admin", "password": "Password"},
+            "NOT_FOUND",
+            "access point admin",
+        ],
     ]);
     for case in cases.as_array().unwrap() {
         let [rpc, reason, words] = [0, 2, 3].map(|at| case[at].as_str().unwrap());
         node.fails("admin", rpc, case[1].clone(), reason, words).await;
     }
-    let once = json!({"accessPoint": {"name": "new"}, "createOnly": true, "idempotencyToken": base64([1; 16])});
+    let once = json!({
+        "accessPoint": {"name": "new"}, "createOnly": true, "idempotencyToken": base64([1; 16]),
+    });
     node.ok("admin", "PutAccessPoint", once.clone()).await;
     node.ok("admin", "PutAccessPoint", once).await;
 }
@@ -226,7 +299,9 @@ async fn concurrent_updates_of_two_fields_keep_both() {
         let as_of = Some(control.applied());
         control.apply(Some("admin"), AccessPointChange { edit, expected: None, as_of }.into());
     });
-    let update = json!({"networkRule": {"name": "lan", "description": "office"}, "updateFields": ["description"]});
+    let update = json!({
+        "networkRule": {"name": "lan", "description": "office"}, "updateFields": ["description"],
+    });
     let stored = node.ok("admin", "PutNetworkRule", update).await;
     assert_eq!(stored["networkRule"]["description"], "office");
     assert_eq!(stored["networkRule"]["sourceCidrs"], json!(["10.9.0.0/16"]));

@@ -44,8 +44,12 @@ async fn no_malformed_call_for_another_instance_is_recorded_as_allowed() {
     .await;
     // Requests name resources of `main`, lack everything else, and have fields out of range.
     let fields = json!({
-        "keyId": key, "destinationKeyId": key, "instanceId": main, "target": {"keyId": key}, "filter": {"instanceId": main},
-        "grants": [{"role": "ROLE_KEY_USER", "instanceId": "other"}, {"role": "ROLE_ADMIN", "instanceId": main}],
+        "keyId": key, "destinationKeyId": key, "instanceId": main, "target": {"keyId": key},
+        "filter": {"instanceId": main},
+        "grants": [
+            {"role": "ROLE_KEY_USER", "instanceId": "other"},
+            {"role": "ROLE_ADMIN", "instanceId": main},
+        ],
         "idempotencyToken": "eA==", "pageSize": 1_000_000, "wholeCluster": true,
     });
     let mut called = BTreeSet::new();

@@ -170,8 +170,18 @@ impl Random {
             .map(|_| format!("{}{}", "é".repeat(145), 1_000_000_000 + self.below(1 << 30)))
             .collect();
         let mut statements = json!([
-            {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"StringEquals": {"kms:tag/a": padding}}},
-            {"Sid": self.below(1000).to_string(), "Effect": "Allow", "Action": "*", "Resource": "*"},
+            {
+                "Effect": "Deny",
+                "Action": "*",
+                "Resource": "*",
+                "Condition": {"StringEquals": {"kms:tag/a": padding}},
+            },
+            {
+                "Sid": self.below(1000).to_string(),
+                "Effect": "Allow",
+                "Action": "*",
+                "Resource": "*",
+            },
         ]);
         if target.get("caller").is_none() {
             for statement in statements.as_array_mut().unwrap() {
@@ -281,7 +291,9 @@ async fn record_of_a_jwt_issuer_has_all_rules_and_claims() {
         expected.extend([caller, name, pattern]);
     }
     let (iss, audience) = (long("iss".to_owned()), long("audience".to_owned()));
-    let issuer = json!({"name": "corp", "issuer": iss, "audiences": [audience], "jwks": JWKS, "rules": rules});
+    let issuer = json!({
+        "name": "corp", "issuer": iss, "audiences": [audience], "jwks": JWKS, "rules": rules,
+    });
     node.ok("admin", "PutJwtIssuer", json!({"issuer": issuer})).await;
     let call = last_call(&node);
     assert_eq!(["iss", "audience", "jwks"].map(|kind| call.one(kind)), [&*iss, &*audience, JWKS]);
@@ -317,7 +329,9 @@ async fn access_point_policy_is_recorded_in_full_although_its_caller_left() {
         }
     };
     tokio::select! {
-        response = node.call("admin", "PutAccessPointPolicy", json!({"policy": policy})) => panic!("{response}"),
+        response = node.call("admin", "PutAccessPointPolicy", json!({
+            "policy": policy,
+        })) => panic!("{response}"),
         () = is_applied => {}
     }
     assert_eq!(node.recorded().pop().unwrap().outcome.as_str(), "UNANSWERED");

@@ -356,7 +356,12 @@ async fn warnings_come_with_a_draft_a_new_policy_and_a_stored_one() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(19), cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(19),
+        cases: 64,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn pattern_never_allows_an_action_that_aws_lacks(pattern in r"kms:(Gen|E|S|D)?\*(Key|n)?") {
@@ -374,7 +379,9 @@ proptest! {
         mut actions in subsequence(vec!["kms:CreateGrant", "kms:Sign", "kms:ReEncrypt*"], 0..=3),
     ) {
         actions.push(action);
-        let members = json!({"Effect": "Deny", "Principal": {"AWS": iam(&resource)}, "Action": actions});
+        let members = json!({
+            "Effect": "Deny", "Principal": {"AWS": iam(&resource)}, "Action": actions,
+        });
         let covers = parse(&policy_with(&members)).ok().map(|(policy, _)| {
             policy.compiled().any(|(one, denied)| one.names(&caller("bob")) && denied.contains(Permission::Decrypt))
         });

@@ -83,7 +83,9 @@ impl Keys {
 
 fn role(changes: Value) -> Value {
     let name = json!({"instanceId": "main", "mount": "sts", "name": "web"});
-    let mut role = json!({"name": name, "caller": "web", "ttlS": 100, "maxTtlS": 1000, "sourceCallers": ["ci"]});
+    let mut role = json!({
+        "name": name, "caller": "web", "ttlS": 100, "maxTtlS": 1000, "sourceCallers": ["ci"],
+    });
     role.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
     json!({"role": role})
 }

@@ -183,7 +183,8 @@ async fn invalid_approval_error_names_its_operator_or_field() {
         refused(|request| request.approvals[2] = approval("cho", FORGED.to_vec())).await;
     assert!(code == Code::InvalidArgument && text.contains("operator cho is invalid"), "{text}");
     let (code, text) = refused(|request| request.approvals[0].signature.truncate(63)).await;
-    let short = "approvals.signature: an Ed25519 signature has 64 bytes, but the signature of operator ann has 63";
+    let short = "approvals.signature: an Ed25519 signature has 64 bytes, but the signature of \
+                 operator ann has 63";
     assert_eq!((code, text.as_str()), (Code::InvalidArgument, short));
     let (code, text) = refused(|request| request.approvals[0].operator.clear()).await;
     assert!(code == Code::InvalidArgument && text.starts_with("approvals.operator: "), "{text}");
@@ -327,7 +328,8 @@ async fn refused_drain_gives_the_reason() {
     let mut clusters = node.clusters("operator");
     let drain = |zone: &str| v1::DrainZoneRequest { zone: zone.to_owned(), ..Default::default() };
     let status = clusters.drain_zone(drain("zone-a")).await.unwrap_err();
-    let text = "zone zone-a is the only zone with voting data nodes, so no other zone can take over leadership";
+    let text = "zone zone-a is the only zone with voting data nodes, so no other zone can take \
+                over leadership";
     assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, text));
     let status = clusters.drain_zone(drain("")).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);

@@ -340,7 +340,11 @@ async fn stream_continues_until_its_own_access_is_revoked() {
     let (node, ..) = tenants().await;
     let request = v1::TailAuditRequest { follow: true, ..Default::default() };
     let mut tail = node.audits("auditor").tail_audit(request).await.unwrap().into_inner();
-    let on = |instance| json!({"caller": "auditor", "grants": [{"role": "ROLE_AUDITOR", "instanceId": instance}]});
+    let on = |instance| {
+        json!({
+            "caller": "auditor", "grants": [{"role": "ROLE_AUDITOR", "instanceId": instance}],
+        })
+    };
     node.ok("eve", "GrantRoles", on("other")).await;
     node.ok("admin", "GrantRoles", key_user("auditor", "")).await;
     node.ok("key-user", "GenerateRandom", json!({"lengthBytes": 8})).await;

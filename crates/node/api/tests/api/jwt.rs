@@ -36,7 +36,13 @@ impl Signer {
 
     pub(crate) fn jwk(&self) -> Value {
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
-        json!({"kty": "EC", "crv": "P-256", "kid": self.1, "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)})
+        json!({
+            "kty": "EC",
+            "crv": "P-256",
+            "kid": self.1,
+            "x": URL_SAFE_NO_PAD.encode(x),
+            "y": URL_SAFE_NO_PAD.encode(y),
+        })
     }
 
     fn signed(&self, header: &Value, claims: &Value) -> String {
@@ -54,7 +60,14 @@ impl Signer {
 
 /// Valid claims with some changes; `null` removes one.
 fn claims(changes: Value) -> Value {
-    let mut claims = json!({"iss": "https://issuer.invalid", "aud": ["x", "twinkeep"], "sub": "ann", "team": {"name": "pay"}, "exp": NOW + 3000, "iat": NOW});
+    let mut claims = json!({
+        "iss": "https://issuer.invalid",
+        "aud": ["x", "twinkeep"],
+        "sub": "ann",
+        "team": {"name": "pay"},
+        "exp": NOW + 3000,
+        "iat": NOW,
+    });
     let members = claims.as_object_mut().unwrap();
     members.extend(changes.as_object().unwrap().clone());
     members.retain(|_, value| !value.is_null());
@@ -62,8 +75,16 @@ fn claims(changes: Value) -> Value {
 }
 
 fn issuer(keys: Value) -> Value {
-    let rules = json!([{"claims": [{"name": "groups", "pattern": "ops-*"}], "caller": "operator"}, {"caller": "oidc.{/team/name}.{sub}"}]);
-    let mut issuer = json!({"name": "corp", "issuer": "https://issuer.invalid", "audiences": ["twinkeep"], "rules": rules});
+    let rules = json!([
+        {"claims": [{"name": "groups", "pattern": "ops-*"}], "caller": "operator"},
+        {"caller": "oidc.{/team/name}.{sub}"},
+    ]);
+    let mut issuer = json!({
+        "name": "corp",
+        "issuer": "https://issuer.invalid",
+        "audiences": ["twinkeep"],
+        "rules": rules,
+    });
     issuer.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
     json!({"issuer": issuer})
 }
@@ -169,7 +190,14 @@ async fn es512_token_signs_in_only_with_a_trusted_p521_key() {
     let p521 = || Signer(EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap(), "");
     let (node, signer, forger, p256) = (Json::start().await, p521(), p521(), Signer::new("one"));
     let (x, y) = signer.0.public_key().as_ref()[1..].split_at(66);
-    let jwk = json!({"kty": "EC", "crv": "P-521", "alg": "ES512", "use": "sig", "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)});
+    let jwk = json!({
+        "kty": "EC",
+        "crv": "P-521",
+        "alg": "ES512",
+        "use": "sig",
+        "x": URL_SAFE_NO_PAD.encode(x),
+        "y": URL_SAFE_NO_PAD.encode(y),
+    });
     node.ok("admin", "PutJwtIssuer", with_keys(json!([p256.jwk(), jwk]))).await;
     let (header, valid) = (json!({"alg": "ES512"}), claims(json!({})));
     let signed = signer.signed(&header, &valid);
@@ -232,9 +260,9 @@ async fn two_issuers_cannot_have_nested_prefixes() {
 
 fn with_rules(signer: &Signer, name: &str, rules: Value) -> Value {
     let keys = json!({"keys": [signer.jwk()]}).to_string();
-    issuer(
-        json!({"name": name, "issuer": format!("https://{name}.invalid"), "jwks": keys, "rules": rules}),
-    )
+    issuer(json!({
+        "name": name, "issuer": format!("https://{name}.invalid"), "jwks": keys, "rules": rules,
+    }))
 }
 
 #[tokio::test]
@@ -354,7 +382,17 @@ impl Provider {
                     .map_or(("302 Found\r\nlocation: /keys", String::new()), |body| {
                         ("200 OK", body.to_string())
                     });
-                stream.write_all(format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
+                stream
+                    .write_all(
+                        format!(
+                            "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: \
+                             {}\r\n\r\n{body}",
+                            body.len()
+                        )
+                        .as_bytes(),
+                    )
+                    .await
+                    .unwrap();
                 drop(stream.shutdown().await);
             }
         });
@@ -401,7 +439,11 @@ async fn keys_are_discovered_follow_rotation_and_outlast_an_outage() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn changed_token_is_refused(at: prop::sample::Index, noise in "[A-Za-z0-9._=é-]{1,3}", template in "[a.{}]{0,9}") {

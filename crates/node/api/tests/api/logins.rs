@@ -221,7 +221,9 @@ async fn jwt_role_checks_its_claims_and_ends_with_its_issuer() {
     let (node, signer) = (Json::start().await, Signer::new("one"));
     let trust = || node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()])));
     let put = |subjects: &[&str]| {
-        let claims = json!([{"name": "sub", "patterns": subjects}, {"name": "/team/name", "patterns": ["*"]}]);
+        let claims = json!([
+            {"name": "sub", "patterns": subjects}, {"name": "/team/name", "patterns": ["*"]},
+        ]);
         let jwt = json!({"issuer": "corp", "audiences": ["vault"], "claims": claims});
         node.ok(
             "admin",

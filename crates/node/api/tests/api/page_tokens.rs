@@ -51,7 +51,12 @@ pub(crate) async fn start() -> Json {
 
 /// Denies `reader` the listing of entries whose tag `hidden` is `yes`.
 pub(crate) async fn hide_tagged(node: &Json) {
-    let deny = json!({"Effect": "Deny", "Action": "List*", "Resource": "*", "Condition": {"StringEquals": {"kms:tag/hidden": "yes"}}});
+    let deny = json!({
+        "Effect": "Deny",
+        "Action": "List*",
+        "Resource": "*",
+        "Condition": {"StringEquals": {"kms:tag/hidden": "yes"}},
+    });
     node.policy(json!({"caller": "reader", "name": "p", "instanceId": "main"}), json!([deny]))
         .await;
 }

@@ -45,13 +45,17 @@ fn denied(method: &Method) -> String {
         assert!(v1::Role::from_str_name(&format!("ROLE_{name}")).is_some(), "{name}");
     });
     let remedy = match names.collect::<Vec<_>>().join(", ").as_str() {
-        _ if permission == Permission::Rewrap => "allow kms:Rewrap to re-encrypt under the same key and context, or kms:ReEncrypt on both keys; KEY_USER has both".to_owned(),
+        _ if permission == Permission::Rewrap => "allow kms:Rewrap to re-encrypt under the same \
+                                                  key and context, or kms:ReEncrypt on both keys; \
+                                                  KEY_USER has both"
+            .to_owned(),
         "" => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
             .to_owned(),
         names => format!("grant a role with this permission: {names}"),
     };
     format!(
-        "permission {permission} is missing on the requested resource, or the resource does not exist; an admin can {remedy}"
+        "permission {permission} is missing on the requested resource, or the resource does not \
+         exist; an admin can {remedy}"
     )
 }
 

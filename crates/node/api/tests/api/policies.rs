@@ -71,8 +71,23 @@ async fn conditions_on_alias_tag_context_and_source_decide_and_explain_agrees() 
     let mut node = Json::start().await;
     let key = node.key(KeySpec::Aes256).await.key_id;
     let statements = json!([
-        {"Sid": "own", "Effect": "Allow", "Action": "kms:*", "Resource": "alias/app/*", "Condition": {"StringEquals": {"kms:tag/env": "prod"}, "StringLike": {"kms:EncryptionContext:tenant": "acme-*"}}},
-        {"Sid": "office", "Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"NotIpAddress": {"acs:SourceIp": "10.1.0.0/16"}}},
+        {
+            "Sid": "own",
+            "Effect": "Allow",
+            "Action": "kms:*",
+            "Resource": "alias/app/*",
+            "Condition": {
+                "StringEquals": {"kms:tag/env": "prod"},
+                "StringLike": {"kms:EncryptionContext:tenant": "acme-*"},
+            },
+        },
+        {
+            "Sid": "office",
+            "Effect": "Deny",
+            "Action": "*",
+            "Resource": "*",
+            "Condition": {"NotIpAddress": {"acs:SourceIp": "10.1.0.0/16"}},
+        },
     ]);
     node.policy(of("app", "main"), statements).await;
     let check = async |node: &Json, tenant: &str, expected: &str, words: &str| {
@@ -85,7 +100,13 @@ async fn conditions_on_alias_tag_context_and_source_decide_and_explain_agrees() 
             body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             assert_eq!(node.reason("app", rpc, body).await, expected, "{rpc} {words}");
         }
-        let asked = json!({"caller": "app", "action": "kms:encrypt", "keyId": key, "encryptionContext": pairs(tenant), "sourceAddress": node.source.ip()});
+        let asked = json!({
+            "caller": "app",
+            "action": "kms:encrypt",
+            "keyId": key,
+            "encryptionContext": pairs(tenant),
+            "sourceAddress": node.source.ip(),
+        });
         let explained = node.ok("auditor", "ExplainAccess", asked).await;
         assert!(
             (explained["allowed"] == true) == (expected == "OK")
@@ -121,16 +142,28 @@ async fn deny_beats_a_role_for_each_item_and_has_no_way_around_through_other_rpc
         (node.key(KeySpec::Aes256).await.key_id, node.key(KeySpec::Aes256).await.key_id);
     let mut ciphertexts = Vec::new();
     for key in [&open, &closed] {
-        ciphertexts.push(json!({"ciphertext": node.ok("key-user", "Encrypt", json!({"keyId": key, "plaintext": "eA=="})).await["ciphertext"]}));
+        ciphertexts.push(json!({
+            "ciphertext": node.ok("key-user", "Encrypt", json!({"keyId": key, "plaintext": "eA=="})).await["ciphertext"],
+        }));
     }
-    node.policy(json!({"keyId": closed}), json!([{"Effect": "Deny", "Principal": "key-*", "Action": ["kms:Decrypt", "kms:ListKeys"]}])).await;
+    node.policy(
+        json!({"keyId": closed}),
+        json!([
+            {"Effect": "Deny", "Principal": "key-*", "Action": ["kms:Decrypt", "kms:ListKeys"]}
+        ]),
+    )
+    .await;
     let results =
         &node.ok("key-user", "DecryptBatch", json!({"items": ciphertexts})).await["results"];
     assert_eq!(
         (&results[0]["ok"]["plaintext"], &results[1]["error"]["reason"]),
         (&json!("eA=="), &json!("ERROR_REASON_PERMISSION_DENIED"))
     );
-    let re_encrypt = |from: usize, to: &str| json!({"ciphertext": ciphertexts[from]["ciphertext"], "destinationKeyId": to});
+    let re_encrypt = |from: usize, to: &str| {
+        json!({
+            "ciphertext": ciphertexts[from]["ciphertext"], "destinationKeyId": to,
+        })
+    };
     node.fails("key-user", "ReEncrypt", re_encrypt(1, &open), DENIED, "a policy denies").await;
     node.ok("key-user", "ReEncrypt", re_encrypt(0, &closed)).await;
     let rsa = node
@@ -226,10 +259,20 @@ async fn key_admin_cannot_tag_or_alias_its_way_to_key_use() {
     node.bind("keeper", &[on_instance(Role::KeyAdmin, MAIN)]);
     let statements = json!([
         {"Effect": "Allow", "Action": "Decrypt", "Resource": "alias/own-*"},
-        {"Effect": "Allow", "Action": "Decrypt", "Resource": "*", "Condition": {"StringEquals": {"kms:tag/team": "a", "kms:EncryptionContext:x": "y"}}},
+        {
+            "Effect": "Allow",
+            "Action": "Decrypt",
+            "Resource": "*",
+            "Condition": {"StringEquals": {"kms:tag/team": "a", "kms:EncryptionContext:x": "y"}},
+        },
         {"Effect": "Deny", "Action": "Decrypt", "Resource": "alias/closed"},
         {"Effect": "Allow", "Action": "*Secret", "Resource": "*"},
-        {"Effect": "Allow", "Action": "GetSecretValue", "Resource": "*", "Condition": {"StringEquals": {"kms:tag/team": "a"}}},
+        {
+            "Effect": "Allow",
+            "Action": "GetSecretValue",
+            "Resource": "*",
+            "Condition": {"StringEquals": {"kms:tag/team": "a"}},
+        },
     ]);
     node.policy(of("keeper", "main"), statements).await;
     node.ok("keeper", "CreateAlias", json!({"alias": "alias/closed", "keyId": key})).await;
@@ -265,7 +308,12 @@ async fn key_admin_cannot_tag_or_alias_its_way_to_key_use() {
 async fn last_admin_cannot_be_locked_out() {
     let mut node = Json::start().await;
     let deny = |condition: Value| {
-        json!({"Statement": [{"Effect": "Deny", "Action": "kms:*", "Resource": "*", "Condition": condition}]}).to_string()
+        json!({
+            "Statement": [
+                {"Effect": "Deny", "Action": "kms:*", "Resource": "*", "Condition": condition}
+            ],
+        })
+        .to_string()
     };
     let outside = |range: &str| deny(json!({"NotIpAddress": {"acs:SourceIp": range}}));
     for document in [deny(json!({})), outside("10.9.0.0/16")] {
@@ -338,7 +386,11 @@ async fn one_instance_cannot_use_up_the_bindings_of_the_cluster() {
         Usage { scope: MAIN, bindings: Usage::SPONSORED_MAX - 1, policies: 0, policy_bytes: 0 }
             .store(state)
     });
-    let roles = |caller: &str, instance: &str| json!({"caller": caller, "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}]});
+    let roles = |caller: &str, instance: &str| {
+        json!({
+            "caller": caller, "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}],
+        })
+    };
     node.ok("tenant", "GrantRoles", roles("last", "main")).await;
     for (rpc, body) in [
         ("GrantRoles", roles("more", "main")),

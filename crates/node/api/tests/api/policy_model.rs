@@ -160,14 +160,31 @@ fn statement(is_of_caller: bool) -> impl Strategy<Value = Value> {
     } else {
         broad.boxed()
     };
-    (prop::bool::weighted(0.7), actions, resources, some_of(&["app", "other"]), some_of(&["app", "a*", "*x", "*"]), conditions()).prop_map(move |(allows, actions, resources, names, patterns, conditions)| {
-        let mut statement = json!({"Effect": if allows { "Allow" } else { "Deny" }, "Action": actions, "Condition": conditions});
-        match is_of_caller {
-            true => statement["Resource"] = json!([resources, vec!["alias/none".to_owned(), "secret/none".to_owned()]].concat()),
-            false => statement["Principal"] = json!(if allows { names } else { patterns }),
-        }
-        statement
-    })
+    (
+        prop::bool::weighted(0.7),
+        actions,
+        resources,
+        some_of(&["app", "other"]),
+        some_of(&["app", "a*", "*x", "*"]),
+        conditions(),
+    )
+        .prop_map(move |(allows, actions, resources, names, patterns, conditions)| {
+            let mut statement = json!({
+                "Effect": if allows { "Allow" } else { "Deny" },
+                "Action": actions,
+                "Condition": conditions,
+            });
+            match is_of_caller {
+                true => {
+                    statement["Resource"] = json!(
+                        [resources, vec!["alias/none".to_owned(), "secret/none".to_owned()],]
+                            .concat()
+                    )
+                }
+                false => statement["Principal"] = json!(if allows { names } else { patterns }),
+            }
+            statement
+        })
 }
 
 fn call() -> impl Strategy<Value = Call> {
@@ -210,7 +227,12 @@ fn parsed(statements: &[Value], kind: Kind) -> Option<twinkeep_core::policy::Pol
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1500, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1500,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn decisions_equal_those_of_a_naive_evaluator(

@@ -187,7 +187,8 @@ async fn leader_writes_the_audit_record_of_a_restore() {
 /// Returns a valid request for node 2 in `main`, with some fields replaced.
 fn lost_node(changes: Value) -> Value {
     let mut request = json!({
-        "instanceId": "main", "destinationId": format!("dst-{}", "1".repeat(32)), "nodeId": 2, "lastNumber": 7,
+        "instanceId": "main", "destinationId": format!("dst-{}", "1".repeat(32)), "nodeId": 2,
+        "lastNumber": 7,
         "lastSha256": "5".repeat(64), "lastEndUnixMs": 8, "reason": "fire",
     });
     request.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
@@ -209,7 +210,8 @@ async fn acknowledgement_names_the_trail_the_manifest_and_the_caller() {
     let (applied, restore) = (node.control.applied(), "ab".repeat(16));
     let signed = acknowledged(node, "operator", json!({"restoreId": restore})).await;
     let lost = json!({
-        "scope": MAIN.to_string(), "destination": format!("dst-{}", "1".repeat(32)), "restore": restore, "node": 2,
+        "scope": MAIN.to_string(), "destination": format!("dst-{}", "1".repeat(32)),
+        "restore": restore, "node": 2,
         "last_number": 7, "last_sha256": "5".repeat(64), "last_end_unix_ms": 8,
     });
     assert_eq!(signed["lost"], lost);

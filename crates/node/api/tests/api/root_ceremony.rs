@@ -216,7 +216,11 @@ async fn starter_with_its_own_key_or_an_approver_cancels() {
     node.fails("operator", "StageRoot", stage_request(&first, false), STATE, "already used").await;
 
     node.ok("operator", "StageRoot", stage_request(&node.cluster.root_order(), false)).await;
-    let cancel = |name: &str, signature: [u8; 64]| json!({"number": 2, "approval": {"operator": name, "signature": base64(signature)}});
+    let cancel = |name: &str, signature: [u8; 64]| {
+        json!({
+            "number": 2, "approval": {"operator": name, "signature": base64(signature)},
+        })
+    };
     assert_eq!(node.reason("admin", "CancelRoot", cancel("cho", [0; 64])).await, NOT_YOURS);
     assert_eq!(node.reason("admin", "CancelRoot", cancel("ann", FORGED)).await, NOT_YOURS);
     node.ok("admin", "CancelRoot", cancel("ann", [0; 64])).await;

@@ -115,7 +115,11 @@ async fn lower_max_versions_applies_at_the_next_write_and_spares_staged_versions
 #[tokio::test]
 async fn defaults_apply_to_native_writes_of_their_own_mount_and_instance() {
     let node = start(json!({"maxVersions": 2})).await;
-    let defaults = |instance: &str, mount: &str, settings: Value| json!({"instanceId": instance, "secretDefaults": {"mount": mount, "settings": settings}});
+    let defaults = |instance: &str, mount: &str, settings: Value| {
+        json!({
+            "instanceId": instance, "secretDefaults": {"mount": mount, "settings": settings},
+        })
+    };
     let strict = || json!({"casRequired": true});
     node.fails(
         "admin",

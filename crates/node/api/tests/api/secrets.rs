@@ -70,7 +70,11 @@ async fn stages_move_and_the_oldest_version_without_one_makes_room() {
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         node.reason("app", "PutSecretValue", body).await
     };
-    let stage = |stage: &str, version: &str| json!({"name": "db", "stage": stage, "versionId": version, "remove": version.is_empty()});
+    let stage = |stage: &str, version: &str| {
+        json!({
+            "name": "db", "stage": stage, "versionId": version, "remove": version.is_empty(),
+        })
+    };
     assert_eq!(put(json!({"stages": ["next"], "versionId": "v3"})).await, "OK");
     assert_eq!(put(json!({"versionId": "v3"})).await, "ALREADY_EXISTS");
     assert_eq!(put(json!({})).await, "OK");
@@ -402,7 +406,12 @@ async fn password_has_every_class_that_is_left_and_nothing_excluded() {
         seen.len() == 59 && seen.iter().all(|c| c.is_alphanumeric() && !"0Oo".contains(*c)),
         "{seen:?}"
     );
-    let none = json!({"excludeLowercase": true, "excludeUppercase": true, "excludePunctuation": true, "excludeCharacters": "1"});
+    let none = json!({
+        "excludeLowercase": true,
+        "excludeUppercase": true,
+        "excludePunctuation": true,
+        "excludeCharacters": "1",
+    });
     node.fails("app", "GetRandomPassword", none, "INVALID_FIELD", "exclude less").await;
 }
 

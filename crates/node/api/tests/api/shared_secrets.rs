@@ -9,7 +9,11 @@ use crate::node::{Json, base64};
 const DERIVE: &str = "DeriveSharedSecret";
 
 fn new_key(spec: &str, usage: &str) -> Value {
-    json!({"instanceId": "main", "spec": format!("KEY_SPEC_{spec}"), "usage": format!("KEY_USAGE_{usage}")})
+    json!({
+        "instanceId": "main",
+        "spec": format!("KEY_SPEC_{spec}"),
+        "usage": format!("KEY_USAGE_{usage}"),
+    })
 }
 
 /// Creates an ECDH key, and returns a request with its own public key as the peer.

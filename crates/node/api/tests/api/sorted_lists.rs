@@ -18,7 +18,12 @@ const NEXT: &str = "/nextPageToken";
 const PREVIOUS: &str = "/sorted/previousPageToken";
 
 fn request(order: &str) -> Value {
-    json!({"instanceId": "main", "order": format!("LIST_ORDER_{order}"), "pageSize": 2, "includeTotal": true})
+    json!({
+        "instanceId": "main",
+        "order": format!("LIST_ORDER_{order}"),
+        "pageSize": 2,
+        "includeTotal": true,
+    })
 }
 
 /// Returns a node with keys and secrets that were created in this order, and the default key.

@@ -14,7 +14,12 @@ fn env(value: &str) -> Value {
 }
 
 fn deny_in_prod(action: &str) -> Value {
-    json!({"Effect": "Deny", "Action": action, "Resource": "*", "Condition": {"StringEquals": {"kms:tag/env": "prod"}}})
+    json!({
+        "Effect": "Deny",
+        "Action": action,
+        "Resource": "*",
+        "Condition": {"StringEquals": {"kms:tag/env": "prod"}},
+    })
 }
 
 fn of_eve(instance: &str) -> Value {

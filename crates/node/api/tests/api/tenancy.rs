@@ -45,15 +45,23 @@ async fn fields(node: &Json, number: usize, recipient: &Value) -> Value {
         ["ciphertext"]
         .clone();
     json!({
-        "keyId": key, "destinationKeyId": key, "instanceId": MAIN.to_string(), "name": name, "alias": format!("main/alias/{name}"),
-        "ciphertext": ciphertext, "publicKeyDer": recipient, "value": "eA==", "message": "eA==", "mac": "eA==", "signature": "eA==",
-        "spec": "KEY_SPEC_AES_256", "keyPairSpec": "KEY_SPEC_EC_P256", "pendingWindowDays": 7, "months": 1, "lengthBytes": 32,
-        "tags": [{"key": "a"}], "tagKeys": ["a"], "stage": "blue", "caller": "mallory", "action": "Decrypt",
-        "grants": [{"role": "ROLE_KEY_USER", "instanceId": "main"}], "target": {"keyId": key}, "filter": {"instanceId": "main"},
-        "template": "decrypt-only", "principals": ["mallory"], "accessKeyId": "A".repeat(24), "tokenId": format!("tok-{}", "0".repeat(32)),
-        "serial": "0".repeat(32), "vpc": "v", "vswitch": "s", "vswitches": ["s", "t"], "zone": "zone-a", "cidr": "10.0.0.0/24", "cidrs": ["10.0.0.0/16"],
+        "keyId": key, "destinationKeyId": key, "instanceId": MAIN.to_string(), "name": name,
+        "alias": format!("main/alias/{name}"),
+        "ciphertext": ciphertext, "publicKeyDer": recipient, "value": "eA==", "message": "eA==",
+        "mac": "eA==", "signature": "eA==",
+        "spec": "KEY_SPEC_AES_256", "keyPairSpec": "KEY_SPEC_EC_P256", "pendingWindowDays": 7,
+        "months": 1, "lengthBytes": 32,
+        "tags": [{"key": "a"}], "tagKeys": ["a"], "stage": "blue", "caller": "mallory",
+        "action": "Decrypt",
+        "grants": [{"role": "ROLE_KEY_USER", "instanceId": "main"}], "target": {"keyId": key},
+        "filter": {"instanceId": "main"},
+        "template": "decrypt-only", "principals": ["mallory"], "accessKeyId": "A".repeat(24),
+        "tokenId": format!("tok-{}", "0".repeat(32)),
+        "serial": "0".repeat(32), "vpc": "v", "vswitch": "s", "vswitches": ["s", "t"],
+        "zone": "zone-a", "cidr": "10.0.0.0/24", "cidrs": ["10.0.0.0/16"],
         "region": "r", "nodeId": 2, "nodeIds": [2], "specification": {"keys": 1000},
-        "importId": "00000000-0000-4000-8000-000000000000", "objectId": "00000000-0000-4000-8000-000000000000", "wrappedMaterial": base64([0; 512]),
+        "importId": "00000000-0000-4000-8000-000000000000",
+        "objectId": "00000000-0000-4000-8000-000000000000", "wrappedMaterial": base64([0; 512]),
     })
 }
 
@@ -64,7 +72,11 @@ async fn recipient(node: &Json) -> Value {
 
 fn request(method: Method, fields: &Value) -> Value {
     if let Some(single) = method.name.strip_suffix("Batch") {
-        return json!({"items": [request(*method::ALL.iter().find(|other| other.name == single).unwrap(), fields)]});
+        return json!({
+            "items": [
+                request(*method::ALL.iter().find(|other| other.name == single).unwrap(), fields)
+            ],
+        });
     }
     let mut body: Map<_, _> = descriptor(method)
         .input()
@@ -83,21 +95,27 @@ fn request(method: Method, fields: &Value) -> Value {
         "PatchSecretValue" => Some(json!({"patch": base64("{}")})),
         "SetMinKeyVersions" => Some(json!({"minDecryptionVersion": 1})),
         "CreateInstance" => Some(json!({"type": "INSTANCE_TYPE_SOFTWARE"})),
-        "ConnectHsm" => Some(
-            json!({"password": "x", "user": "kmsuser", "zones": [{"zone": "a", "endpoints": ["x"]}, {"zone": "b", "endpoints": ["y"]}]}),
-        ),
+        "ConnectHsm" => Some(json!({
+            "password": "x",
+            "user": "kmsuser",
+            "zones": [{"zone": "a", "endpoints": ["x"]}, {"zone": "b", "endpoints": ["y"]}],
+        })),
         "AdmitNode" => Some(json!({"expiresUnixMs": 1, "role": "NODE_ROLE_DATA", "csrPem": "x"})),
-        "CreateEndpointService" => Some(
-            json!({"endpoints": [{"zone": "a", "endpoint": "a.invalid"}, {"zone": "b", "endpoint": "b.invalid"}]}),
-        ),
+        "CreateEndpointService" => Some(json!({
+            "endpoints": [
+                {"zone": "a", "endpoint": "a.invalid"}, {"zone": "b", "endpoint": "b.invalid"},
+            ],
+        })),
         "PutLoginRole" => Some(json!({"role": {"name": role, "caller": "mallory", "appRole": {}}})),
         "DeleteLoginRole" | "CreateSecretId" | "RevokeSecretId" | "ListSecretIds" => {
             Some(json!({"role": role}))
         }
         "PutAccessPoint" => Some(json!({"accessPoint": {"name": "p"}})),
-        "PutAccessPointPolicy" => Some(
-            json!({"policy": {"name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"]}}),
-        ),
+        "PutAccessPointPolicy" => Some(json!({
+            "policy": {
+                "name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"],
+            },
+        })),
         "PutNetworkRule" => Some(json!({"networkRule": {"name": "r", "sourceCidrs": ["::1"]}})),
         "CreateClientKey" => Some(json!({"accessPoint": "p", "password": "Example-2030"})),
         "DeleteClientKey" => {
@@ -105,9 +123,14 @@ fn request(method: Method, fields: &Value) -> Value {
         }
         name if name.ends_with("SecretVersions") => Some(json!({"numbers": [9]})),
         "UpdateSecretVersionStage" => Some(json!({"versionId": "v1"})),
-        "PutJwtIssuer" => Some(
-            json!({"issuer": {"name": "i", "issuer": "https://i.invalid", "audiences": ["a"], "rules": [{"caller": "i.{sub}"}]}}),
-        ),
+        "PutJwtIssuer" => Some(json!({
+            "issuer": {
+                "name": "i",
+                "issuer": "https://i.invalid",
+                "audiences": ["a"],
+                "rules": [{"caller": "i.{sub}"}],
+            },
+        })),
         _ => None,
     };
     body.extend(more.iter().flat_map(|more| more.as_object().unwrap().clone()));
@@ -283,14 +306,26 @@ async fn no_sequence_of_calls_gives_access_that_its_callers_lack() {
                 .to_string();
         let call = pick(json!([
             ["GrantRoles", {"caller": caller, "grants": grants}],
-            ["PutPolicy", {"target": {"caller": caller, "name": "p", "instanceId": instance}, "document": of_caller}],
+            [
+                "PutPolicy",
+                {
+                    "target": {"caller": caller, "name": "p", "instanceId": instance},
+                    "document": of_caller,
+                },
+            ],
             ["PutPolicy", {"target": {"keyId": key}, "document": of_resource}],
-            ["PutPolicy", {"target": {"secretName": "n0", "instanceId": instance}, "document": of_resource}],
+            [
+                "PutPolicy",
+                {"target": {"secretName": "n0", "instanceId": instance}, "document": of_resource},
+            ],
             ["CreateSecret", {"name": "n0", "instanceId": "other", "value": "eA==", "keyId": key}],
             ["CreateAlias", {"alias": "alias/n0", "keyId": key}],
             ["CreateToken", {"caller": "owner"}],
             ["CreateAccessKey", {"caller": "owner"}],
-            ["IssueCallerCertificate", {"caller": "owner", "csrPem": "-----BEGIN CERTIFICATE REQUEST-----"}],
+            [
+                "IssueCallerCertificate",
+                {"caller": "owner", "csrPem": "-----BEGIN CERTIFICATE REQUEST-----"},
+            ],
         ]));
         let (actor, rpc) = (pick(json!(callers)), call[0].as_str().unwrap());
         let is_done = node.reason(actor.as_str().unwrap(), rpc, call[1].clone()).await == "OK";

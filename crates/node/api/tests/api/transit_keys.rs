@@ -77,7 +77,9 @@ async fn import_request(node: &Json, key: &Value, numbers: impl IntoIterator<Ite
         "spec": key["spec"],
         "wrappedTransportKey": base64(transport_key),
         "setup": {"alias": "alias/k", "transit": key["transit"]},
-        "history": {"versions": numbers.into_iter().map(numbered).collect::<Vec<_>>(), "rotate": true},
+        "history": {
+            "versions": numbers.into_iter().map(numbered).collect::<Vec<_>>(), "rotate": true,
+        },
     })
 }
 

@@ -212,7 +212,9 @@ async fn a_use_needs_one_permission_and_leaves_one_audit_record() {
     {
         ann.data("PUT", &format!("transit/keys/{name}"), json!({"type": kind})).await;
     }
-    let allow = json!([{"Effect": "Allow", "Action": ["kms:Encrypt", "kms:Sign"], "Resource": "alias/app.*"}]);
+    let allow = json!([
+        {"Effect": "Allow", "Action": ["kms:Encrypt", "kms:Sign"], "Resource": "alias/app.*"}
+    ]);
     node.policy(json!({"caller": "app", "instanceId": "main", "name": "p"}), allow).await;
     let app = Vault::sign_in(&node, "app").await;
     let before = node.recorded().len();

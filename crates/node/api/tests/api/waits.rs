@@ -78,7 +78,14 @@ async fn label_barriers(node: &Json) -> Vec<u64> {
 }
 
 fn deny_by_tag() -> Value {
-    json!([{"Effect": "Deny", "Action": "Decrypt", "Resource": "*", "Condition": {"StringEquals": {"kms:tag/env": "prod"}}}])
+    json!([
+        {
+            "Effect": "Deny",
+            "Action": "Decrypt",
+            "Resource": "*",
+            "Condition": {"StringEquals": {"kms:tag/env": "prod"}},
+        },
+    ])
 }
 
 fn of_eve(instance: &str) -> Value {

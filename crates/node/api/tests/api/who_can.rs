@@ -160,7 +160,11 @@ async fn entries_name_their_kind_and_statements_but_not_cluster_wide_content() {
     let statements = json!([
         {"Effect": "Allow", "Principal": "app", "Action": ["kms:Decrypt", "kms:DisableKey"],
             "Condition": {"StringEquals": {"kms:EncryptionContext:t": "a"}}},
-        {"Effect": "Allow", "Principal": "app", "Action": ["kms:Encrypt", "kms:RotateKey", "kms:Sign"]},
+        {
+            "Effect": "Allow",
+            "Principal": "app",
+            "Action": ["kms:Encrypt", "kms:RotateKey", "kms:Sign"],
+        },
         {"Effect": "Deny", "Principal": "*", "Action": "kms:Encrypt",
             "Condition": {"NotIpAddress": {"acs:SourceIp": "10.9.0.0/16"}}},
         {"Effect": "Deny", "Principal": "*", "Action": "kms:Sign"},

@@ -232,7 +232,8 @@ impl fmt::Display for Report {
             let time = rfc3339(*time_unix_ns);
             writeln!(
                 f,
-                "crash before record {sequence}, found {time}: records of at most {window_ms} ms may be missing"
+                "crash before record {sequence}, found {time}: records of at most {window_ms} ms \
+                 may be missing"
             )?;
         }
         for finding in &self.findings {

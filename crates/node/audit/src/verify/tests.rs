@@ -368,7 +368,8 @@ fn report_reads_as_lines_that_say_what_to_look_at() {
     let lines = [
         "1 segments, 5 records",
         &format!("head {head}"),
-        "crash before record 3, found 2023-11-14T22:13:20Z: records of at most 50 ms may be missing",
+        "crash before record 3, found 2023-11-14T22:13:20Z: records of at most 50 ms may be \
+         missing",
         "finding: file \"notes\" does not belong to the log",
         "not intact: 1 findings",
     ];

@@ -25,7 +25,8 @@ fn full_file_system_warns_then_refuses_and_heals() {
         return;
     }
     let script = format!(
-        "mount -t tmpfs -o size={DISK_BYTES} tmpfs \"$1\" && exec \"$2\" --exact {CHILD} --nocapture"
+        "mount -t tmpfs -o size={DISK_BYTES} tmpfs \"$1\" && exec \"$2\" --exact {CHILD} \
+         --nocapture"
     );
     let output = Command::new("unshare")
         .args(namespace)

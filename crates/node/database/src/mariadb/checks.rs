@@ -12,11 +12,14 @@ const SERVER: &str = "SELECT CASE
     WHEN CAST(@@global.read_only AS CHAR) NOT IN ('0', 'OFF')
         THEN 'the server is read-only; set the connection''s address to the primary'
     WHEN (SELECT SUM(VARIABLE_NAME = 'SLAVES_RUNNING') > SUM(VARIABLE_NAME = 'SLAVES_CONNECTED')
-            FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME LIKE 'SLAVES%' AND VARIABLE_VALUE <> '0')
-        THEN 'the server is a replica; set the connection''s address to the primary, or run STOP ALL SLAVES if it has taken over'
+            FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME LIKE 'SLAVES%' AND \
+                      VARIABLE_VALUE <> '0')
+        THEN 'the server is a replica; set the connection''s address to the primary, or run STOP \
+                      ALL SLAVES if it has taken over'
     WHEN @@global.strict_password_validation AND EXISTS (SELECT 1 FROM information_schema.PLUGINS
             WHERE PLUGIN_TYPE = 'PASSWORD VALIDATION' AND PLUGIN_STATUS = 'ACTIVE')
-        THEN 'a password validation plugin rejects password hashes; turn strict_password_validation off'
+        THEN 'a password validation plugin rejects password hashes; turn \
+                      strict_password_validation off'
     END";
 
 impl Session {
@@ -67,7 +70,8 @@ impl Session {
                 let [first, other] =
                     [first, other].map(|host| sanitize(&account(&self.user, host)));
                 return Err(Error::Rejected(format!(
-                    "{first} and {other} cannot change each other's password; give the connection an administrator secret"
+                    "{first} and {other} cannot change each other's password; give the connection \
+                     an administrator secret"
                 )));
             }
             (result, _) => result?,
@@ -93,9 +97,9 @@ impl Session {
         let matched = self.value("SELECT CURRENT_USER()").await?;
         let own = sanitize(&account(&self.user, matched.rsplit('@').next().unwrap_or_default()));
         Err(Error::Rejected(format!(
-            "only {own} would get the new password, and it cannot see whether its name has other hosts; \
-             give the connection an administrator secret, or run \
-             GRANT SELECT (User, Host) ON mysql.global_priv TO {own}"
+            "only {own} would get the new password, and it cannot see whether its name has other \
+             hosts; give the connection an administrator secret, or run GRANT SELECT (User, Host) \
+             ON mysql.global_priv TO {own}"
         )))
     }
 

@@ -13,8 +13,9 @@ use crate::error::sanitize;
 use crate::{Error, IDLE_MAX, LOCK_WAIT, Login, Server, short_hash};
 
 /// A new password would replace such an account's plugins, and its clone would not be locked.
-const IS_RESTRICTED: &str = "JSON_VALUE(Priv, '$.plugin') NOT IN ('', 'mysql_native_password') \
-    OR JSON_EXISTS(Priv, '$.auth_or') OR JSON_CONTAINS(Priv, 'true', '$.account_locked')";
+const IS_RESTRICTED: &str = "JSON_VALUE(Priv, '$.plugin') NOT IN ('', 'mysql_native_password') OR \
+                             JSON_EXISTS(Priv, '$.auth_or') OR JSON_CONTAINS(Priv, 'true', \
+                             '$.account_locked')";
 /// An account's password hash, which has no salt.
 const HASH: &str = "UPPER(JSON_VALUE(Priv, '$.authentication_string'))";
 
@@ -130,7 +131,8 @@ impl Session {
     async fn hosts(&mut self, user: &str, condition: &str) -> Result<Vec<String>, Error> {
         // Roles have no host.
         let query = format!(
-            "SELECT Host FROM mysql.global_priv WHERE Host <> '' AND User = X'{}' AND ({condition})",
+            "SELECT Host FROM mysql.global_priv WHERE Host <> '' AND User = X'{}' AND \
+             ({condition})",
             hex::encode(user)
         );
         self.connection.query(&query).await
@@ -148,14 +150,16 @@ impl Session {
         let missing = || Error::Rejected(format!("account {user:?} does not exist"));
         let first = hosts.first().ok_or_else(missing)?;
         let differs = format!(
-            "NOT ({HASH} <=> (SELECT {HASH} FROM mysql.global_priv WHERE User = X'{}' AND Host = X'{}'))",
+            "NOT ({HASH} <=> (SELECT {HASH} FROM mysql.global_priv WHERE User = X'{}' AND Host = \
+             X'{}'))",
             hex::encode(user),
             hex::encode(first)
         );
         if let Some(other) = self.hosts(user, &differs).await?.first() {
             let [first, other] = [first, other].map(|host| sanitize(&account(user, host)));
             return Err(Error::Rejected(format!(
-                "{first} and {other} have different passwords; give them the same password, or rename one"
+                "{first} and {other} have different passwords; give them the same password, or \
+                 rename one"
             )));
         }
         Ok(hosts)

@@ -196,8 +196,8 @@ fn proof(password: &str, nonce: &[u8]) -> Vec<u8> {
 fn server_error(code: u16, message: &str) -> Error {
     if EXPIRED.contains(&code) {
         return Error::Rejected(
-            "the password has expired; set it again in the database, or run \
-             `twinkeep secret rotate --force` with a working administrator secret"
+            "the password has expired; set it again in the database, or run `twinkeep secret \
+             rotate --force` with a working administrator secret"
                 .into(),
         );
     }

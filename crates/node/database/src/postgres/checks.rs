@@ -9,14 +9,15 @@ use crate::check::validity;
 use crate::error::sanitize;
 use crate::{Check, Error};
 
-const SERVER: &str =
-    "SELECT 'the server is a standby; set the connection''s address to the primary'
+const SERVER: &str = "SELECT 'the server is a standby; set the connection''s address to the \
+                      primary'
     WHERE pg_is_in_recovery()";
 const ADMINISTRATOR: &str = "SELECT 'the administrator account needs CREATEROLE'
     FROM pg_roles WHERE rolname = session_user AND NOT (rolsuper OR rolcreaterole)";
 /// The privileges are those that ALTER ROLE checks for a new password.
 const ACCOUNTS: &str = "SELECT CASE
-    WHEN NOT r.rolcanlogin THEN format('role %1$I cannot log in; run ALTER ROLE %1$I LOGIN', r.rolname)
+    WHEN NOT r.rolcanlogin THEN format('role %1$I cannot log in; run ALTER ROLE %1$I LOGIN', \
+                        r.rolname)
     WHEN r.rolvaliduntil <= now() + make_interval(secs => $2) THEN format(
         'the password of role %I is valid only until %s, and rotation does not extend that; '
         'set a later VALID UNTIL, or infinity',
@@ -25,8 +26,10 @@ const ACCOUNTS: &str = "SELECT CASE
     WHEN r.rolsuper OR (r.rolreplication AND version < 160000) THEN
         format('the administrator account must be a superuser to change role %I', r.rolname)
     WHEN NOT me.rolcreaterole THEN 'the administrator account needs CREATEROLE'
-    WHEN version >= 160000 AND NOT pg_has_role(me.oid, r.oid, 'MEMBER WITH ADMIN OPTION') THEN format(
-        'the administrator account cannot change role %1$I; run GRANT %1$I TO %2$I WITH ADMIN OPTION',
+    WHEN version >= 160000 AND NOT pg_has_role(me.oid, r.oid, 'MEMBER WITH ADMIN OPTION') THEN \
+                        format(
+        'the administrator account cannot change role %1$I; run GRANT %1$I TO %2$I WITH ADMIN \
+                        OPTION',
         r.rolname, me.rolname)
     END
     FROM pg_roles r, pg_roles me, CAST(current_setting('server_version_num') AS int) version

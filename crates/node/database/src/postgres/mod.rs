@@ -92,7 +92,8 @@ impl Session {
         let query = "SELECT pg_has_role(oid, $2::name, 'member') FROM pg_roles WHERE rolname = $1";
         if let Some(existing) = self.client.query_opt(query, &[&new.account, &like]).await? {
             let unrelated = format!(
-                "role {role} exists and is not a member of {original}; drop it or grant the membership"
+                "role {role} exists and is not a member of {original}; drop it or grant the \
+                 membership"
             );
             return if existing.try_get(0)? { Ok(()) } else { Err(Error::Rejected(unrelated)) };
         }
@@ -110,7 +111,8 @@ impl Session {
     /// Returns statements that copy a role's settings, such as `search_path`. Members do not
     /// inherit them.
     async fn copy_settings(&self, from: &str, to_quoted: &str) -> Result<Vec<String>, Error> {
-        let query = "SELECT coalesce('IN DATABASE ' || quote_ident(datname), ''), unnest(setconfig)
+        let query = "SELECT coalesce('IN DATABASE ' || quote_ident(datname), ''), \
+                     unnest(setconfig)
             FROM pg_db_role_setting JOIN pg_roles r ON r.oid = setrole
             LEFT JOIN pg_database d ON d.oid = setdatabase WHERE rolname = $1";
         let mut statements = Vec::new();
@@ -122,7 +124,10 @@ impl Session {
             statements.push(match name {
                 // SET would take the whole list for one element.
                 "search_path" | "temp_tablespaces" => {
-                    format!("SELECT pg_catalog.set_config('{name}', {literal}, true); {alter} FROM CURRENT; RESET {name}")
+                    format!(
+                        "SELECT pg_catalog.set_config('{name}', {literal}, true); {alter} FROM \
+                         CURRENT; RESET {name}"
+                    )
                 }
                 // FROM CURRENT would need the privilege to read these settings.
                 "session_preload_libraries" | "local_preload_libraries" if !value.is_empty() => {

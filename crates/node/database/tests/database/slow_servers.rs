@@ -13,7 +13,10 @@ async fn postgresql() -> Result<()> {
     let Some((mut db, server)) = start(Kind::Postgres, Engine::Postgres).await? else {
         return Ok(());
     };
-    db.sql("ALTER ROLE app SET search_path = \"a;'b\", public; ALTER ROLE app IN DATABASE shop SET work_mem = '7MB'")?;
+    db.sql(
+        "ALTER ROLE app SET search_path = \"a;'b\", public; ALTER ROLE app IN DATABASE shop SET \
+         work_mem = '7MB'",
+    )?;
     let mut admin = server.connect(login(ADMIN, ADMIN_PASSWORD)).await?;
     admin.create_account(login("copy", "hidden"), "app").await?;
     db.create_account("unrelated", "hidden")?;
@@ -31,9 +34,11 @@ async fn mariadb() -> Result<()> {
         return Ok(());
     };
     db.sql(
-        "CREATE TABLE items (n INT); GRANT SELECT (n) ON items TO app@'10.%' IDENTIFIED BY 'hidden';
+        "CREATE TABLE items (n INT); GRANT SELECT (n) ON items TO app@'10.%' IDENTIFIED BY \
+         'hidden';
          ALTER USER app REQUIRE SSL WITH MAX_USER_CONNECTIONS 9; GRANT SELECT ON other.* TO app;
-         CREATE ROLE r; GRANT r TO keeper WITH ADMIN OPTION; GRANT r TO app; SET DEFAULT ROLE r FOR app;
+         CREATE ROLE r; GRANT r TO keeper WITH ADMIN OPTION; GRANT r TO app; SET DEFAULT ROLE r \
+         FOR app;
          SET GLOBAL sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'",
     )?;
     let copy = async || {

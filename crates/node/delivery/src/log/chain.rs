@@ -87,7 +87,8 @@ pub(super) fn check(name: Name, bytes: &[u8], keys: &[PublicKey]) -> Checked {
     }
     if !keys.contains(&key) {
         return Err(format!(
-            "it is signed by another key, {key}; after a root key rotation, verification needs the keys from `twinkeep audit public-key --all`, and a restore needs a later snapshot"
+            "it is signed by another key, {key}; after a root key rotation, verification needs \
+             the keys from `twinkeep audit public-key --all`, and a restore needs a later snapshot"
         ));
     }
     let sha256 = object::sha256(bytes);

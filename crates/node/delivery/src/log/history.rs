@@ -269,10 +269,17 @@ impl<'a> History<'a> {
             }
         }
         if count > 0 {
-            report.unchecked.push(format!("the contents of snapshots without a signed hash ({count}): they are from before cluster version 23, or their leader was interrupted"));
+            report.unchecked.push(format!(
+                "the contents of snapshots without a signed hash ({count}): they are from before \
+                 cluster version 23, or their leader was interrupted"
+            ));
         }
         if self.has_earlier_log || self.catalog.receipts.is_empty() {
-            report.unchecked.push("whether older snapshots, the ends of earlier chains or earlier incarnations from before cluster version 23 were deleted".to_owned());
+            report.unchecked.push(
+                "whether older snapshots, the ends of earlier chains or earlier incarnations from \
+                 before cluster version 23 were deleted"
+                    .to_owned(),
+            );
         }
     }
 }

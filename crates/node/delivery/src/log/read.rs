@@ -82,7 +82,8 @@ impl Listing {
             }
         }
         Err(text(format!(
-            "{folder} has more than {LISTED_MAX} objects after entry {from}; start from a later snapshot"
+            "{folder} has more than {LISTED_MAX} objects after entry {from}; start from a later \
+             snapshot"
         )))
     }
 

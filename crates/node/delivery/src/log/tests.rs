@@ -156,7 +156,9 @@ fn object_has_its_golden_bytes() {
     assert_eq!(std::str::from_utf8(&object.bytes).unwrap(), include_str!("object.golden"));
     assert_eq!(
         object.path,
-        "snapshot-log/clu-01010101010101010101010101010101/incarnation-1_restore-abababababababababababababababab/00000000000000000042_00000000000000000007_ae6e340d5c54aa43.log"
+        "snapshot-log/clu-01010101010101010101010101010101/\
+         incarnation-1_restore-abababababababababababababababab/\
+         00000000000000000042_00000000000000000007_ae6e340d5c54aa43.log"
     );
     assert_eq!(open(&object.bytes), Ok((first, Key(1).public(), &b"abc"[..])));
 }
@@ -348,7 +350,11 @@ async fn earlier_break_is_a_gap_only_where_a_new_chain_begins() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 200,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..Default::default()
+    })]
 
     #[test]
     fn names_round_trip_and_edited_names_differ(

@@ -219,7 +219,11 @@ impl Report {
             })
             .max()
         {
-            self.add(format!("{rival} is newer than incarnation {}, which was checked; restore again with a higher --incarnation, or move the unused incarnation away", newest.name.incarnation));
+            self.add(format!(
+                "{rival} is newer than incarnation {}, which was checked; restore again with a \
+                 higher --incarnation, or move the unused incarnation away",
+                newest.name.incarnation
+            ));
         }
         let Some(folder) = folder else { return Ok((None, false)) };
         if catalog.receipts_for(newest.name).next().is_none() {
@@ -269,7 +273,11 @@ impl Report {
         let saved = time(snapshot.saved_ms());
         self.unchecked.push(format!("writes since {saved}: continuous backup is off"));
         if Duration::from_millis((checks.now_ms)().abs_diff(snapshot.saved_ms())) > checks.max_age {
-            self.add(format!("the backup has no log, and its last signed snapshot is from {saved}, which exceeds --max-age; give more than the schedule's interval, or see `twinkeep backup schedule set --continuous`"));
+            self.add(format!(
+                "the backup has no log, and its last signed snapshot is from {saved}, which \
+                 exceeds --max-age; give more than the schedule's interval, or see `twinkeep \
+                 backup schedule set --continuous`"
+            ));
         }
     }
 
@@ -308,7 +316,9 @@ impl Report {
         self.findings.extend(chain.findings.iter().map(ToString::to_string));
         let Some(header) = chain.objects.last().map(|stored| stored.header) else {
             return self.findings.push(
-                "no log object continues the newest snapshot; check `twinkeep backup schedule show`".to_owned(),
+                "no log object continues the newest snapshot; check `twinkeep backup schedule \
+                 show`"
+                    .to_owned(),
             );
         };
         self.objects = chain.objects.len() as u64;
@@ -317,9 +327,15 @@ impl Report {
         if distance > max_age {
             let (signed, seconds) = (time(header.complete_ms), distance.as_secs());
             self.findings.push(if header.complete_ms < now_ms {
-                format!("the log is complete only until {signed}, {seconds} s ago, which exceeds --max-age: backup has stopped, or the newest objects were deleted")
+                format!(
+                    "the log is complete only until {signed}, {seconds} s ago, which exceeds \
+                     --max-age: backup has stopped, or the newest objects were deleted"
+                )
             } else {
-                format!("the log claims to be complete until {signed}, {seconds} s from now; check the clocks")
+                format!(
+                    "the log claims to be complete until {signed}, {seconds} s from now; check \
+                     the clocks"
+                )
             });
         }
     }

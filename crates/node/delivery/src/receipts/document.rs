@@ -94,7 +94,8 @@ impl Receipt {
         Ok(match Self::open(&bytes) {
             Err(error) => Err(format!("{path}: it was changed: {error}")),
             Ok((_, key)) if !keys.contains(&key) => Err(format!(
-                "{path}: it is signed by another key, {key}; give the keys from `twinkeep audit public-key --all`, and those from before a restore"
+                "{path}: it is signed by another key, {key}; give the keys from `twinkeep audit \
+                 public-key --all`, and those from before a restore"
             )),
             Ok((receipt, _)) if receipt.name(&bytes) != name => {
                 Err(format!("{path}: it was moved from {}", receipt.name(&bytes).path()))

@@ -129,7 +129,11 @@ fn names() -> impl Strategy<Value = Name> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 500,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..Default::default()
+    })]
 
     #[test]
     fn names_round_trip_and_edited_names_differ(name in names(), at in 0..90_usize, extra in "[0-9/_+é-]") {

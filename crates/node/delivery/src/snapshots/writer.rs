@@ -42,7 +42,12 @@ struct Worker {
 
 impl Worker {
     async fn start(threads: &'static Semaphore) -> Result<Self, BucketError> {
-        let permit = threads.try_acquire().map_err(|_| text("too many earlier requests to the bucket have not finished; try again, or check the mount"))?;
+        let permit = threads.try_acquire().map_err(|_| {
+            text(
+                "too many earlier requests to the bucket have not finished; try again, or check \
+                 the mount",
+            )
+        })?;
         let ((stop, stopped), (ready, started)) = (oneshot::channel(), oneshot::channel());
         let work = move || {
             let _permit = permit;
@@ -123,7 +128,10 @@ impl Writer {
             let deleted = writer.delete_path(path).await;
             if has_retention {
                 deleted.and(writer.list(cluster).await).map_err(|error| {
-                    text(format!("retention cannot list and delete objects: {error}; allow both, or keep all snapshots"))
+                    text(format!(
+                        "retention cannot list and delete objects: {error}; allow both, or keep \
+                         all snapshots"
+                    ))
                 })?;
             }
             Ok(())

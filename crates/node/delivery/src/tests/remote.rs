@@ -32,7 +32,8 @@ fn serve(
             stream.read_exact(&mut sent).unwrap();
             let (status, body) = respond(&head);
             let response = format!(
-                "HTTP/1.1 {status} X\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                "HTTP/1.1 {status} X\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: \
+                 {}\r\n\r\n{body}",
                 body.len()
             );
             stream.get_mut().write_all(response.as_bytes()).unwrap();
@@ -177,12 +178,14 @@ async fn log_retention_stops_listing_at_the_first_object_that_it_keeps() {
     let ((folder, old), (_, kept)) = (log_object(&world, 1), log_object(&world, 2));
     let contents = [&old, &kept].map(|object| {
         format!(
-            "<Contents><Key>kms/{}</Key><Size>1</Size><LastModified>2027-01-15T00:00:00Z</LastModified></Contents>",
+            "<Contents><Key>kms/{}</Key><Size>1</Size><LastModified>2027-01-15T00:00:00Z</\
+             LastModified></Contents>",
             object.path
         )
     });
     let page: &'static str = format!(
-        "<ListBucketResult>{}<NextContinuationToken>more</NextContinuationToken></ListBucketResult>",
+        "<ListBucketResult>{}<NextContinuationToken>more</NextContinuationToken></\
+         ListBucketResult>",
         contents.concat()
     )
     .leak();

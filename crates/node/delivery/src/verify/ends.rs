@@ -119,7 +119,8 @@ impl Evidence<'_> {
                 && !self.chain(&id, lost.node).iter().any(|link| is_named(link, lost))
             {
                 findings.push(format!(
-                    "{}: manifest {} was in the bucket when the node's loss was acknowledged, and is now missing or different",
+                    "{}: manifest {} was in the bucket when the node's loss was acknowledged, and \
+                     is now missing or different",
                     id.whose(self.scope, lost.node),
                     lost.last_number
                 ));
@@ -154,7 +155,8 @@ impl Evidence<'_> {
             if !self.was_replaced(id, node, *key) {
                 return Verdict::Gap(describe(acknowledgement));
             }
-            remedy = "its acknowledgement is signed by a key that had been replaced, and needs a newer one";
+            remedy = "its acknowledgement is signed by a key that had been replaced, and needs a \
+                      newer one";
         }
         let whose = id.whose(self.scope, node);
         match problem {
@@ -219,7 +221,8 @@ pub(super) fn problem(
         newest.end_unix_ms - last.end_unix_ms > interval_ms + SLACK_MS.min(interval_ms + 5000);
     is_behind.then(|| {
         Problem::Behind(format!(
-            "its manifests stop at {until}, while other nodes' go on; it is down, or they were deleted"
+            "its manifests stop at {until}, while other nodes' go on; it is down, or they were \
+             deleted"
         ))
     })
 }

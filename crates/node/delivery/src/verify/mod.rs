@@ -230,7 +230,10 @@ impl Check<'_> {
             if evidence.is_acknowledged(object) {
                 self.report.unverified.push(name.clone());
             } else {
-                self.find(format!("{name} is in no manifest: it was added or moved, its manifest is missing, or its upload is unfinished"));
+                self.find(format!(
+                    "{name} is in no manifest: it was added or moved, its manifest is missing, or \
+                     its upload is unfinished"
+                ));
             }
         }
         self.trails(&evidence);
@@ -279,7 +282,8 @@ impl Check<'_> {
         let problem = match signed::open::<T>(&bytes) {
             Err(error) => error.to_string(),
             Ok((_, key)) if !self.keys.contains(&key) => format!(
-                "it is signed by another key, {key}; after a root key rotation, give the keys from `twinkeep audit public-key --all`"
+                "it is signed by another key, {key}; after a root key rotation, give the keys \
+                 from `twinkeep audit public-key --all`"
             ),
             Ok((document, _)) if name_of(&document, &sha256) != name => {
                 format!("it was moved from {}", name_of(&document, &sha256))
@@ -335,7 +339,8 @@ impl Check<'_> {
                 for &node in &restore.former_nodes {
                     if missing.insert((previous.clone(), node)) {
                         let problem = format!(
-                            "it has no manifests: the whole trail before the restore at {at} is missing"
+                            "it has no manifests: the whole trail before the restore at {at} is \
+                             missing"
                         );
                         self.note(
                             evidence.judge(&previous, node, Problem::Lost(problem)),
@@ -430,7 +435,8 @@ impl Check<'_> {
             let expected = before.map_or(1, |before| before.manifest.number + 1);
             let problem = match before {
                 _ if earlier.contains(&link.key) => Some(format!(
-                    "manifest {number} is signed by a key that was replaced before the node joined, {}",
+                    "manifest {number} is signed by a key that was replaced before the node \
+                     joined, {}",
                     link.key
                 )),
                 None if self.range.since_ms.is_some_and(|since_ms| start_unix_ms <= since_ms) => {
@@ -440,7 +446,8 @@ impl Check<'_> {
                     Some(format!("manifests {expected} to {} are missing", number - 1))
                 }
                 _ if number < expected => Some(format!(
-                    "manifest {number} exists twice; the node's disk was rolled back or its spool deleted"
+                    "manifest {number} exists twice; the node's disk was rolled back or its spool \
+                     deleted"
                 )),
                 _ if link.manifest.previous.as_ref() != before.map(|before| &before.sha256) => {
                     Some(format!("manifest {number} does not continue the previous one"))
@@ -512,9 +519,8 @@ fn describe(gap: &Gap) -> String {
         GapReason::LogReplaced => {
             "the node's log was replaced, and its undelivered records are missing".to_owned()
         }
-        GapReason::Crash => {
-            "the node crashed; records of up to 50 ms that were not synced may be missing"
-                .to_owned()
-        }
+        GapReason::Crash => "the node crashed; records of up to 50 ms that were not synced may be \
+                             missing"
+            .to_owned(),
     }
 }

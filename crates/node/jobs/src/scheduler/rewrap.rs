@@ -64,7 +64,8 @@ impl Scheduler {
                 }
                 Ok(records) => tracing::error!(
                     records,
-                    "some records cannot be re-wrapped, so the old keys are kept; the re-wrap will be retried"
+                    "some records cannot be re-wrapped, so the old keys are kept; the re-wrap \
+                     will be retried"
                 ),
                 // The leader, the epoch or the seal state changed meanwhile.
                 Err(

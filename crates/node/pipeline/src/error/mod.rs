@@ -32,7 +32,9 @@ fn roles_with(permission: Permission) -> String {
     let roles = Role::ALL.iter().filter(|role| role.permits(permission));
     let names: Vec<_> = roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
     if matches!(permission, Permission::Rewrap | Permission::ReEncrypt) {
-        return "allow kms:Rewrap to re-encrypt under the same key and context, or kms:ReEncrypt on both keys; KEY_USER has both".to_owned();
+        return "allow kms:Rewrap to re-encrypt under the same key and context, or kms:ReEncrypt \
+                on both keys; KEY_USER has both"
+            .to_owned();
     }
     match names.is_empty() {
         true => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
@@ -55,7 +57,10 @@ pub enum CallError {
     )]
     Denied(Permission),
     /// A role or policy allows the call, and a statement denies it.
-    #[error("a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`", .0.action())]
+    #[error(
+        "a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`",
+        .0.action()
+    )]
     DeniedByPolicy(Permission),
     /// The caller has the action, but what it asks for needs more access.
     #[error("{0}")]
@@ -65,8 +70,8 @@ pub enum CallError {
     OwnLockout(&'static str),
     /// An approval rule gates the call, and its request lacks signatures.
     #[error(
-        "this change needs approval; have the approvers run `twinkeep approval approve {id}`, then \
-         repeat the identical call before {expires}"
+        "this change needs approval; have the approvers run `twinkeep approval approve {id}`, \
+         then repeat the identical call before {expires}"
     )]
     ApprovalRequired {
         /// The pending request.
@@ -80,7 +85,8 @@ pub enum CallError {
     /// Callers depend on the CAs that would no longer be trusted.
     #[error(
         "callers such as {0} still depend on the CAs that would no longer be trusted; list them \
-         with `twinkeep cluster rotate-ca status` and renew their certificates, or set force (--force)"
+         with `twinkeep cluster rotate-ca status` and renew their certificates, or set force \
+         (--force)"
     )]
     OldCertificatesInUse(twinkeep_core::name::CallerName),
     /// Several of the caller's instances have a secret of this name.
@@ -122,12 +128,14 @@ pub enum CallError {
     Overloaded,
     /// The call allows shedding, and its audit record would wait for a slow disk.
     #[error(
-        "this node's audit disk is slow; call another node, or repeat the call without allowing shedding"
+        "this node's audit disk is slow; call another node, or repeat the call without allowing \
+         shedding"
     )]
     AuditLogSlow,
     /// The call allows shedding, and needs state that this node has not applied yet.
     #[error(
-        "this node's state is behind; call another node, or repeat the call without allowing shedding"
+        "this node's state is behind; call another node, or repeat the call without allowing \
+         shedding"
     )]
     StateBehind,
     /// The caller has as many streams open as it may.
@@ -138,7 +146,8 @@ pub enum CallError {
     TooManyStreams,
     /// The caller has as many audit searches open as it may.
     #[error(
-        "the caller already has {CALLER_SEARCHES_MAX} audit searches open on this node; retry when one completes"
+        "the caller already has {CALLER_SEARCHES_MAX} audit searches open on this node; retry \
+         when one completes"
     )]
     TooManySearches,
     /// A field was corrupted in transit.
@@ -163,17 +172,21 @@ pub enum CallError {
     AmbiguousAlias(AliasName),
     /// The caller has access to several instances and no default, so this name is not looked up.
     #[error(
-        "{0} is ambiguous: the caller has access to several instances, and none is its default; name the instance (INSTANCE/alias/NAME, or --instance), or have a cluster admin run `twinkeep access set-default-instances`"
+        "{0} is ambiguous: the caller has access to several instances, and none is its default; \
+         name the instance (INSTANCE/alias/NAME, or --instance), or have a cluster admin run \
+         `twinkeep access set-default-instances`"
     )]
     NoDefaultInstance(String),
     /// A call about the whole cluster came by an instance's name.
     #[error(
-        "an instance's endpoint reaches only that instance; for this call, connect to a node's own name or address"
+        "an instance's endpoint reaches only that instance; for this call, connect to a node's \
+         own name or address"
     )]
     InstanceEndpoint,
     /// The instance's end date has passed.
     #[error(
-        "instance {0} has expired and keeps all its keys; an admin can renew it with `twinkeep instance renew {0} --months N`"
+        "instance {0} has expired and keeps all its keys; an admin can renew it with `twinkeep \
+         instance renew {0} --months N`"
     )]
     InstanceExpired(InstanceId),
     /// The call comes from outside the instance's VPCs.
@@ -195,7 +208,8 @@ pub enum CallError {
     OtherZone(InstanceId),
     /// The instance's callers exceed its QPS quota.
     #[error(
-        "instance {instance} is over its quota of {qps} operations per second; retry later, or have an admin upgrade it"
+        "instance {instance} is over its quota of {qps} operations per second; retry later, or \
+         have an admin upgrade it"
     )]
     Throttled {
         /// The instance.
@@ -207,7 +221,8 @@ pub enum CallError {
     },
     /// The caller or instance exceeds a rate limit of control calls.
     #[error(
-        "the rate limit {limit} of {per_s} per second is exceeded; retry later, or have a cluster admin run `twinkeep cluster rate-limits --{limit} RATE`"
+        "the rate limit {limit} of {per_s} per second is exceeded; retry later, or have a cluster \
+         admin run `twinkeep cluster rate-limits --{limit} RATE`"
     )]
     RateLimited {
         /// The limit, such as `caller-writes`.
@@ -219,8 +234,8 @@ pub enum CallError {
     },
     /// A full backlog stops the use of keys.
     #[error(
-        "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep audit status` shows why \
-         delivery is failing"
+        "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep \
+         audit status` shows why delivery is failing"
     )]
     AuditBacklogFull(InstanceId),
     /// An instance's admin names a shared resource that is not assigned to the instance.
@@ -291,7 +306,8 @@ pub enum CallError {
     /// A ciphertext names a version that this node does not have, and the node cannot find out
     /// whether it exists.
     #[error(
-        "this node has not seen version {version} of key {key} and cannot reach the leader; retry on another node"
+        "this node has not seen version {version} of key {key} and cannot reach the leader; retry \
+         on another node"
     )]
     VersionNotSeen {
         /// The key.
@@ -318,7 +334,8 @@ pub enum CallError {
     NodeNotLost(NodeId),
     /// The version is below a minimum version of its transit key.
     #[error(
-        "version {version} of key {key} is too old: the key's {setting} is {min}; use a newer version, or lower the minimum"
+        "version {version} of key {key} is too old: the key's {setting} is {min}; use a newer \
+         version, or lower the minimum"
     )]
     KeyVersionTooOld {
         /// The key.
@@ -332,7 +349,9 @@ pub enum CallError {
     },
     /// A verification without a version reached its limit before the key's oldest version.
     #[error(
-        "key {key} has too many versions to try them all, and none from {oldest_tried} on matches; verify with an API that names the version, or raise the key's min_decryption_version to {oldest_tried} if its older versions are no longer needed"
+        "key {key} has too many versions to try them all, and none from {oldest_tried} on \
+         matches; verify with an API that names the version, or raise the key's \
+         min_decryption_version to {oldest_tried} if its older versions are no longer needed"
     )]
     VersionsUntried {
         /// The key.
@@ -353,8 +372,8 @@ pub enum CallError {
     },
     /// A secret would be encrypted under a key version that an attacker may know.
     #[error(
-        "key {0} was exposed in a compromise and cannot be rotated, so it encrypts no more secrets; \
-         create a new key, and move the secret to it with `twinkeep secret re-encrypt`"
+        "key {0} was exposed in a compromise and cannot be rotated, so it encrypts no more \
+         secrets; create a new key, and move the secret to it with `twinkeep secret re-encrypt`"
     )]
     KeyExposed(KeyId),
     /// The key is for something else.
@@ -379,7 +398,8 @@ pub enum CallError {
     UnsuitableTiming(String),
     /// Data nodes disagree about the time, so none of their clocks can replace the replicated one.
     #[error(
-        "the clock of node {node} differs from this node's by {seconds} s; correct the clocks of all data nodes first"
+        "the clock of node {node} differs from this node's by {seconds} s; correct the clocks of \
+         all data nodes first"
     )]
     ClocksDisagree {
         /// The other node.
@@ -496,7 +516,8 @@ pub enum Unauthenticated {
     /// No certificate was shown.
     #[error(
         "the connection has no client certificate; connect with a certificate issued by the \
-         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`), or send a bearer token"
+         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`), or \
+         send a bearer token"
     )]
     NoCertificate,
     /// The certificate is a node's.
@@ -513,7 +534,8 @@ pub enum Unauthenticated {
     Signature(&'static str),
     /// The bearer token has expired or is not valid yet.
     #[error(
-        "the bearer token has expired or is not valid yet; get a new one, and check the clock on both sides"
+        "the bearer token has expired or is not valid yet; get a new one, and check the clock on \
+         both sides"
     )]
     TokenExpired,
     /// The certificate or token is revoked.

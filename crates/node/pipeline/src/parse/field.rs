@@ -223,7 +223,8 @@ mod tests {
     #[test]
     fn malformed_id_error_names_the_field_and_format() {
         let error = key("source_key_id", "kst-00").unwrap_err().to_string();
-        let expected = "source_key_id: a key id is written `key-` and 32 lower-case hex digits, and an alias `alias/NAME`";
+        let expected = "source_key_id: a key id is written `key-` and 32 lower-case hex digits, \
+                        and an alias `alias/NAME`";
         assert_eq!(error, expected);
     }
 

@@ -201,7 +201,8 @@ impl<'a> Unverified<'a> {
             return Err(invalid(TOO_LONG));
         }
         const MALFORMED: Unauthenticated = invalid(
-            "the bearer token is neither a Twinkeep token nor a JWT that is signed with RS256/384/512, PS256/384/512, ES256/384/512 or EdDSA",
+            "the bearer token is neither a Twinkeep token nor a JWT that is signed with \
+             RS256/384/512, PS256/384/512, ES256/384/512 or EdDSA",
         );
         let header = text
             .split_once('.')
@@ -266,7 +267,10 @@ impl<'a> Unverified<'a> {
             .find(matches)
             .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
         let caller = expand(&rule.caller, |name| name_part(claims, name)).ok_or(invalid(
-            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or has a character that is not allowed there, or the name is over 64 characters; an admin can use `{sub|sha256}` in the rule, or give this identity a fixed name with `twinkeep access put-jwt-issuer --rules-file`",
+            "the JWT's claims do not give a valid caller name: a claim of the rule is missing or \
+             has a character that is not allowed there, or the name is over 64 characters; an \
+             admin can use `{sub|sha256}` in the rule, or give this identity a fixed name with \
+             `twinkeep access put-jwt-issuer --rules-file`",
         ))?;
         Ok(Claims {
             caller,
@@ -308,7 +312,8 @@ impl Signed<'_> {
         }
         if !texts(claims.get("aud")).any(|audience| audiences.contains(&audience)) {
             return Err(invalid(
-                "the JWT's `aud` claim has none of the issuer's audiences, or at a login the role's; request a token for one of them",
+                "the JWT's `aud` claim has none of the issuer's audiences, or at a login the \
+                 role's; request a token for one of them",
             ));
         }
         Ok(expires_ms)
@@ -323,7 +328,10 @@ impl Signed<'_> {
             texts(claim(&self.claims, name))
                 .any(|text| patterns.iter().any(|one| one.matches(&text)))
         });
-        is_bound.then_some(()).ok_or(invalid("the JWT's claims do not match the login role; see `twinkeep access login-role describe`"))
+        is_bound.then_some(()).ok_or(invalid(
+            "the JWT's claims do not match the login role; see `twinkeep access login-role \
+             describe`",
+        ))
     }
 }
 
@@ -398,18 +406,22 @@ fn expand(template: &str, value_of: impl Fn(&str) -> Option<String>) -> Option<C
 /// The rule that it breaks.
 pub fn check_template(template: &str) -> Result<(), &'static str> {
     if template.split_once('{').is_some_and(|(prefix, _)| !prefix.ends_with(['.', '-', '_'])) {
-        return Err(
-            "start with a fixed prefix that ends in `.`, `-` or `_`, as in `oidc.{sub}`, so that no token can name another caller",
-        );
+        return Err("start with a fixed prefix that ends in `.`, `-` or `_`, as in `oidc.{sub}`, \
+                    so that no token can name another caller");
     }
     if template.contains("|sha256}") {
         let hash_only = |name: &str| (name == HASHED_SUBJECT).then(|| subject_hash(""));
         return expand(template, hash_only).map(drop).ok_or(
-"only `sub` can be hashed; write `{sub|sha256}` with no other claim, and at most 24 further characters of a-z, 0-9, `-`, `.` and `_`");
+            "only `sub` can be hashed; write `{sub|sha256}` with no other claim, and at most 24 \
+             further characters of a-z, 0-9, `-`, `.` and `_`",
+        );
     }
     let is_valid = template.len() <= 512
         && ["0", "1"]
             .into_iter()
             .any(|value| expand(template, |_| Some(value.to_owned())).is_some());
-    is_valid.then_some(()).ok_or("write a caller's name, of a-z, 0-9, `-`, `.` and `_`, with a fixed character between any two `{CLAIM}`")
+    is_valid.then_some(()).ok_or(
+        "write a caller's name, of a-z, 0-9, `-`, `.` and `_`, with a fixed character between any \
+         two `{CLAIM}`",
+    )
 }

@@ -45,9 +45,10 @@ const VAULT: &str = "Vault:";
 /// The template whose resources must be transit keys.
 const TRANSIT_ADMIN: &str = "transit-admin";
 /// With only its version changed, an IAM policy would allow more than it does in AWS.
-const IAM_POLICY: &str = "Version: this is an AWS IAM policy, which must be translated. Actions here are Twinkeep's RPCs, so \
-    `kms:*` and `kms:Get*` also read secrets, and a Deny can cover less than in AWS. Name each RPC, use the Resource \
-    `key/*` instead of `*`, and then set Version to \"1\"";
+const IAM_POLICY: &str = "Version: this is an AWS IAM policy, which must be translated. Actions \
+                          here are Twinkeep's RPCs, so `kms:*` and `kms:Get*` also read secrets, \
+                          and a Deny can cover less than in AWS. Name each RPC, use the Resource \
+                          `key/*` instead of `*`, and then set Version to \"1\"";
 
 /// The ready-made policies and their actions.
 pub const TEMPLATES: [(&str, &[Permission]); 9] = {
@@ -215,7 +216,8 @@ pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
     let read = || {
         if text.len() > BYTES_MAX {
             return Err(format!(
-                "it has {} bytes, and the limit is {BYTES_MAX}; shorten it, or move statements to a caller's policy with another name",
+                "it has {} bytes, and the limit is {BYTES_MAX}; shorten it, or move statements to \
+                 a caller's policy with another name",
                 text.len()
             ));
         }
@@ -316,13 +318,15 @@ pub(super) fn within_limits(statements: Vec<Statement>) -> Result<Policy, String
     let policy = Policy::new(statements);
     if policy.grantees().collect::<std::collections::BTreeSet<_>>().len() > GRANTEES_MAX {
         return Err(format!(
-            "Principal: a policy allows at most {GRANTEES_MAX} callers; attach policies to the callers instead"
+            "Principal: a policy allows at most {GRANTEES_MAX} callers; attach policies to the \
+             callers instead"
         ));
     }
     // A policy that is read back must be accepted when it is sent again.
     if render(&policy).len() > BYTES_MAX {
         return Err(format!(
-            "its canonical form is over the limit of {BYTES_MAX} bytes; shorten it, or move statements to a caller's policy with another name"
+            "its canonical form is over the limit of {BYTES_MAX} bytes; shorten it, or move \
+             statements to a caller's policy with another name"
         ));
     }
     Ok(policy)
@@ -385,7 +389,9 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
         | ResourceKind::Transit(_) => has(Class::Key),
     };
     if !statement.resources.iter().any(fits) {
-        return Err("Resource: the statement could never match; actions on secrets take `secret/`, and those on keys `key/` or `alias/`".to_owned());
+        return Err("Resource: the statement could never match; actions on secrets take \
+                    `secret/`, and those on keys `key/` or `alias/`"
+            .to_owned());
     }
     Ok(statement)
 }
@@ -420,11 +426,19 @@ fn resources(texts: &[String], kind: Kind) -> Result<Vec<ResourcePattern>, Strin
             && patterns.iter().any(|pattern| pattern.instance.is_some_and(|id| id != scope))
     };
     match kind {
-        Kind::Caller(_) if patterns.is_empty() => Err("name the resources, or write \"*\" for all".to_owned()),
-        Kind::Caller(scope) if is_elsewhere(scope) => Err("a policy in one instance cannot name another instance".to_owned()),
+        Kind::Caller(_) if patterns.is_empty() => {
+            Err("name the resources, or write \"*\" for all".to_owned())
+        }
+        Kind::Caller(scope) if is_elsewhere(scope) => {
+            Err("a policy in one instance cannot name another instance".to_owned())
+        }
         Kind::Caller(_) => Ok(patterns),
-        _ if patterns.iter().all(|pattern| *pattern == ResourcePattern::ALL) => Ok(vec![ResourcePattern::ALL]),
-        _ => Err("a key's or secret's policy applies to that key or secret; write \"*\", or leave it out".to_owned()),
+        _ if patterns.iter().all(|pattern| *pattern == ResourcePattern::ALL) => {
+            Ok(vec![ResourcePattern::ALL])
+        }
+        _ => Err("a key's or secret's policy applies to that key or secret; write \"*\", or \
+                  leave it out"
+            .to_owned()),
     }
 }
 
@@ -450,9 +464,8 @@ fn action(text: &str, effect: Effect, kind: Kind, is_global: bool) -> Result<Glo
             Err("is administrative, and only a role can allow it; see `twinkeep access grant`")
         }
         (_, Effect::Deny) if is_global => Ok(pattern),
-        (_, Effect::Deny) => Err(
-            "is not on a key or secret, so only a cluster-wide policy with the Resource \"*\" can deny it",
-        ),
+        (_, Effect::Deny) => Err("is not on a key or secret, so only a cluster-wide policy with \
+                                  the Resource \"*\" can deny it"),
     }
 }
 
@@ -473,8 +486,14 @@ fn condition(operator: &str, key: &str, texts: Vec<String>) -> Result<Condition,
             let ranges = texts.iter().map(|text| range(text)).collect::<Result<_, _>>()?;
             return Ok(Condition { test: Test::Source(ranges), negated: operator.contains("Not") });
         }
-        "IpAddress" | "NotIpAddress" => return Err(format!("this operator takes the key {SOURCE}")),
-        _ => return Err("the operators are StringEquals, StringNotEquals, StringLike, StringNotLike, IpAddress and NotIpAddress".to_owned()),
+        "IpAddress" | "NotIpAddress" => {
+            return Err(format!("this operator takes the key {SOURCE}"));
+        }
+        _ => {
+            return Err("the operators are StringEquals, StringNotEquals, StringLike, \
+                        StringNotLike, IpAddress and NotIpAddress"
+                .to_owned());
+        }
     };
     let test = match (key.strip_prefix(TAG), key.strip_prefix(CONTEXT)) {
         (Some(tag), _) => Test::Tag(
@@ -533,7 +552,11 @@ pub fn range(text: &str) -> Result<Cidr, String> {
 /// Writes a policy in its canonical form, which [`parse`] reads back.
 #[must_use]
 pub fn render(policy: &Policy) -> String {
-    json!({ "Version": "1", "Statement": policy.statements().iter().map(render_statement).collect::<Vec<_>>() }).to_string()
+    json!({
+        "Version": "1",
+        "Statement": policy.statements().iter().map(render_statement).collect::<Vec<_>>(),
+    })
+    .to_string()
 }
 
 /// Writes one statement.

@@ -71,7 +71,11 @@ mod tests {
             "kms:tag/a.b": "x"}}}]}"#;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn line_is_in_the_document_and_moves_with_the_text(at in 0..POLICY.len(), text in "[a-z\"`,é\\[{]{0,2}") {

@@ -60,7 +60,8 @@ impl FromStr for AliasRef {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "write an alias as `alias/NAME` or `INSTANCE/alias/NAME`; NAME has 1 to 255 letters, digits, `-`, `_`, `.` and `/`";
+        const EXPECTED: &str = "write an alias as `alias/NAME` or `INSTANCE/alias/NAME`; NAME has \
+                                1 to 255 letters, digits, `-`, `_`, `.` and `/`";
         let (instance, name) = match text.split_once('/') {
             Some((instance, name)) if !text.starts_with(AliasName::PREFIX) => {
                 (Some(instance), name)
@@ -79,9 +80,8 @@ impl FromStr for KeyRef {
         match text.parse() {
             Ok(id) => Ok(Self::Id(id)),
             Err(_) if text.contains('/') => text.parse().map(Self::Alias),
-            Err(_) => Err(
-                "a key id is written `key-` and 32 lower-case hex digits, and an alias `alias/NAME`",
-            ),
+            Err(_) => Err("a key id is written `key-` and 32 lower-case hex digits, and an alias \
+                           `alias/NAME`"),
         }
     }
 }

@@ -263,7 +263,12 @@ async fn discover(client: &Client, issuer: &str) -> Result<String, String> {
             .await?;
     let configuration: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let url = configuration["jwks_uri"].as_str().filter(|_| configuration["issuer"] == issuer);
-    Ok(url.ok_or("the OpenID configuration has no `jwks_uri`, or its `issuer` differs; check for a trailing slash")?.to_owned())
+    Ok(url
+        .ok_or(
+            "the OpenID configuration has no `jwks_uri`, or its `issuer` differs; check for a \
+             trailing slash",
+        )?
+        .to_owned())
 }
 
 /// Parses an HTTPS URL without credentials.
@@ -286,7 +291,8 @@ async fn get(client: &Client, url: &str) -> Result<Bytes, String> {
     match response.status() {
         http::StatusCode::OK => Ok(response.into_body()),
         status => Err(format!(
-            "{uri} returned {status}; it must be readable without credentials or redirects, or give the key set itself"
+            "{uri} returned {status}; it must be readable without credentials or redirects, or \
+             give the key set itself"
         )),
     }
 }

@@ -151,13 +151,21 @@ impl Authenticated {
     ) -> Result<Self, CallError> {
         match result {
             Ok(known) => {
-                let left = Duration::from_millis(known.expires_ms.unwrap_or(0).saturating_sub(now_ms));
+                let left =
+                    Duration::from_millis(known.expires_ms.unwrap_or(0).saturating_sub(now_ms));
                 bearer.connection.iter().for_each(|connection| connection.keep_for(left));
                 Ok(known)
             }
             // The token or its issuer may be newer than this node's state.
-            Err(CallError::Unauthenticated(refusal)) if [UNKNOWN_TOKEN, UNTRUSTED].contains(&refusal) && caches.records.control().freshness() != Freshness::Fresh => {
-                Err(Unauthenticated::Unverifiable("this node does not know the bearer token and has not heard from a leader; call another node").into())
+            Err(CallError::Unauthenticated(refusal))
+                if [UNKNOWN_TOKEN, UNTRUSTED].contains(&refusal)
+                    && caches.records.control().freshness() != Freshness::Fresh =>
+            {
+                Err(Unauthenticated::Unverifiable(
+                    "this node does not know the bearer token and has not heard from a leader; \
+                     call another node",
+                )
+                .into())
             }
             Err(error) => Err(error),
         }

@@ -21,7 +21,8 @@ use crate::state::records::Records;
 use crate::state::signing_keys::{Session, Signature, SignatureError};
 
 /// One text for both causes, so that a caller learns nothing about another tenant's roles.
-const NOT_TRUSTED: &str = "the role does not exist or does not name you as a source caller; see `twinkeep access login-role describe sts/NAME`";
+const NOT_TRUSTED: &str = "the role does not exist or does not name you as a source caller; see \
+                           `twinkeep access login-role describe sts/NAME`";
 const NO_LEADER: &str =
     "this node has not heard from a leader, so it cannot check your policies; call another node";
 

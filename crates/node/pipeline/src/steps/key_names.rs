@@ -58,7 +58,8 @@ impl AdmittedCall {
         };
         self.audit_record.annotate(|fields| fields.denied_by(statement));
         Err(CallError::NeedsMoreAccess(
-            "alias: a policy denies you the use of keys with this name, so you cannot give it to imported or external key material; have another caller do that",
+            "alias: a policy denies you the use of keys with this name, so you cannot give it to \
+             imported or external key material; have another caller do that",
         ))
     }
 
@@ -101,7 +102,8 @@ impl Authorized<'_, Cached<KeyRecord>> {
             return Ok(());
         }
         Err(CallError::NeedsMoreAccess(
-            "new material lets its importer decrypt the key's later data, so you need the role ADMIN, or DECRYPT without conditions on a key that no secret uses",
+            "new material lets its importer decrypt the key's later data, so you need the role \
+             ADMIN, or DECRYPT without conditions on a key that no secret uses",
         ))
     }
 

@@ -33,16 +33,20 @@ use crate::state::records::Records;
 
 /// One error for every cause, so that a stranger learns nothing about roles.
 pub const INVALID_SECRET_ID: Unauthenticated = Unauthenticated::Signature(
-    "invalid role or secret ID: one is unknown on this mount, or the secret id has expired or is used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
+    "invalid role or secret ID: one is unknown on this mount, or the secret id has expired or is \
+     used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
 );
 const INVALID_JWT: Unauthenticated = Unauthenticated::Signature(
-    "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and name the instance (VAULT_NAMESPACE or --instance)",
+    "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and \
+     name the instance (VAULT_NAMESPACE or --instance)",
 );
 const INVALID_WEB_IDENTITY: Unauthenticated = Unauthenticated::Signature(
-    "the role does not exist in this account, or its issuer has not signed the JWT; see `twinkeep access login-role describe sts/NAME`",
+    "the role does not exist in this account, or its issuer has not signed the JWT; see `twinkeep \
+     access login-role describe sts/NAME`",
 );
 const UNKNOWN: Unauthenticated = Unauthenticated::Signature(
-    "the token is damaged, belongs to another cluster, or predates a restore or recovery; sign in again",
+    "the token is damaged, belongs to another cluster, or predates a restore or recovery; sign in \
+     again",
 );
 const OTHER_ADDRESS: Unauthenticated = Unauthenticated::Signature(
     "the source address is outside the CIDRs of the login role or secret id",
@@ -55,7 +59,8 @@ pub(super) fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallE
     match records.control().freshness() {
         Freshness::Fresh => refusal.into(),
         Freshness::Stale { .. } => Unauthenticated::Unverifiable(
-            "this node does not accept the credential and has not heard from a leader; call another node",
+            "this node does not accept the credential and has not heard from a leader; call \
+             another node",
         )
         .into(),
     }
@@ -322,7 +327,8 @@ impl Authenticated {
         match &self.proof {
             Proof::ShortLived(token) if creates_credential && token.role.is_some() => {
                 Err(CallError::NeedsMoreAccess(
-                    "a token from a login cannot create credentials, login roles or issuers; call with a certificate or a stored token",
+                    "a token from a login cannot create credentials, login roles or issuers; call \
+                     with a certificate or a stored token",
                 ))
             }
             _ => Ok(()),
@@ -351,7 +357,8 @@ impl AdmittedCall {
             grant.scope == Scope::Cluster || grant.role == Role::Admin && creates_empty_binding
         }) {
             return Err(CallError::NeedsMoreAccess(
-                "this login role's caller has roles outside the instance, so its tokens cannot make this change; give the role a caller of its own",
+                "this login role's caller has roles outside the instance, so its tokens cannot \
+                 make this change; give the role a caller of its own",
             ));
         }
         Ok(())

@@ -232,7 +232,9 @@ impl AdmittedCall {
             }
             NameScope::Ambiguous => Vec::new(),
         };
-        let hint = "give an instance's name or id (--instance); it can be omitted only if the caller has exactly one default instance (`twinkeep access set-default-instances`)";
+        let hint = "give an instance's name or id (--instance); it can be omitted only if the \
+                    caller has exactly one default instance (`twinkeep access \
+                    set-default-instances`)";
         let [only] = candidates[..] else {
             return Err(Invalid::Missing { field: "instance_id", hint }.into());
         };

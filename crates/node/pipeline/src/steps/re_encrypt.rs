@@ -11,7 +11,9 @@ use crate::error::CallError;
 use crate::parse::reference::KeyRef;
 use crate::state::records::Cached;
 
-const NO_CONSENT: &str = "destination_key_id: the key is in another instance; an admin of the source's instance can allow you kms:Decrypt, or kms:ReEncrypt with the condition kms:DestinationInstance";
+const NO_CONSENT: &str = "destination_key_id: the key is in another instance; an admin of the \
+                          source's instance can allow you kms:Decrypt, or kms:ReEncrypt with the \
+                          condition kms:DestinationInstance";
 
 impl AdmittedCall {
     /// Authorizes and returns the source and the destination. `keeps_parameters` tells whether the

@@ -109,15 +109,15 @@ impl Wait {
                 CONFIRMATION_WARN_AFTER,
                 "no peer confirmation: since it started, it has reached no data node in another \
                  zone and no participating one in its own; start the other zone, or, if that is \
-                 lost and the cluster was not recovered without this node, run \
-                 `twinkeep recover override --socket <data folder>/admin.sock`",
+                 lost and the cluster was not recovered without this node, run `twinkeep recover \
+                 override --socket <data folder>/admin.sock`",
             ),
             Missing::DiskConfirmation => (
                 CONFIRMATION_WARN_AFTER,
                 "no peer has confirmed since it started that its disk is not an old copy, so it \
                  serves no keys either; start other nodes, or, if they are lost, no old copy was \
-                 restored and the cluster was not recovered without this node, run \
-                 `twinkeep recover override --socket <data folder>/admin.sock`",
+                 restored and the cluster was not recovered without this node, run `twinkeep \
+                 recover override --socket <data folder>/admin.sock`",
             ),
         };
         if self.began.elapsed() > warn_after && self.warned.insert(missing) {

@@ -95,7 +95,8 @@ impl PeerServer {
         let (trust, verifier) = (&self.shared.trust, &*self.shared.verifier);
         if is_genesis && !signed.is_signed_by(&trust.genesis_key, trust.cluster, verifier) {
             return Err(Status::unavailable(
-                "this node trusts a later command key than the log's first, and waits for a snapshot",
+                "this node trusts a later command key than the log's first, and waits for a \
+                 snapshot",
             ));
         }
         Ok(())

@@ -101,7 +101,8 @@ impl PeerServer {
                 peer = leader.node_id,
                 term = leader.term,
                 index,
-                "refused a membership change without a signed approval; the peer may be compromised"
+                "refused a membership change without a signed approval; the peer may be \
+                 compromised"
             );
         }
     }

@@ -23,7 +23,8 @@ use crate::ports::vault::NodeVault;
 /// the node.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 const STAGGER_SLOTS: u64 = 16;
-const UNCONFIGURED: &str = "this node has no hsm.seal-endpoint and hsm.seal-password-file; set both on every data node and restart it";
+const UNCONFIGURED: &str = "this node has no hsm.seal-endpoint and hsm.seal-password-file; set \
+                            both on every data node and restart it";
 
 #[derive(Clone)]
 pub(crate) struct HsmSeal {
@@ -69,7 +70,8 @@ impl HsmSeal {
             if error != last_error {
                 tracing::error!(
                     error,
-                    "the HSM cannot unseal this node: fix the error, or give it shares with `twinkeep unseal`"
+                    "the HSM cannot unseal this node: fix the error, or give it shares with \
+                     `twinkeep unseal`"
                 );
             }
             last_error = error;

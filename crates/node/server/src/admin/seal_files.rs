@@ -136,8 +136,8 @@ impl SealFiles {
     pub(crate) fn root_key(&self, files: Enrollment, credential: &str) -> anyhow::Result<OpenKey> {
         let credential = read_credential(credential)?;
         credential.unwrap_root(self.holder, &self.read(files.wrapped_root)?).context(
-            "the credential does not decrypt the stored root key; restore the previous credential, \
-             or unseal the node once to enroll this one",
+            "the credential does not decrypt the stored root key; restore the previous \
+             credential, or unseal the node once to enroll this one",
         )
     }
 
@@ -157,7 +157,10 @@ impl SealFiles {
 fn read_credential(name: &str) -> anyhow::Result<HostCredential> {
     let directory = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|path| !path.is_empty());
     let directory = directory.with_context(|| {
-        format!("$CREDENTIALS_DIRECTORY is not set; load `{name}` with LoadCredentialEncrypted= in the systemd unit")
+        format!(
+            "$CREDENTIALS_DIRECTORY is not set; load `{name}` with LoadCredentialEncrypted= in \
+             the systemd unit"
+        )
     })?;
     let text = read_secret(&Path::new(&directory).join(name))?;
     Ok(HostCredential::parse(input::without_bom(&text))?)

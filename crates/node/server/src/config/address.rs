@@ -73,8 +73,8 @@ impl Address {
                 "{host} resolves to {found:?}; give each node a name with one address in {cidr}"
             ),
             (None, _) => bail!(
-                "{host} resolves to {found:?}, which this machine does not have; update DNS or, behind NAT, set \
-                 node.client-listen-address and node.peer-listen-address"
+                "{host} resolves to {found:?}, which this machine does not have; update DNS or, \
+                 behind NAT, set node.client-listen-address and node.peer-listen-address"
             ),
         }
         Ok(())
@@ -136,8 +136,8 @@ impl Port<'_> {
         match self.listen {
             Some(_) => Err(listen_error(&format!("node.{name}-listen-address"), address, &error)),
             None if error.kind() == std::io::ErrorKind::AddrNotAvailable => bail!(
-                "cannot listen on node.{name}-address {address}: {error}; use this machine's address or, behind NAT, set \
-                 node.{name}-listen-address"
+                "cannot listen on node.{name}-address {address}: {error}; use this machine's \
+                 address or, behind NAT, set node.{name}-listen-address"
             ),
             None => Err(listen_error(&format!("node.{name}-address"), address, &error)),
         }
@@ -231,7 +231,8 @@ impl NodeConfig {
         for Port { name, advertised, listen } in self.ports() {
             if advertised.known().is_some_and(|address| address.ip().is_unspecified()) {
                 problems.push(format!(
-                    "node.{name}-address is the address that others connect to; put {advertised} in node.{name}-listen-address"
+                    "node.{name}-address is the address that others connect to; put {advertised} \
+                     in node.{name}-listen-address"
                 ));
             }
             if listen.is_some_and(|address| address.port() == 0) {
@@ -282,8 +283,8 @@ mod tests {
 
     fn config(cidr: &str, host: &str, more: &str) -> anyhow::Result<Config> {
         let config: Config = from_toml(&format!(
-            "[node]\ndata-dir = 'd'\nrole = 'data'\nzone = 'a'\nvpc = 'v'\nvswitch = 's'\ncidr = '{cidr}'\n\
-             client-address = '{host}:7100'\npeer-address = '{host}:7101'\n{more}"
+            "[node]\ndata-dir = 'd'\nrole = 'data'\nzone = 'a'\nvpc = 'v'\nvswitch = 's'\ncidr = \
+             '{cidr}'\nclient-address = '{host}:7100'\npeer-address = '{host}:7101'\n{more}"
         ))?;
         config.check().map(|()| config)
     }

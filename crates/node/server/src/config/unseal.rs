@@ -41,8 +41,9 @@ impl UnsealConfig {
         }
         if !self.credential.as_deref().is_none_or(is_name) {
             problems.push(format!(
-                "unseal.credential must be a name such as `twinkeep-unseal`, not a path or a value: \
-                 up to {NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`, starting with a letter or digit"
+                "unseal.credential must be a name such as `twinkeep-unseal`, not a path or a \
+                 value: up to {NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`, starting with a \
+                 letter or digit"
             ));
         }
         problems

@@ -59,8 +59,9 @@ pub(super) async fn check_start(
     for (field, old, new) in [("client", old.client, new.client), ("peer", old.peer, new.peer)] {
         ensure!(
             old == new || is_enabled(state)?,
-            "node.{field}-address is {new}, but the cluster has recorded node {node} with {old}, and changing an address needs \
-             cluster version {}: restore the address and run `twinkeep cluster raise-version` first",
+            "node.{field}-address is {new}, but the cluster has recorded node {node} with {old}, \
+             and changing an address needs cluster version {}: restore the address and run \
+             `twinkeep cluster raise-version` first",
             ClusterVersion::ADDRESSES.0
         );
     }
@@ -74,7 +75,8 @@ pub(super) async fn check_start(
         tls.trusting(Arc::new(move |_: NodeId, _: Incarnation, key: &SpkiSha256| *key == own_key));
     ensure!(
         PeerConnection::connect(&tls, node, old.peer, PROBE_MAX).await.is_err(),
-        "node {node} is still running at {}, so this data folder is a copy: to add a node, join with an empty folder",
+        "node {node} is still running at {}, so this data folder is a copy: to add a node, join \
+         with an empty folder",
         old.peer
     );
     if old.peer != new.peer {

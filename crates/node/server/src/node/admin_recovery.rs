@@ -57,9 +57,13 @@ pub(super) async fn recover(
     let approvals: Result<Vec<Approval>, _> =
         request.approvals.iter().map(|text| text.parse()).collect();
     let approvals = approvals.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let audit = assembly.audit.get().filter(|_| !assembly.unsealer.is_sealed()).ok_or_else(|| {
-        Status::unavailable("this node is sealed or still starting; unseal it with `twinkeep unseal --socket`, then retry")
-    })?;
+    let audit =
+        assembly.audit.get().filter(|_| !assembly.unsealer.is_sealed()).ok_or_else(|| {
+            Status::unavailable(
+                "this node is sealed or still starting; unseal it with `twinkeep unseal \
+                 --socket`, then retry",
+            )
+        })?;
     let permit = audit.permit().map_err(unaudited)?;
     let id = RequestId::from_bytes(super::random().map_err(internal)?);
 

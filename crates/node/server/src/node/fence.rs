@@ -107,7 +107,8 @@ impl FenceHandler {
             self.fenced.cancel();
         } else {
             tracing::warn!(
-                "the cluster was recovered, and this node is a survivor that must join the next incarnation"
+                "the cluster was recovered, and this node is a survivor that must join the next \
+                 incarnation"
             );
         }
         Ok(fenced)

@@ -66,12 +66,15 @@ pub(crate) async fn wait_and_initialize(
     match &config.join.pass_file {
         Some(pass) => tracing::warn!(
             ?socket,
-            "no cluster yet, and the pass in `join.pass-file` is missing: to join a cluster, put the pass at {} and restart this node; to initialize a new cluster, run `twinkeep init`",
+            "no cluster yet, and the pass in `join.pass-file` is missing: to join a cluster, put \
+             the pass at {} and restart this node; to initialize a new cluster, run `twinkeep \
+             init`",
             pass.display()
         ),
         None => tracing::info!(
             ?socket,
-            "no cluster yet: to initialize one, run `twinkeep init`; to join one, stop this node and set `join.pass-file`"
+            "no cluster yet: to initialize one, run `twinkeep init`; to join one, stop this node \
+             and set `join.pass-file`"
         ),
     }
     let (initialized, mut assemblies) = mpsc::channel(1);

@@ -29,8 +29,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_millis(Admission::TTL_MAX_MS);
 /// How often the node logs that it is still trying to join.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The hint for a node that no peer accepts.
-const HINT: &str = "joining needs an unsealed data node with a leader; a pass is valid for ten minutes: if it \
-     has expired, admit the node again";
+const HINT: &str = "joining needs an unsealed data node with a leader; a pass is valid for ten \
+                    minutes: if it has expired, admit the node again";
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 

@@ -95,7 +95,8 @@ impl Renewal {
     pub(crate) async fn run_for_endpoint(self, credential: Arc<Credential>) {
         if endpoint::is_outdated(&self.config, &credential) {
             tracing::warn!(
-                "the endpoint's certificate lacks the node's address or one of its names; there is a new one once this node is unsealed"
+                "the endpoint's certificate lacks the node's address or one of its names; there \
+                 is a new one once this node is unsealed"
             );
             self.assembly.until_unsealed().await;
             log_renewal("endpoint", self.renew_endpoint(&credential));
@@ -183,7 +184,8 @@ impl Renewal {
         let new = self.assembly.credential.facts();
         ensure!(
             (new.not_after_unix, new.generation) != (former.not_after_unix, former.generation),
-            "the node CA expires at the same time, and no certificate outlives it; see `twinkeep cluster rotate-ca --help`"
+            "the node CA expires at the same time, and no certificate outlives it; see `twinkeep \
+             cluster rotate-ca --help`"
         );
         Ok(())
     }

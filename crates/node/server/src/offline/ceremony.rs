@@ -42,7 +42,8 @@ pub(super) fn sign_order(
         key.with_context(|| format!("the key of {} is not valid; write a new order", person.name))?;
     }
     eprintln!(
-        "operator {name} approves a new root key, which a threshold of the people below can recover:\n{file}"
+        "operator {name} approves a new root key, which a threshold of the people below can \
+         recover:\n{file}"
     );
     Ok(identity.approve_root(name, order))
 }
@@ -105,9 +106,9 @@ fn confirm(
     );
     for other in labels_of_same_epoch(out, label) {
         eprintln!(
-            "warning: {} also has files of root key {other}. If that key was staged but never used, as \
-             after --restage or --cancel, delete its files and replace their off-site copies. \
-             If a restore undid its rotation, keep its bundle as long as its snapshots",
+            "warning: {} also has files of root key {other}. If that key was staged but never \
+             used, as after --restage or --cancel, delete its files and replace their off-site \
+             copies. If a restore undid its rotation, keep its bundle as long as its snapshots",
             out.display()
         );
     }

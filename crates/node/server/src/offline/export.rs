@@ -72,7 +72,8 @@ impl RecoverExport {
             }
         }
         eprintln!(
-            "{count} changes in the log of node {} are not in the recovered cluster: those after entry {} of term {}",
+            "{count} changes in the log of node {} are not in the recovered cluster: those after \
+             entry {} of term {}",
             identity.node()?,
             order.last.index,
             order.last.term

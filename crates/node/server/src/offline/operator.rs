@@ -104,8 +104,8 @@ impl OperatorApprove {
                 "twinkeep recover admin-order",
             )?;
             eprintln!(
-                "operator {} approves that the holder of this key becomes an administrator, with access to every \
-                 key:\n{file}",
+                "operator {} approves that the holder of this key becomes an administrator, with \
+                 access to every key:\n{file}",
                 self.name
             );
             println!("{}", identity.approve_admin(self.name, file.order()));
@@ -128,8 +128,7 @@ impl OperatorApprove {
             eprintln!(
                 "operator {} approves recovering a cluster that has lost its quorum as a new \
                  incarnation, and confirms that the nodes listed here are powered off and will \
-                 stay off:\n\
-                 {file}",
+                 stay off:\n{file}",
                 self.name
             );
             println!("{}", identity.approve_recovery(self.name, order));

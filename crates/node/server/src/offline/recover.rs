@@ -363,8 +363,8 @@ fn prepare_to_rejoin(
     let (first, survivor) = (order.survivors[0].former, &order.survivors[position]);
     eprintln!(
         "incarnation {} has ended on node {}. Next, on node {first}, which provides the state, \
-         run:\n  twinkeep recover apply … --receipt {}\n\
-         then copy the pass that it writes for node {} to {} and start this node",
+         run:\n  twinkeep recover apply … --receipt {}\nthen copy the pass that it writes for \
+         node {} to {} and start this node",
         order.ends,
         survivor.former,
         receipt(order, survivor),

@@ -93,8 +93,8 @@ mod tests {
             gauge!("y_bytes").set(f64::INFINITY);
             counter!("x_total").increment(1);
         });
-        let expected = "# HELP x_total Back\\\\slash and\\nnew line\n# TYPE x_total counter\n\
-                        x_total 1\nx_total{a=\"quo\\\"te\",b=\"2\"} 3\ny_bytes +Inf\n";
+        let expected = "# HELP x_total Back\\\\slash and\\nnew line\n# TYPE x_total \
+                        counter\nx_total 1\nx_total{a=\"quo\\\"te\",b=\"2\"} 3\ny_bytes +Inf\n";
         assert_eq!(text, expected);
     }
 

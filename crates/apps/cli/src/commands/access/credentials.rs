@@ -134,7 +134,8 @@ impl Command {
                     .await?;
                 if response.certificates.first().is_some_and(|named| named.caller.is_empty()) {
                     eprintln!(
-                        "twinkeep: warning: no certificate with this serial number is on record; unless it was issued before cluster version 13, check the number"
+                        "twinkeep: warning: no certificate with this serial number is on record; \
+                         unless it was issued before cluster version 13, check the number"
                     );
                 }
                 show(format, outcome!(response, Listed::of(response.certificates)))

@@ -16,7 +16,12 @@ pub(crate) struct Set {
     caller: String,
     /// A default instance, by id or name. Can be repeated. Later grants do not change these
     /// defaults.
-    #[arg(long = "instance", value_name = "INSTANCE", value_parser = not_empty, required_unless_present = "none")]
+    #[arg(
+        long = "instance",
+        value_name = "INSTANCE",
+        value_parser = not_empty,
+        required_unless_present = "none"
+    )]
     instances: Vec<String>,
     /// Remove the defaults. They then follow later grants by cluster admins again.
     #[arg(long, conflicts_with = "instances")]

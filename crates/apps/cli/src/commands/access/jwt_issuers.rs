@@ -64,7 +64,12 @@ pub(crate) struct Put {
     #[arg(long, group = "mapping", value_name = "TEMPLATE")]
     caller: Option<String>,
     /// Accept only tokens with this claim; `*` matches any text. If repeated, all must match.
-    #[arg(long = "claim", value_name = "CLAIM=PATTERN", value_parser = claim, conflicts_with = "rules_file")]
+    #[arg(
+        long = "claim",
+        value_name = "CLAIM=PATTERN",
+        value_parser = claim,
+        conflicts_with = "rules_file"
+    )]
     claims: Vec<v1::JwtClaim>,
     /// Several rules in JSON, of which the first match counts: `[{"claims": {"sub": "ci:*"},
     /// "caller": "ci", "default_instance": "main"}]`.
@@ -98,7 +103,9 @@ impl Put {
             .any(|start| self.issuer.starts_with(start));
         if is_eks && self.jwks_file.is_some() {
             eprintln!(
-                "twinkeep: warning: Amazon EKS rotates its signing key every 7 days, and its tokens will then be refused; omit --jwks-file, so that nodes fetch the current keys"
+                "twinkeep: warning: Amazon EKS rotates its signing key every 7 days, and its \
+                 tokens will then be refused; omit --jwks-file, so that nodes fetch the current \
+                 keys"
             );
         }
         let rules = match (self.rules_file, self.caller) {
@@ -154,7 +161,8 @@ impl Command {
                     .await?;
                 anyhow::ensure!(
                     !sets_default || response.issuer.as_ref().is_some_and(has_default),
-                    "an older node saved the issuer without its default instance; upgrade all nodes, run `twinkeep cluster raise-version`, and repeat this command"
+                    "an older node saved the issuer without its default instance; upgrade all \
+                     nodes, run `twinkeep cluster raise-version`, and repeat this command"
                 );
                 show(format, outcome!(response, View::of(response.issuer.unwrap_or_default())))
             }

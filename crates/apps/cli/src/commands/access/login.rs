@@ -96,7 +96,12 @@ impl Login {
 fn token_context(context: &Context) -> anyhow::Result<String> {
     match context.load(None)? {
         (Some(Source::Named(name)), Config { certificate: None, .. }) => Ok(name),
-        _ => Err(Usage("the token needs a context without a certificate; create one with `twinkeep context set NAME --endpoint ADDRESS:PORT --root FILE`, or pass --out FILE".to_owned()).into()),
+        _ => Err(Usage(
+            "the token needs a context without a certificate; create one with `twinkeep context \
+             set NAME --endpoint ADDRESS:PORT --root FILE`, or pass --out FILE"
+                .to_owned(),
+        )
+        .into()),
     }
 }
 
@@ -105,7 +110,8 @@ pub(crate) async fn logout(context: &Context) -> anyhow::Result<()> {
     let client = context.client()?;
     // A stored token may be shared with applications.
     let token = client.get_caller_identity(Default::default()).await?.login_token;
-    let problem = "only a token from a login can sign out; an admin revokes a stored one with `twinkeep access revoke-token`";
+    let problem = "only a token from a login can sign out; an admin revokes a stored one with \
+                   `twinkeep access revoke-token`";
     let revoked = token.ok_or_else(|| Usage(problem.to_owned()))?.id;
     let response = client.revoke_own_token(Default::default()).await?;
     show(context.format(), outcome!(response, Revoked { revoked }))
@@ -122,7 +128,12 @@ pub(crate) enum Command {
     /// Create a token that has the access of yours, and is valid only as long as yours.
     CreateChildToken {
         /// How long it is valid. It cannot be renewed beyond that.
-        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds(1..=u32::MAX))]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            default_value = "1h",
+            value_parser = seconds(1..=u32::MAX)
+        )]
         ttl: u32,
         /// Write the token to this file, with mode 0600, instead of showing it. An existing file is
         /// replaced.

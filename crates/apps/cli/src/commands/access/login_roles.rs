@@ -83,7 +83,12 @@ pub(crate) struct Put {
     #[arg(long, value_parser = not_empty, conflicts_with = "issuer")]
     role_id: Option<String>,
     /// How long a new secret id is valid at most.
-    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX), conflicts_with = "issuer")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        value_parser = seconds(1..=u32::MAX),
+        conflicts_with = "issuer"
+    )]
     secret_id_ttl: Option<u32>,
     /// How many logins a new secret id allows at most.
     #[arg(long, value_name = "N", conflicts_with = "issuer")]
@@ -96,14 +101,27 @@ pub(crate) struct Put {
     issuer: Option<String>,
     /// A claim that the JWT must have; `*` matches any text. Different claims must all match. If
     /// one claim is repeated, one of its patterns must match.
-    #[arg(long = "claim", value_name = "CLAIM=PATTERN", value_parser = super::jwt_issuers::claim, requires = "issuer")]
+    #[arg(
+        long = "claim",
+        value_name = "CLAIM=PATTERN",
+        value_parser = super::jwt_issuers::claim,
+        requires = "issuer"
+    )]
     claims: Vec<v1::JwtClaim>,
     /// Require this audience instead of the issuer's. If repeated, any one is enough.
     #[arg(long = "audience", value_name = "AUDIENCE", requires = "issuer")]
     audiences: Vec<String>,
     /// Let this caller's AccessKeys assume the role through AWS STS. Can be repeated.
     #[arg(long = "source-caller", value_name = "CALLER")]
-    #[arg(conflicts_with_all = ["issuer", "claims", "audiences", "role_id", "secret_id_ttl", "secret_id_uses", "secret_id_cidrs"])]
+    #[arg(conflicts_with_all = [
+        "issuer",
+        "claims",
+        "audiences",
+        "role_id",
+        "secret_id_ttl",
+        "secret_id_uses",
+        "secret_id_cidrs",
+    ])]
     source_callers: Vec<String>,
 }
 

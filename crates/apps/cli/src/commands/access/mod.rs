@@ -279,7 +279,8 @@ impl Revoke {
         };
         if let Some(grant) = asked.iter().map(Grant::of).find(is_wrong_scope) {
             let text = format!(
-                "{caller} does not have {}, but still has {kept}; name that scope with --key or --instance, or pass --all",
+                "{caller} does not have {}, but still has {kept}; name that scope with --key or \
+                 --instance, or pass --all",
                 grant.describe()
             );
             return Err(Error::Precondition(text).into());

@@ -23,7 +23,11 @@ use crate::ui::parse::pair;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Attach a policy to a caller, key or secret, or replace it.
-    #[command(name = "put-policy", group = clap::ArgGroup::new("content").required(true), group = Target::required())]
+    #[command(
+        name = "put-policy",
+        group = clap::ArgGroup::new("content").required(true),
+        group = Target::required()
+    )]
     Put {
         #[command(flatten)]
         target: Target,
@@ -36,7 +40,11 @@ pub(crate) enum Command {
         template: Option<String>,
         /// Limit a caller's template to key/KEY_ID, alias/PATTERN or secret/PATTERN. Can be
         /// repeated.
-        #[arg(long = "resource", value_name = "PATTERN", conflicts_with_all = ["file", "key", "secret_name"])]
+        #[arg(
+            long = "resource",
+            value_name = "PATTERN",
+            conflicts_with_all = ["file", "key", "secret_name"]
+        )]
         resources: Vec<String>,
         /// A caller that a key's or secret's template allows. Can be repeated.
         #[arg(long = "principal", value_name = "CALLER", conflicts_with_all = ["file", "caller"])]
@@ -92,7 +100,12 @@ pub(crate) struct Target {
     caller: Option<String>,
     /// The name of the caller's policy. Default: the template's name or `default` for a new one,
     /// and otherwise the caller's only one in the scope.
-    #[arg(long, value_parser = not_empty, conflicts_with_all = ["key", "secret_name"], requires = "caller")]
+    #[arg(
+        long,
+        value_parser = not_empty,
+        conflicts_with_all = ["key", "secret_name"],
+        requires = "caller"
+    )]
     name: Option<String>,
     /// A key, by id or alias.
     #[arg(long, value_parser = not_empty, conflicts_with_all = ["secret_name", "instance"])]
@@ -218,7 +231,8 @@ impl Command {
             Self::ListAll(target) => {
                 if !format.is_document() && (target.key.is_some() || target.secret_name.is_some()) {
                     eprintln!(
-                        "twinkeep: roles and callers' policies also give access; see `twinkeep access who-can`"
+                        "twinkeep: roles and callers' policies also give access; see `twinkeep \
+                         access who-can`"
                     );
                 }
                 let policies = all(client, target.wire("")).await?;

@@ -32,11 +32,19 @@ pub(super) async fn translate(
         }
     }
     let Some(document) = translation.document else {
-        bail!(Usage("--file: the policy allows nothing in the instance's mounts; check its paths, or add the mount with `twinkeep instance mount`".to_owned()));
+        bail!(Usage(
+            "--file: the policy allows nothing in the instance's mounts; check its paths, or add \
+             the mount with `twinkeep instance mount`"
+                .to_owned()
+        ));
     };
     ensure!(
         accepts_losses || translation.losses.is_empty(),
-        Usage("--file: the policy would allow less than in Vault; change the paths above, or pass --accept-losses".to_owned())
+        Usage(
+            "--file: the policy would allow less than in Vault; change the paths above, or pass \
+             --accept-losses"
+                .to_owned()
+        )
     );
     Ok(document.to_string())
 }
@@ -50,7 +58,8 @@ async fn check_only_vault_policy(client: &Client, target: &v1::PolicyTarget) -> 
         ensure!(
             name == target.name || !policy.document.contains("\"Vault:"),
             Usage(format!(
-                "the caller already has the Vault policy {name}; put all its rules in one file, and pass --name {name}"
+                "the caller already has the Vault policy {name}; put all its rules in one file, \
+                 and pass --name {name}"
             ))
         );
     }

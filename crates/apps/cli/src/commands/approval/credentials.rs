@@ -100,9 +100,9 @@ impl Show for Credentials {
         columns(out, ["CALLER", "KIND", "ID", "CREATED BY"], &rows)?;
         writeln!(
             out,
-            "\nCertificates from the cluster's initialization or an admin recovery may be missing.\n\
-             `twinkeep access secret-id list` shows a login role's secret ids, and `twinkeep access \
-             who-can` the callers of a key."
+            "\nCertificates from the cluster's initialization or an admin recovery may be \
+             missing.\n`twinkeep access secret-id list` shows a login role's secret ids, and \
+             `twinkeep access who-can` the callers of a key."
         )
     }
 }

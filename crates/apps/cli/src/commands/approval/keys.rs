@@ -50,7 +50,11 @@ pub(super) fn approver(text: &str) -> Result<v1::Approver, Usage> {
         Some(v1::Approver { caller: caller.trim().to_owned(), public_key: key.into() })
     };
     parse().ok_or_else(|| {
-        Usage("--approver needs CALLER=PUBLIC_KEY, with the 64 hex digits that `twinkeep approval key` prints".to_owned())
+        Usage(
+            "--approver needs CALLER=PUBLIC_KEY, with the 64 hex digits that `twinkeep approval \
+             key` prints"
+                .to_owned(),
+        )
     })
 }
 

@@ -96,7 +96,11 @@ impl Approve {
         let identity = keys::read(&self.key)?;
         ensure!(
             self.yes || prompt::is_interactive(),
-            Usage("there is no terminal to confirm on; read the change with `twinkeep approval show`, then pass --yes".to_owned())
+            Usage(
+                "there is no terminal to confirm on; read the change with `twinkeep approval \
+                 show`, then pass --yes"
+                    .to_owned()
+            )
         );
         let approver = match self.name {
             Some(name) => name,
@@ -107,7 +111,8 @@ impl Approve {
         let cluster = request.statement.cluster.to_string();
         ensure!(
             client.cluster().is_some_and(|(connected, _)| connected == cluster),
-            "the request belongs to cluster {cluster}, which is not the one that you are connected to"
+            "the request belongs to cluster {cluster}, which is not the one that you are \
+             connected to"
         );
         eprintln!("{}\n", request.change());
         ensure!(

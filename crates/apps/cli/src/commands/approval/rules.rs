@@ -92,13 +92,14 @@ impl Set {
         let rule = Rule::of(response.rule.context("the response has no rule")?);
         if rule.required as usize == rule.approvers.len() {
             eprintln!(
-                "twinkeep: warning: every approver must sign, so none of them can request a change, \
-                 and after one key is lost only the operators can delete the rule"
+                "twinkeep: warning: every approver must sign, so none of them can request a \
+                 change, and after one key is lost only the operators can delete the rule"
             );
         }
         // Listed afterwards, so that no credential can be created between the review and the rule.
         let credentials = Credentials::load(client, &rule.instance_id).await.context(
-            "the rule is set, but the credentials were not listed; run `twinkeep approval list-credentials`",
+            "the rule is set, but the credentials were not listed; run `twinkeep approval \
+             list-credentials`",
         )?;
         Ok(Enabled { rule, durability: v1::Durability::name(response.durability), credentials })
     }

@@ -63,7 +63,8 @@ impl Acknowledge {
         let others = report.findings.len().saturating_sub(resolved);
         if others > 0 {
             eprintln!(
-                "twinkeep: warning: {others} other findings will remain; review them first with `twinkeep audit verify`"
+                "twinkeep: warning: {others} other findings will remain; review them first with \
+                 `twinkeep audit verify`"
             );
         }
         let selected = select(report.lost_nodes, &self.node)?;
@@ -71,7 +72,8 @@ impl Acknowledge {
             eprintln!("twinkeep: {}", plain(&describe(lost)));
             if !lost.unverified.is_empty() {
                 eprintln!(
-                    "twinkeep: warning: {} objects of node {} have no manifest and will stay unverified. It died while uploading, or its newest manifest was deleted",
+                    "twinkeep: warning: {} objects of node {} have no manifest and will stay \
+                     unverified. It died while uploading, or its newest manifest was deleted",
                     lost.unverified.len(),
                     lost.node
                 );
@@ -119,7 +121,9 @@ impl Acknowledge {
 fn select(mut lost: Vec<LostNode>, ids: &[u64]) -> Result<Vec<LostNode>, Usage> {
     if let Some(id) = ids.iter().find(|id| lost.iter().all(|one| one.node != **id)) {
         return Err(Usage(format!(
-            "--node: node {id} is not lost in this bucket, or is acknowledged already. A node that is down counts as lost after `twinkeep cluster remove` and `twinkeep audit flush`"
+            "--node: node {id} is not lost in this bucket, or is acknowledged already. A node \
+             that is down counts as lost after `twinkeep cluster remove` and `twinkeep audit \
+             flush`"
         )));
     }
     lost.retain(|one| ids.is_empty() || ids.contains(&one.node));
@@ -132,7 +136,8 @@ fn describe(lost: &LostNode) -> String {
     let whose = format!("{scope}, {destination}{restore}, node {node}");
     match last_number {
         0 => format!(
-            "warning: {whose} has no manifests. If it ever delivered any, they were deleted: recover them first"
+            "warning: {whose} has no manifests. If it ever delivered any, they were deleted: \
+             recover them first"
         ),
         _ => format!("{whose} ends with manifest {last_number} at {}", time(lost.last_end_unix_ms)),
     }
@@ -164,7 +169,8 @@ async fn sign(
         .context("the cluster returned an invalid acknowledgement")?;
     ensure!(
         keys.contains(&key),
-        "the cluster signs with a key that is not in --public-key; check the context, or see `twinkeep audit public-key --all`"
+        "the cluster signs with a key that is not in --public-key; check the context, or see \
+         `twinkeep audit public-key --all`"
     );
     ensure!(signed.lost == *lost, "the trail belongs to another cluster; check the context");
     Ok(document)

@@ -67,7 +67,13 @@ pub(crate) struct Enable {
     #[arg(long, value_name = "ACTION", value_parser = v1::AuditOverflow::parse)]
     when_full: Option<v1::AuditOverflow>,
     /// Also write Alibaba's space-separated line format; `--alibaba-format=false` stops that.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
     alibaba_format: Option<bool>,
 }
 
@@ -145,7 +151,8 @@ impl Disable {
                 "audit delivery is disabled, and every record is delivered"
             }
             false => {
-                "audit delivery is disabled; nodes keep trying to deliver their backlog, see `twinkeep audit status`"
+                "audit delivery is disabled; nodes keep trying to deliver their backlog, see \
+                 `twinkeep audit status`"
             }
         };
         said(context.format(), message)
@@ -206,7 +213,8 @@ pub(crate) async fn flush_before_removal(
         }
         Err(error) => {
             eprintln!(
-                "twinkeep: node {id} did not flush its audit records ({}); any undelivered ones are only on its disk",
+                "twinkeep: node {id} did not flush its audit records ({}); any undelivered ones \
+                 are only on its disk",
                 plain(&error.to_string())
             );
             Ok(())

@@ -52,7 +52,14 @@ impl Retention {
             };
             let deletes =
                 lowers(self.max_size, before.max_bytes) || lowers(self.max_age, before.max_age_s);
-            ensure!(self.yes || !deletes, Usage("nodes permanently delete the records that are over a lower limit: add `--yes` to confirm".to_owned()));
+            ensure!(
+                self.yes || !deletes,
+                Usage(
+                    "nodes permanently delete the records that are over a lower limit: add \
+                     `--yes` to confirm"
+                        .to_owned()
+                )
+            );
             let request = v1::SetAuditRetentionRequest {
                 max_bytes: self.max_size,
                 max_age_s: self.max_age,

@@ -65,11 +65,11 @@ pub(crate) struct Search {
 
 /// Takes `generate-data-key` for `GenerateDataKey`. A mistyped name would find nothing.
 fn operation(text: &str) -> Result<String, &'static str> {
-    const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation ScheduledDeletion \
-        ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation RetireRoot \
-        SecretRotation SecretLoginCheck \
-        ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
-        ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
+    const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation \
+         ScheduledDeletion ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion \
+         ExposedKeyRotation RetireRoot SecretRotation SecretLoginCheck ExpireKeyMaterial \
+         ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
+         ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =
         twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));
@@ -81,9 +81,10 @@ fn operation(text: &str) -> Result<String, &'static str> {
 
 /// A mistyped outcome would find nothing, which reads as if nothing had happened.
 fn outcome(text: &str) -> Result<String, String> {
-    const OUTCOMES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
-        RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL \
-        UNAVAILABLE DATA_LOSS UNAUTHENTICATED UNANSWERED ATTEMPTED";
+    const OUTCOMES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND \
+                            ALREADY_EXISTS PERMISSION_DENIED RESOURCE_EXHAUSTED \
+                            FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL \
+                            UNAVAILABLE DATA_LOSS UNAUTHENTICATED UNANSWERED ATTEMPTED";
     let bare = |name: &str| name.trim().replace(['-', '_'], "");
     let found = OUTCOMES.split(' ').find(|name| bare(name).eq_ignore_ascii_case(&bare(text)));
     found
@@ -143,7 +144,8 @@ impl Search {
         let retained_ms = search.nodes().map(|node| node.retained_since_unix_ms).max();
         if let Some(retained_ms) = retained_ms.filter(|retained_ms| *retained_ms > since_unix_ms) {
             eprintln!(
-                "twinkeep: nodes no longer have all records from before {}; search those with --bucket",
+                "twinkeep: nodes no longer have all records from before {}; search those with \
+                 --bucket",
                 time(retained_ms)
             );
         }

@@ -126,7 +126,8 @@ impl Status {
     }
 }
 
-const NONE: &str = "audit delivery is off; turn it on with `twinkeep instance audit enable` or `twinkeep audit enable`";
+const NONE: &str = "audit delivery is off; turn it on with `twinkeep instance audit enable` or \
+                    `twinkeep audit enable`";
 
 impl Show for Status {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {

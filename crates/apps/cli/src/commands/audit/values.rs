@@ -50,7 +50,10 @@ pub(super) fn seconds_limit(text: &str) -> Result<u64, &'static str> {
 pub(crate) fn past_ms(text: &str) -> Result<u64, &'static str> {
     let ms = parse_time_or_utc(text).or_else(|| now_ms().checked_sub(duration_ms(text)?));
     // The API takes 0 for no limit.
-    ms.map(|ms| ms.max(1)).ok_or("give how long ago, such as 2h, a UTC date such as 2030-01-31, or a time such as 2030-01-31T09:00:00Z")
+    ms.map(|ms| ms.max(1)).ok_or(
+        "give how long ago, such as 2h, a UTC date such as 2030-01-31, or a time such as \
+         2030-01-31T09:00:00Z",
+    )
 }
 
 /// A start in the future selects no record, which would read as if nothing had happened.

@@ -37,7 +37,11 @@ pub(crate) struct Order {
     #[arg(long, value_name = "FILE")]
     csr: PathBuf,
     /// `data` or `witness`.
-    #[arg(long, value_parser = |text: &str| text.to_lowercase().parse::<NodeRole>(), default_value = "data")]
+    #[arg(
+        long,
+        value_parser = |text: &str| text.to_lowercase().parse::<NodeRole>(),
+        default_value = "data"
+    )]
     role: NodeRole,
     /// The zone that the node is located in.
     #[arg(long)]

@@ -114,8 +114,9 @@ impl Show for Review {
         }
         writeln!(
             out,
-            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion`, `secret restore` or `instance cancel-release`. Then run\n\
-             `twinkeep cluster confirm-deletions --hold {id}`, which destroys the overdue keys at once."
+            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion`, \
+             `secret restore` or `instance cancel-release`. Then run\n`twinkeep cluster \
+             confirm-deletions --hold {id}`, which destroys the overdue keys at once."
         )
     }
 }

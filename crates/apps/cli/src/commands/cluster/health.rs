@@ -47,9 +47,17 @@ impl Health {
         let nodes = zones.iter().flat_map(|zone| &zone.nodes);
         let (level, summary) = match nodes.filter(|node| node.standing == "VOTER").count() {
             _ if health.level != Level::Healthy => return health,
-            1 => (Level::Healthy, "a single node; it has no failover, and only a backup survives the loss of its disk".to_owned()),
+            1 => (
+                Level::Healthy,
+                "a single node; it has no failover, and only a backup survives the loss of its \
+                 disk"
+                    .to_owned(),
+            ),
             2 => (Level::Degraded, "writes would stop without either of the two voters".to_owned()),
-            _ => (Level::Healthy, format!("every node is up, and any one node may be lost, but not zone {zone}")),
+            _ => (
+                Level::Healthy,
+                format!("every node is up, and any one node may be lost, but not zone {zone}"),
+            ),
         };
         Self { level, summary }
     }
@@ -238,7 +246,8 @@ mod tests {
         alone.own.as_mut().unwrap().disk_unconfirmed = true;
         assert_eq!(
             Health::of(&[zone("a", vec![alone])], 0, "", None).summary,
-            "no node can use keys: see `twinkeep doctor`; no leader: writes are blocked; disk not confirmed: 1"
+            "no node can use keys: see `twinkeep doctor`; no leader: writes are blocked; disk not \
+             confirmed: 1"
         );
     }
 
@@ -252,8 +261,8 @@ mod tests {
         zones[2].nodes[0].reachable = Some(false);
         let health = Health::of(&zones, 1, "", None);
         assert_eq!(health.level, Level::Down);
-        let expected = "no majority: 2 of 5 voters are up and 3 are needed; keys can be used, writes are blocked; silent: 3, \
-                        4, 5";
+        let expected = "no majority: 2 of 5 voters are up and 3 are needed; keys can be used, \
+                        writes are blocked; silent: 3, 4, 5";
         assert_eq!(health.summary, expected);
         zones = cluster([up, None]);
         zones[2].nodes[0].reachable = Some(false);

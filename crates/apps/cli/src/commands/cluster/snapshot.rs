@@ -38,7 +38,10 @@ pub(crate) enum Snapshot {
     /// recovery bundle.
     Save {
         /// Output file. An existing file is never overwritten.
-        #[arg(value_parser = clap::builder::TypedValueParser::try_map(clap::builder::PathBufValueParser::new(), not_stdout))]
+        #[arg(value_parser = clap::builder::TypedValueParser::try_map(
+            clap::builder::PathBufValueParser::new(),
+            not_stdout
+        ))]
         file: PathBuf,
     },
     /// Save snapshots to a bucket on a schedule.
@@ -175,8 +178,8 @@ impl Show for Saved {
             self;
         writeln!(
             out,
-            "saved {} ({bytes} bytes) from {node}: cluster {cluster_id}, incarnation {incarnation}, up to log entry \
-             {index}, {}, root key {}",
+            "saved {} ({bytes} bytes) from {node}: cluster {cluster_id}, incarnation \
+             {incarnation}, up to log entry {index}, {}, root key {}",
             file.display(),
             time(*saved_unix_ms),
             plain(root_key)

@@ -42,8 +42,8 @@ impl RaiseVersion {
             }
         }
         if !self.yes {
-            let why = "older releases can never run in this cluster again, or restore snapshots saved \
-                 from now on";
+            let why = "older releases can never run in this cluster again, or restore snapshots \
+                       saved from now on";
             return Err(Usage(format!("{why}: `twinkeep cluster raise-version --yes`")).into());
         }
         let request = v1::RaiseClusterVersionRequest { to: self.to, ..Default::default() };

@@ -189,8 +189,8 @@ mod tests {
         line.time = "now".to_owned();
         let mut out = Vec::new();
         line.table(&mut out).unwrap();
-        let expected = "now  term 3  42 committed  a: ★1 ●2  b: ✕3 ○4  w: ●5  \
-                        silent: 4; sealed: 3; writes would stop without zone a\n";
+        let expected = "now  term 3  42 committed  a: ★1 ●2  b: ✕3 ○4  w: ●5  silent: 4; sealed: \
+                        3; writes would stop without zone a\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 

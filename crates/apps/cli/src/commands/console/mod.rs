@@ -33,7 +33,12 @@ pub(crate) struct Console {
     #[arg(long, conflicts_with = "listen")]
     port: Option<u16>,
     /// Serve a team at this address.
-    #[arg(long, value_name = "IP:PORT", requires_all = ["url", "tls_certificate", "tls_key"], conflicts_with = "socket")]
+    #[arg(
+        long,
+        value_name = "IP:PORT",
+        requires_all = ["url", "tls_certificate", "tls_key"],
+        conflicts_with = "socket"
+    )]
     listen: Option<SocketAddr>,
     /// The URL that the team opens, such as `https://kms.example.com:8443`. Other host names are
     /// refused.

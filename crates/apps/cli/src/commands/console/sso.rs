@@ -14,7 +14,12 @@ use crate::ui::parse::not_empty;
 pub(super) struct Sso {
     /// Offer single sign-on with this OpenID Connect provider. The cluster must trust it as a JWT
     /// issuer. The redirect URI is --url followed by `/sign-in/callback`.
-    #[arg(long, value_name = "URL", value_parser = sso::issuer, requires_all = ["listen", "oidc_client_id"])]
+    #[arg(
+        long,
+        value_name = "URL",
+        value_parser = sso::issuer,
+        requires_all = ["listen", "oidc_client_id"]
+    )]
     oidc_issuer: Option<String>,
     /// The console's client id at the provider. It must be one of the JWT issuer's audiences.
     #[arg(long, value_name = "ID", value_parser = not_empty, requires = "oidc_issuer")]

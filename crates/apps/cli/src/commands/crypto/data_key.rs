@@ -27,7 +27,11 @@ pub(crate) struct DataKey {
     #[arg(long, value_name = "BYTES", default_value_t = 32)]
     length: u32,
     /// Number of data keys to generate.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(COUNT_MAX)))]
+    #[arg(
+        long,
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(COUNT_MAX))
+    )]
     count: u16,
     /// File for the plaintext data key, mode 0600; a directory for several. If omitted, the service
     /// does not return the plaintext; get it later with `twinkeep crypto decrypt`.

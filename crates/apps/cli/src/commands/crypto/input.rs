@@ -83,7 +83,8 @@ pub(super) fn public_key(path: &Path) -> anyhow::Result<Bytes> {
         twinkeep_crypto::export::Recipient::new(&der, twinkeep_core::key::Algorithm::RsaOaepSha256);
     ensure!(
         checked.is_ok(),
-        "{} is not an RSA public key of 2048, 3072 or 4096 bits; `openssl pkey -in PRIVATE_KEY -pubout` writes one",
+        "{} is not an RSA public key of 2048, 3072 or 4096 bits; `openssl pkey -in PRIVATE_KEY \
+         -pubout` writes one",
         name(path)
     );
     Ok(der.into())
@@ -95,8 +96,8 @@ pub(super) fn peer_key(path: &Path) -> anyhow::Result<Bytes> {
     // Anything else could be a private key, which must not be sent.
     ensure!(
         twinkeep_crypto::Peer::parse(&der).is_ok(),
-        "{} is not an uncompressed P-256, P-384 or P-521 public key; `openssl pkey -in PRIVATE_KEY \
-         -pubout` writes one",
+        "{} is not an uncompressed P-256, P-384 or P-521 public key; `openssl pkey -in \
+         PRIVATE_KEY -pubout` writes one",
         name(path)
     );
     Ok(der.into())

@@ -273,7 +273,8 @@ impl Out {
                         // again.
                         Err(error) if is_broken_pipe(&error) && plaintext_key.is_some() => {
                             bail!(
-                                "standard output was closed before the encrypted data key was written"
+                                "standard output was closed before the encrypted data key was \
+                                 written"
                             )
                         }
                         // Later results may still be failures.

@@ -84,7 +84,8 @@ impl Target {
         }
         if direction == Direction::Encrypt && io::stdout().is_terminal() {
             bail!(
-                "an encrypted file is binary: add `-o FILE`, or `--base64` for a short ciphertext as text"
+                "an encrypted file is binary: add `-o FILE`, or `--base64` for a short ciphertext \
+                 as text"
             );
         }
         Ok(())

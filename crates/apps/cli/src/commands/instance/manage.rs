@@ -175,7 +175,8 @@ impl Manage {
                 // An older node ignores the field.
                 anyhow::ensure!(
                     response.instance.is_some_and(|instance| !instance.mounts.is_empty()),
-                    "mounts need cluster version 20; upgrade all nodes, then run `twinkeep cluster raise-version`"
+                    "mounts need cluster version 20; upgrade all nodes, then run `twinkeep \
+                     cluster raise-version`"
                 );
                 described
             }
@@ -191,7 +192,11 @@ impl Manage {
                 update!(instance_id: instance, deletion_protection: Some(false)).0
             }
             Self::Release { yes: false, days, .. } => {
-                return Err(Usage(format!("all use stops now, and all keys and secrets are destroyed in {days} days: add `--yes` to confirm")).into());
+                return Err(Usage(format!(
+                    "all use stops now, and all keys and secrets are destroyed in {days} days: \
+                     add `--yes` to confirm"
+                ))
+                .into());
             }
             Self::Release { instance, days, .. } => {
                 let (described, response) = change!(

@@ -86,12 +86,14 @@ impl Instance {
                 ensure!(
                     instance.state() != v1::InstanceState::Unspecified
                         || !(no_enable || terms.is_given()),
-                    "a node with older software created {} without these settings; finish the upgrade, then use `instance upgrade`",
+                    "a node with older software created {} without these settings; finish the \
+                     upgrade, then use `instance upgrade`",
                     instance.instance_id
                 );
                 ensure!(
                     !instance.aws_region.is_empty() || aws_region == Region::default(),
-                    "a node with older software created {} in {DEFAULT_REGION}; release it, finish the upgrade, and create another",
+                    "a node with older software created {} in {DEFAULT_REGION}; release it, \
+                     finish the upgrade, and create another",
                     instance.instance_id
                 );
                 show(format, &Instances::of(&[instance], Some(response.durability)))

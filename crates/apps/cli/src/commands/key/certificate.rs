@@ -35,7 +35,8 @@ impl Certificate {
             client.get_public_key(request).await?;
         if certificate_pem.is_empty() {
             let problem = format!(
-                "version {key_version} of {key_id} has no certificate; store one with `twinkeep key set-certificate`"
+                "version {key_version} of {key_id} has no certificate; store one with `twinkeep \
+                 key set-certificate`"
             );
             return Err(Error::NotFound(problem).into());
         }

@@ -37,7 +37,11 @@ pub(crate) struct Import {
     expires: Option<u64>,
     /// Import into this existing key: its first material, or material that it had before, to
     /// restore it or to replace its expiry time.
-    #[arg(long, value_name = "KEY", conflicts_with_all = ["spec", "usage", "instance", "description", "WhenStale"])]
+    #[arg(
+        long,
+        value_name = "KEY",
+        conflicts_with_all = ["spec", "usage", "instance", "description", "WhenStale"]
+    )]
     into: Option<String>,
     /// With --into: rotate an imported AES_256 key to this new material. Earlier versions keep
     /// decrypting.
@@ -112,7 +116,11 @@ impl Import {
         // At this revision, the pending material is the one just imported.
         let v1::Key { key_id, revision: expected_revision, .. } = imported.key.context(NO_KEY)?;
         let rotate = v1::RotateKeyRequest { key_id, expected_revision, ..Default::default() };
-        let v1::RotateKeyResponse { key, durability, .. } = client.rotate_key(rotate).await.context("the material was imported, but the rotation failed; `twinkeep key rotate` completes it")?;
+        let v1::RotateKeyResponse { key, durability, .. } =
+            client.rotate_key(rotate).await.context(
+                "the material was imported, but the rotation failed; `twinkeep key rotate` \
+                 completes it",
+            )?;
         Ok(v1::ImportKeyResponse { key, durability, ..Default::default() })
     }
 }
@@ -142,8 +150,9 @@ fn read(
         checked.map_err(|problem| Usage(format!("{}: {problem}", shown(file))))?;
     if is_text && !is_raw && !spec.is_asymmetric() {
         eprintln!(
-            "twinkeep: warning: {} looks like text, and its characters become the key as they are. If it is hex or base64, decode it \
-             first (`xxd -r -p`, `base64 -d`) and import again",
+            "twinkeep: warning: {} looks like text, and its characters become the key as they \
+             are. If it is hex or base64, decode it first (`xxd -r -p`, `base64 -d`) and import \
+             again",
             shown(file)
         );
     }

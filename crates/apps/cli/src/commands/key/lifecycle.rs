@@ -82,7 +82,11 @@ pub(crate) enum Lifecycle {
         key: String,
         /// Destroy only the material of the version with this id, which `key describe` shows.
         /// Default: all versions.
-        #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        #[arg(
+            long,
+            value_name = "ID",
+            value_parser = clap::builder::NonEmptyStringValueParser::new()
+        )]
         version_id: Option<String>,
         /// Confirm that you have a copy, or that the data may be lost.
         #[arg(long)]

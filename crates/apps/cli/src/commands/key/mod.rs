@@ -151,7 +151,8 @@ impl Key {
                 };
                 if let Some(key) = response.key.as_ref().filter(lacks_an_option) {
                     anyhow::bail!(
-                        "a node with older software created {} as an ordinary key; do not use it, and finish the upgrade",
+                        "a node with older software created {} as an ordinary key; do not use it, \
+                         and finish the upgrade",
                         key.key_id
                     );
                 }

@@ -10,8 +10,10 @@ use super::mounts::{Engine, Mount};
 use super::report::{Report, Status};
 use super::target::COPIED;
 
-pub(super) const DELETED: &str = "its earlier copy was deleted in Twinkeep; pass --exclude to keep it deleted, or --copy-missing";
-const NEW_OR_DELETED: &str = "it is not copied yet, or was deleted in Twinkeep; pass --copy-missing, or --exclude to keep it deleted";
+pub(super) const DELETED: &str = "its earlier copy was deleted in Twinkeep; pass --exclude to \
+                                  keep it deleted, or --copy-missing";
+const NEW_OR_DELETED: &str = "it is not copied yet, or was deleted in Twinkeep; pass \
+                              --copy-missing, or --exclude to keep it deleted";
 const MAY_RESTORE: &str =
     "a secret that was erased in Twinkeep looks new, and is copied again unless you pass --exclude";
 

@@ -76,7 +76,8 @@ fn compare_minimums(source: &VaultKey, key: &v1::Key, findings: &mut Findings) {
     {
         findings.differences.push(format!(
             "min_decryption_version or min_encryption_version differs; to use Vault's, run \
-             `twinkeep key set-min-versions {} --decryption {decryption} --encryption {encryption}`",
+             `twinkeep key set-min-versions {} --decryption {decryption} --encryption \
+             {encryption}`",
             key.key_id
         ));
     }

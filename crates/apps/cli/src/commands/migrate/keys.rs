@@ -207,7 +207,12 @@ impl VaultKey {
         let has_chain = |version: &Value| {
             version["certificate_chain"].as_str().is_some_and(|pem| !pem.is_empty())
         };
-        let chains = self.keys.values().any(has_chain).then(|| format!("Twinkeep does not store its certificate chains; save them with `vault read -format=json {path}`"));
+        let chains = self.keys.values().any(has_chain).then(|| {
+            format!(
+                "Twinkeep does not store its certificate chains; save them with `vault read \
+                 -format=json {path}`"
+            )
+        });
         let refused = REFUSED
             .iter()
             .filter(|(types, _)| types.iter().any(|prefix| self.r#type.starts_with(prefix)));
@@ -285,8 +290,8 @@ impl VaultKey {
         }
         if self.auto_rotate_period > 0 {
             notes.push(format!(
-                "Twinkeep rotates it every {}d. After the copy, set auto_rotate_period=0 in Vault: \
-                 Vault's later versions cannot be added",
+                "Twinkeep rotates it every {}d. After the copy, set auto_rotate_period=0 in \
+                 Vault: Vault's later versions cannot be added",
                 self.rotation_period_days()
             ));
         }

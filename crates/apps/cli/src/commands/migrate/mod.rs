@@ -133,7 +133,8 @@ impl Migration {
         ensure!(
             unmatched.is_empty(),
             Usage(format!(
-                "Vault has nothing at {}; write paths as MOUNT or MOUNT/NAME, without `keys/` or `data/`",
+                "Vault has nothing at {}; write paths as MOUNT or MOUNT/NAME, without `keys/` or \
+                 `data/`",
                 unmatched.join(", ")
             ))
         );

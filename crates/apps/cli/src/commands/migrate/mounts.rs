@@ -230,7 +230,8 @@ impl Mount {
         let changes_version = existing.is_some_and(|one| one.engine() != engine);
         ensure!(
             !changes_version || self.list_native(migration).await?.is_empty(),
-            "the instance has secrets in this mount, with the other KV version; copy into another instance"
+            "the instance has secrets in this mount, with the other KV version; copy into another \
+             instance"
         );
         let has_defaults = |one: &v1::SecretDefaults| {
             one.mount == path && !same_settings(one.settings, v1::SecretSettings::default())
@@ -299,8 +300,8 @@ impl Mount {
         // Vault's settings could make the versions of other applications' secrets expire.
         ensure!(
             existing.is_none() && self.list_native(migration).await?.is_empty(),
-            "the instance already uses this mount with other settings; make `{config}` the same in \
-             both systems, or copy into another instance"
+            "the instance already uses this mount with other settings; make `{config}` the same \
+             in both systems, or copy into another instance"
         );
         Ok(Some(v1::SecretDefaults { mount, settings: Some(settings) }))
     }

@@ -95,8 +95,8 @@ pub(super) async fn copy(
         (hidden, true) => notes.push(format!("soft-deleted versions become destroyed: {hidden}")),
         (hidden, false) => {
             return Ok(Status::NeedsChange.because(format!(
-                "Vault hides soft-deleted versions: run `vault kv undelete -versions={hidden} {}`, \
-                 which lets its clients read them again, or pass --skip-hidden-versions",
+                "Vault hides soft-deleted versions: run `vault kv undelete -versions={hidden} \
+                 {}`, which lets its clients read them again, or pass --skip-hidden-versions",
                 shell_word(&mount.join(path))
             )));
         }

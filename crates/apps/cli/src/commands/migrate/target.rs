@@ -72,14 +72,16 @@ impl<'a> Target<'a> {
         let current = self.versions.iter().find(|one| one.version_id == secret.current_version_id);
         ensure!(
             secret.deletion_unix_ms == 0 && current.map_or(0, |one| one.number) == self.newest(),
-            "it was deleted or rolled back in Twinkeep; pass --exclude if its writers have switched"
+            "it was deleted or rolled back in Twinkeep; pass --exclude if its writers have \
+             switched"
         );
         Ok(())
     }
 
     pub(super) fn remedy(&self) -> String {
         format!(
-            "If no application uses it in Twinkeep yet, erase that copy with `{}` and migrate again",
+            "If no application uses it in Twinkeep yet, erase that copy with `{}` and migrate \
+             again",
             self.command("delete --force")
         )
     }

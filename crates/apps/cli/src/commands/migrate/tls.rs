@@ -13,9 +13,10 @@ use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 const CA_FILES_MAX: usize = 2000;
-pub(super) const HINT: &str = "pass Vault's CA or its own certificate as --vault-cacert, and a name \
-    in that certificate as --vault-tls-server-name. If Vault requires a client certificate, pass \
-    --vault-client-cert. VAULT_SKIP_VERIFY has no effect";
+pub(super) const HINT: &str = "pass Vault's CA or its own certificate as --vault-cacert, and a \
+                               name in that certificate as --vault-tls-server-name. If Vault \
+                               requires a client certificate, pass --vault-client-cert. \
+                               VAULT_SKIP_VERIFY has no effect";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Tls {

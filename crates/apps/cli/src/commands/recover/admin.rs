@@ -172,7 +172,8 @@ impl Show for Ordered {
         writeln!(out, "  twinkeep operator approve --key FILE --name NAME {order}")?;
         writeln!(
             out,
-            "Then run:\n  twinkeep recover admin {order} --socket FILE --approval FILE --approval FILE"
+            "Then run:\n  twinkeep recover admin {order} --socket FILE --approval FILE --approval \
+             FILE"
         )
     }
 }
@@ -192,7 +193,8 @@ impl Show for Recovered {
         writeln!(out, "valid until  {}", self.not_after)?;
         writeln!(
             out,
-            "\n{} has the ADMIN role on the whole cluster. Use it with --certificate, --private-key and --root.",
+            "\n{} has the ADMIN role on the whole cluster. Use it with --certificate, \
+             --private-key and --root.",
             self.caller
         )
     }

@@ -39,7 +39,10 @@ pub(crate) struct Plan {
     zones: Vec<String>,
     /// Time allowed for operator approval.
     #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
-    #[arg(default_value = "4h", value_parser = duration::seconds(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60))]
+    #[arg(
+        default_value = "4h",
+        value_parser = duration::seconds(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60)
+    )]
     lifetime: u64,
     #[command(flatten)]
     sink: Sink,
@@ -111,11 +114,10 @@ impl Show for Planned {
         writeln!(
             out,
             "{} operators must approve the order by {}, each with\n  twinkeep operator approve \
-             --key FILE --name NAME ORDER\n\
-             then stop the surviving nodes and run this command on the first (to check that it \
-             can provide the state), then on the others, then on the first again with their \
-             receipts:\n  twinkeep recover apply --config FILE ORDER --approval FILE --approval \
-             FILE",
+             --key FILE --name NAME ORDER\nthen stop the surviving nodes and run this command on \
+             the first (to check that it can provide the state), then on the others, then on the \
+             first again with their receipts:\n  twinkeep recover apply --config FILE ORDER \
+             --approval FILE --approval FILE",
             self.approvals_min, self.expires
         )
     }

@@ -24,7 +24,12 @@ const VARIABLES_MAX: usize = 256;
 pub(crate) struct Exec {
     /// Set the variable VAR to the value of the secret NAME, or of its version with STAGE. FIELD
     /// selects a member of a JSON value. Can be repeated.
-    #[arg(long = "env", required = true, value_name = "VAR=NAME[:STAGE][#FIELD]", value_parser = variable)]
+    #[arg(
+        long = "env",
+        required = true,
+        value_name = "VAR=NAME[:STAGE][#FIELD]",
+        value_parser = variable
+    )]
     variables: Vec<Variable>,
     /// The secrets' instance, by id or name; needed if that is ambiguous.
     #[arg(long, value_parser = not_empty)]

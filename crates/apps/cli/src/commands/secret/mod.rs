@@ -56,7 +56,9 @@ pub(crate) enum Secret {
     /// List a secret's versions and their stages.
     Versions(Which),
     /// Change a secret's description, key, tags, settings or custom metadata.
-    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(settings::ARGS))]
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(
+        settings::ARGS
+    ))]
     Update(write::Update),
     /// Set up, change or remove the rotation of a secret's database password.
     SetRotation(rotation::SetRotation),

@@ -44,7 +44,19 @@ pub(crate) struct SetRotation {
     #[arg(long, group = "change")]
     resume: bool,
     /// Make it an ordinary secret. Its versions and the database are not changed.
-    #[arg(long, group = "change", conflicts_with_all = ["connection", "two_accounts", "second_account", "second_password_file", "interval", "min_interval", "resume"])]
+    #[arg(
+        long,
+        group = "change",
+        conflicts_with_all = [
+            "connection",
+            "two_accounts",
+            "second_account",
+            "second_password_file",
+            "interval",
+            "min_interval",
+            "resume",
+        ]
+    )]
     remove: bool,
 }
 
@@ -135,7 +147,8 @@ impl Rotate {
         )?;
         anyhow::ensure!(
             response.completed || self.no_wait,
-            "the rotation is queued and has not completed; follow it with `twinkeep secret describe`"
+            "the rotation is queued and has not completed; follow it with `twinkeep secret \
+             describe`"
         );
         Ok(())
     }

@@ -13,7 +13,8 @@ use crate::ui::parse::{duration_ms, not_empty};
 /// The ids of the arguments of [`Settings`].
 pub(super) const ARGS: [&str; 3] = ["max_versions", "cas_required", "delete_versions_after"];
 
-const OLD_NODE: &str = "the node's software ignored the settings and custom metadata; upgrade all nodes, run `twinkeep cluster raise-version`, and set them again";
+const OLD_NODE: &str = "the node's software ignored the settings and custom metadata; upgrade all \
+                        nodes, run `twinkeep cluster raise-version`, and set them again";
 
 /// Fails if a node that predates settings and custom metadata has accepted a request with them.
 pub(super) fn check_applied(were_sent: bool, secret: Option<&v1::Secret>) -> anyhow::Result<()> {

@@ -24,7 +24,13 @@ use crate::ui::prompt::ask;
 
 /// A new version.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("shape").multiple(true).args(["length", "exclude", "no_punctuation"]).requires("random"))]
+#[command(
+    group = clap::ArgGroup::new("shape").multiple(true).args([
+        "length",
+        "exclude",
+        "no_punctuation",
+    ]).requires("random")
+)]
 pub(crate) struct Source {
     /// Read the value from this file instead of standard input. It is stored byte for byte, up to
     /// 64 KiB.
@@ -94,12 +100,17 @@ impl Source {
             .into());
         }
         if value.len() > VALUE_BYTES_MAX {
-            return Err(Usage(format!("the value is over the limit of {VALUE_BYTES_MAX} bytes; encrypt larger data with `twinkeep encrypt`")).into());
+            return Err(Usage(format!(
+                "the value is over the limit of {VALUE_BYTES_MAX} bytes; encrypt larger data with \
+                 `twinkeep encrypt`"
+            ))
+            .into());
         }
         let binary = std::str::from_utf8(&value).is_err();
         if !binary && value.iter().position(|byte| *byte == b'\n') == Some(value.len() - 1) {
             eprintln!(
-                "twinkeep: warning: the value ends with a line break, which is stored too; `printf %s` writes none"
+                "twinkeep: warning: the value ends with a line break, which is stored too; \
+                 `printf %s` writes none"
             );
         }
         if value.starts_with("\u{feff}".as_bytes()) {
@@ -109,7 +120,8 @@ impl Source {
         }
         if refuse_utf16(&value).is_err() {
             eprintln!(
-                "twinkeep: warning: the value looks like UTF-16 text, and is stored as it is; most programs expect UTF-8, which `iconv -f UTF-16 -t UTF-8` writes"
+                "twinkeep: warning: the value looks like UTF-16 text, and is stored as it is; \
+                 most programs expect UTF-8, which `iconv -f UTF-16 -t UTF-8` writes"
             );
         }
         Ok((Bytes::from_owner(value), binary, self.version_id.unwrap_or_default()))

@@ -394,7 +394,9 @@ pub(crate) async fn client_key(r: &Request<'_>) -> Result<Reply> {
             })
             .await?;
         let id = created.client_key.unwrap_or_default().client_key_id;
-        let file = serde_json::json!({"KeyId": id, "PrivateKeyData": BASE64_STANDARD.encode(created.pkcs12)});
+        let file = serde_json::json!({
+            "KeyId": id, "PrivateKeyData": BASE64_STANDARD.encode(created.pkcs12),
+        });
         Ok(Reply::File {
             name: format!("clientKey_{id}.json"),
             media_type: "application/json",

@@ -125,7 +125,9 @@ async fn allow(r: &Request<'_>, caller: &str, key: &v1::Key) -> Result<()> {
     }
     let document = serde_json::json!({
         "Version": "1",
-        "Statement": [{"Effect": "Allow", "Action": actions, "Resource": format!("key/{}", key.key_id)}],
+        "Statement": [
+            {"Effect": "Allow", "Action": actions, "Resource": format!("key/{}", key.key_id)}
+        ],
     });
     let target = v1::PolicyTarget {
         caller: caller.to_owned(),

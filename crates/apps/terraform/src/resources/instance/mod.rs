@@ -109,7 +109,8 @@ impl Resource for Instance {
     fn validate_update(&self, change: Change<'_>) -> Result<()> {
         ensure!(
             change.old["vpc"].is_empty() || !change.new["vpc"].is_null(),
-            "an enabled instance can move to another VPC but cannot leave it; set vpc and vswitches"
+            "an enabled instance can move to another VPC but cannot leave it; set vpc and \
+             vswitches"
         );
         // A replacement would release every key.
         let [old, new] =
@@ -117,7 +118,8 @@ impl Resource for Instance {
         let old = old.unwrap_or_default();
         ensure!(
             new.ok().is_none_or(|new| new == old),
-            "aws_region is part of every ARN and stays {old}; create another instance for another region"
+            "aws_region is part of every ARN and stays {old}; create another instance for another \
+             region"
         );
         fields::keep_stale_grace(change)
     }

@@ -75,7 +75,8 @@ impl Resource for Secret {
             fields::pending_deletion(),
         ];
         Schema {
-            description: "A secret. A new value adds a version, and a new key re-encrypts all versions.",
+            description: "A secret. A new value adds a version, and a new key re-encrypts all \
+                          versions.",
             attributes,
         }
     }

@@ -21,24 +21,25 @@ const _: fn(Table) = |table| match table {
 };
 
 // Rows of the cluster table. A name that ends with `/` or `*` is a prefix.
-const COMPARED: &str = "key-certificate/ record root cas network rate-limits snapshot-schedule audit-settings \
-    audit-scope/ audit-destination/ former-caller/ credential/ access-key/ client-key/ jwt-issuers \
-    access-points access-point/ access-point-policy/ network-rule/ secret/ database/ login-role/ \
-    login-secret/ approval-rule/";
+const COMPARED: &str = "key-certificate/ record root cas network rate-limits snapshot-schedule \
+                        audit-settings audit-scope/ audit-destination/ former-caller/ credential/ \
+                        access-key/ client-key/ jwt-issuers access-points access-point/ \
+                        access-point-policy/ network-rule/ secret/ database/ login-role/ \
+                        login-secret/ approval-rule/";
 /// Indexes, counts and parts of records that are compared.
-const DERIVED: &str = "index/ count/ list/ shared/ alias/ aliases/ due/ empty/ fingerprint/ \
-    external-key/ key-count/ secret-value/ secret-name/ secret-count/ secret-key/ secret-due/ \
-    database-admin/ rotation-due/ policy/ label-policy/ access-usage/ unused-binding/ \
-    no-default-instance/ credential-of/ deleted-client-keys access-point-count/ \
-    access-point-deleted/ root-rotation/ stamp/ destroyed/ credential-by/ credential-live/ \
-    credential-count/ secret-journal/ login-name/ login-usage/ login-count/ login-due/ \
-    approval-rules";
+const DERIVED: &str = "index/ count/ list/ shared/ alias/ aliases/ due/ empty/ fingerprint/ external-key/ \
+     key-count/ secret-value/ secret-name/ secret-count/ secret-key/ secret-due/ database-admin/ \
+     rotation-due/ policy/ label-policy/ access-usage/ unused-binding/ no-default-instance/ \
+     credential-of/ deleted-client-keys access-point-count/ access-point-deleted/ root-rotation/ \
+     stamp/ destroyed/ credential-by/ credential-live/ credential-count/ secret-journal/ \
+     login-name/ login-usage/ login-count/ login-due/ approval-rules";
 /// A restore writes or deletes these, or removes the nodes that they describe.
 const RESET: &str = "node-id replication leadership zone-durable deletion-hold recovery* \
-    last-restore restore-history root-staged log-backup node-names";
+                     last-restore restore-history root-staged log-backup node-names";
 /// Statistics, and the progress of background tasks and of requests.
 const TRANSIENT: &str = "clock used/ wear/ import/ reserved/ rotation-rewind credential-sweep \
-    erasure erasure-full backup-links login-token/ approval-request/ approval-statement/ membership";
+                         erasure erasure-full backup-links login-token/ approval-request/ \
+                         approval-statement/ membership";
 
 /// Returns the keys of the rows in the cluster table whose kind is not declared.
 ///

@@ -91,7 +91,10 @@ async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Respo
     };
     let api = api(head)?;
     if !operations.records_https() {
-        return Err(Code::Unsupported.because("the instance API needs cluster version 14; upgrade all nodes, then run `twinkeep cluster raise-version`"));
+        return Err(Code::Unsupported.because(
+            "the instance API needs cluster version 14; upgrade all nodes, then run `twinkeep \
+             cluster raise-version`",
+        ));
     }
     let call_as = |principal| Call {
         operations,
@@ -148,9 +151,10 @@ fn api(head: &Parts) -> Result<Api, Error> {
 async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Error> {
     match read_body(body, bytes_max).await {
         Ok(whole) => Ok(whole),
-        Err(BodyError::TooLarge) => {
-            Err(Code::TooLarge.because(format!("the body is over the limit of {bytes_max} bytes; encrypt large data with a data key, or sign its digest")))
-        }
+        Err(BodyError::TooLarge) => Err(Code::TooLarge.because(format!(
+            "the body is over the limit of {bytes_max} bytes; encrypt large data with a data key, \
+             or sign its digest"
+        ))),
         Err(BodyError::Incomplete | BodyError::TimedOut) => {
             Err(Code::InvalidParameter.because("the body is incomplete or did not arrive in time"))
         }

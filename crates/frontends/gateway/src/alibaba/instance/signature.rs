@@ -18,7 +18,8 @@ use super::protocol::header;
 const KEY_ID: &str = "x-kms-acccesskeyid";
 const SKEW_MAX_S: u64 = 15 * 60;
 const RFC_1123: &[BorrowedFormatItem<'_>] = format_description!(
-    "[weekday repr:short], [day padding:none] [month repr:short] [year] [hour]:[minute]:[second] GMT"
+    "[weekday repr:short], [day padding:none] [month repr:short] [year] [hour]:[minute]:[second] \
+     GMT"
 );
 
 /// A signature that is well-formed and recent, but not verified.
@@ -90,11 +91,21 @@ impl<'a> Claim<'a> {
             .key_id
             .parse()
             .map_err(|problem| Code::Unauthorized.because(format!("{KEY_ID}: {problem}")))?;
-        operations.directory().authenticate_client_key(id, &self.message, &self.signature).map_err(|error| match error {
-            ClientKeyError::Unknown => Code::Unauthorized.because(format!("The AccessKey ID \"{id}\" does not exist in our records.")),
-            ClientKeyError::NotValidNow => Code::Unauthorized.because(format!("client key {id} has expired or is not valid yet; see `twinkeep access-point list-client-keys`")),
-            ClientKeyError::Mismatch => Code::SignatureNotMatch.because("Signature is not matched."),
-            ClientKeyError::Unverifiable => Code::Unavailable.because("this node does not know the client key and has no leader; call another node"),
-        })
+        operations.directory().authenticate_client_key(id, &self.message, &self.signature).map_err(
+            |error| match error {
+                ClientKeyError::Unknown => Code::Unauthorized
+                    .because(format!("The AccessKey ID \"{id}\" does not exist in our records.")),
+                ClientKeyError::NotValidNow => Code::Unauthorized.because(format!(
+                    "client key {id} has expired or is not valid yet; see `twinkeep access-point \
+                     list-client-keys`"
+                )),
+                ClientKeyError::Mismatch => {
+                    Code::SignatureNotMatch.because("Signature is not matched.")
+                }
+                ClientKeyError::Unverifiable => Code::Unavailable.because(
+                    "this node does not know the client key and has no leader; call another node",
+                ),
+            },
+        )
     }
 }

@@ -6,9 +6,11 @@ use twinkeep_proto::v1::Algorithm;
 use super::*;
 
 /// A request with an empty body, signed at Unix time 0.
-const HEAD: &str = "x-kms-signaturemethod:RSA_PKCS1_SHA_256\nx-kms-apiname: Sign \nx-kms-acccesskeyid:id\nhost:kms\n\
-    authorization:TOKEN AAAA\ncontent-type:application/x-protobuf\ndate:Thu, 01 Jan 1970 00:00:00 GMT\n\
-    content-sha256:E3B0C44298FC1C149AFBF4C8996FB92427AE41E4649B934CA495991B7852B855";
+const HEAD: &str = "x-kms-signaturemethod:RSA_PKCS1_SHA_256\nx-kms-apiname: Sign \
+                    \nx-kms-acccesskeyid:id\nhost:kms\nauthorization:TOKEN \
+                    AAAA\ncontent-type:application/x-protobuf\ndate:Thu, 01 Jan 1970 00:00:00 \
+                    GMT\ncontent-sha256:\
+                    E3B0C44298FC1C149AFBF4C8996FB92427AE41E4649B934CA495991B7852B855";
 
 fn headers() -> HeaderMap {
     let pairs = HEAD.lines().filter_map(|line| line.split_once(':'));
@@ -21,8 +23,11 @@ fn envelope() -> Bytes {
 
 #[test]
 fn string_to_sign_has_sorted_and_trimmed_headers() {
-    let expected = "POST\nE3B0C44298FC1C149AFBF4C8996FB92427AE41E4649B934CA495991B7852B855\napplication/x-protobuf\n\
-        Thu, 01 Jan 1970 00:00:00 GMT\nx-kms-acccesskeyid:id\nx-kms-apiname:Sign\nx-kms-signaturemethod:RSA_PKCS1_SHA_256\n/";
+    let expected = "POST\n\
+                     E3B0C44298FC1C149AFBF4C8996FB92427AE41E4649B934CA495991B7852B855\n\
+                     application/x-protobuf\nThu, 01 Jan 1970 00:00:00 GMT\n\
+                     x-kms-acccesskeyid:id\nx-kms-apiname:Sign\n\
+                     x-kms-signaturemethod:RSA_PKCS1_SHA_256\n/";
     assert_eq!(Claim::of(&headers(), 900_999).unwrap().message, expected.as_bytes());
     assert_eq!(Claim::of(&headers(), 901_000).err().unwrap().code, Code::TimeTooSkewed);
 }

@@ -68,7 +68,12 @@ impl Page {
     }
 
     pub(super) fn reply(self, outer: &str, inner: &str) -> Value {
-        json!({ "PageNumber": self.number, "PageSize": self.size, "TotalCount": self.total, outer: { inner: self.entries } })
+        json!({
+            "PageNumber": self.number,
+            "PageSize": self.size,
+            "TotalCount": self.total,
+            outer: { inner: self.entries },
+        })
     }
 }
 

@@ -184,7 +184,8 @@ impl OpenApi {
             }
             Err(SignatureError::Mismatch) => Err((
                 Code::SIGNATURE,
-                "the signature does not match; check the AccessKey secret, and that no proxy changes the request",
+                "the signature does not match; check the AccessKey secret, and that no proxy \
+                 changes the request",
             )),
             Err(SignatureError::Unknown) => Err(UNKNOWN),
         }

@@ -83,7 +83,8 @@ impl Nonces {
         if signed_s < window.complete_from_s {
             return Err((
                 Code::TIMESTAMP,
-                "the request is older than the nonces that the node keeps of this AccessKey; check the client's clock",
+                "the request is older than the nonces that the node keeps of this AccessKey; \
+                 check the client's clock",
             ));
         }
         if !window.seen.insert(nonce) {

@@ -120,7 +120,11 @@ impl<'a> Claim<'a> {
 
     fn of_params(head: &Parts, params: &'a Params<'_>) -> Result<Self, Refusal> {
         let get = |name| {
-            params.get(name).ok_or((Code::SIGNATURE, "the request needs an Authorization header, or AccessKeyId, Signature, SignatureMethod, SignatureVersion and SignatureNonce"))
+            params.get(name).ok_or((
+                Code::SIGNATURE,
+                "the request needs an Authorization header, or AccessKeyId, Signature, \
+                 SignatureMethod, SignatureVersion and SignatureNonce",
+            ))
         };
         if get("SignatureMethod")? != "HMAC-SHA1"
             || get("SignatureVersion")? != "1.0"
@@ -212,7 +216,8 @@ fn hash_request(
     {
         return Err((
             Code::SIGNATURE,
-            "SignedHeaders must be sorted and include host, x-acs-action, x-acs-date, x-acs-signature-nonce and x-acs-version",
+            "SignedHeaders must be sorted and include host, x-acs-action, x-acs-date, \
+             x-acs-signature-nonce and x-acs-version",
         ));
     }
     let mut hash = digest::Context::new(&digest::SHA256);
@@ -272,7 +277,11 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn malformed_authorization_is_refused(

@@ -63,8 +63,8 @@ impl Source {
         let explained = match (error.code, Header::parse(&self.ciphertext)) {
             _ if self.algorithm != SYMMETRIC => return error,
             (Code::VALIDATION, Err(_)) => Code::CIPHERTEXT.with(
-                "CiphertextBlob is not a symmetric ciphertext of Twinkeep; data that AWS encrypted \
-                 must be decrypted there",
+                "CiphertextBlob is not a symmetric ciphertext of Twinkeep; data that AWS \
+                 encrypted must be decrypted there",
             ),
             (Code::CIPHERTEXT, Ok(header)) if named().is_some_and(|(_, id)| id != header.key()) => {
                 Code::INCORRECT_KEY.with("another key encrypted CiphertextBlob; name that key")

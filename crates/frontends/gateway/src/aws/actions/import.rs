@@ -43,7 +43,10 @@ pub(super) async fn parameters(session: &Session<'_>, params: &Params) -> Reply 
     let is_long = name_of(RSA_SPECS, key.spec).is_some()
         || (key.spec(), spec) == (KeySpec::EcP521, KeySpec::Rsa2048);
     if is_long && !wrapping.uses_aes {
-        return Err(Code::UNSUPPORTED.with("WrappingAlgorithm: this private key is too long for RSA alone; use RSA_AES_KEY_WRAP_SHA_256"));
+        return Err(Code::UNSUPPORTED.with(
+            "WrappingAlgorithm: this private key is too long for RSA alone; use \
+             RSA_AES_KEY_WRAP_SHA_256",
+        ));
     }
     let (instance_id, key_id) = (key.instance_id, key.key_id.clone());
     let out =

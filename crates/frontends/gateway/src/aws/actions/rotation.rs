@@ -13,7 +13,10 @@ fn check_rotates(key: &v1::Key) -> Result<(), Error> {
     if has_rotations(key) {
         return Ok(());
     }
-    Err(Code::UNSUPPORTED.with("only SYMMETRIC_DEFAULT keys outside external key stores rotate; create a key and move the alias"))
+    Err(Code::UNSUPPORTED.with(
+        "only SYMMETRIC_DEFAULT keys outside external key stores rotate; create a key and move \
+         the alias",
+    ))
 }
 
 /// As at AWS, the key's state is checked before its kind.
@@ -30,7 +33,10 @@ async fn rotatable(session: &Session<'_>) -> Result<v1::Key, Error> {
 async fn set_period(session: &Session<'_>, period_days: u32) -> Reply {
     let key = rotatable(session).await?;
     if origin(&key) == Origin::External {
-        return Err(Code::UNSUPPORTED.with("imported keys do not rotate automatically; import NEW_KEY_MATERIAL and call RotateKeyOnDemand"));
+        return Err(Code::UNSUPPORTED.with(
+            "imported keys do not rotate automatically; import NEW_KEY_MATERIAL and call \
+             RotateKeyOnDemand",
+        ));
     }
     rpc!(session, UpdateRotationPolicyRequest { key_id: key.key_id, period_days })?;
     Ok(json!({}))

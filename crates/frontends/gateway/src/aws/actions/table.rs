@@ -120,8 +120,8 @@ pub(in crate::aws) fn find(target: &str) -> Result<&'static Action, Error> {
             Some((_, why)) => Code::UNSUPPORTED.with(format!("{name} is not supported: {why}")),
             None => Code::UNKNOWN_ACTION.with(
                 "X-Amz-Target names no KMS action; to send only KMS and STS calls here, set \
-                 AWS_ENDPOINT_URL_KMS and, for a Twinkeep role, AWS_ENDPOINT_URL_STS \
-                 instead of AWS_ENDPOINT_URL",
+                 AWS_ENDPOINT_URL_KMS and, for a Twinkeep role, AWS_ENDPOINT_URL_STS instead of \
+                 AWS_ENDPOINT_URL",
             ),
         }
     })

@@ -64,7 +64,8 @@ impl<'a> Form<'a> {
         };
         let (account, role) = role_arn(required("RoleArn")?.trim()).ok_or_else(|| {
             Code::VALIDATION.with(
-                "RoleArn must be arn:aws:iam::ACCOUNT:role/NAME with the account of an instance, as `twinkeep access login-role describe sts/NAME` shows it",
+                "RoleArn must be arn:aws:iam::ACCOUNT:role/NAME with the account of an instance, \
+                 as `twinkeep access login-role describe sts/NAME` shows it",
             )
         })?;
         let session = required("RoleSessionName")?
@@ -125,7 +126,10 @@ mod tests {
         b"RoleArn=arn:aws:iam::100000000000:role/a/b/Web&RoleSessionName=ab&PolicyArns=";
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn no_parameter_is_ignored_or_repeated_in_an_error(

@@ -73,7 +73,8 @@ pub(super) async fn call(
     }
     if signer.session.is_some() {
         return Err(Code::DENIED.with(
-            "temporary credentials cannot assume a role; sign with an AccessKey, or assume that role with the web identity token",
+            "temporary credentials cannot assume a role; sign with an AccessKey, or assume that \
+             role with the web identity token",
         ));
     }
     assume(signer.client, action, form.assume(false)?).await

@@ -29,7 +29,8 @@ pub(super) fn elements(all: &[(&str, &str)]) -> String {
 pub(super) fn success(action: &str, request: RequestId, result: &[&str]) -> Response {
     let start = format!("<{action}Response xmlns=\"{NAMESPACE}\"><{action}Result>");
     let end = format!(
-        "</{action}Result><ResponseMetadata><RequestId>{request}</RequestId></ResponseMetadata></{action}Response>"
+        "</{action}Result><ResponseMetadata><RequestId>{request}</RequestId></ResponseMetadata></\
+         {action}Response>"
     );
     let parts = [&[start.as_str()][..], result, &[end.as_str()][..]].concat();
     response(200, "text/xml", Some(request), parts.concat().into_bytes())
@@ -51,7 +52,9 @@ pub(in crate::aws) fn error_response(error: &Error) -> Response {
     let fields = elements(&[("Type", party), ("Code", code), ("Message", &error.message)]);
     let request = error.request.map(|id| id.to_string()).unwrap_or_default();
     let xml = format!(
-        "<ErrorResponse xmlns=\"{NAMESPACE}\"><Error>{fields}</Error><RequestId>{request}</RequestId></ErrorResponse>"
+        "<ErrorResponse \
+         xmlns=\"{NAMESPACE}\"><Error>{fields}</Error><RequestId>{request}</RequestId></\
+         ErrorResponse>"
     );
     response(status, "text/xml", error.request, xml.into_bytes())
 }

@@ -28,7 +28,8 @@ pub(in crate::vault) fn request(
             Ok(v1::LoginRequest { role_id, secret_id: text("secret_id")?, ..base })
         }
         _ => Err(Error::invalid(
-            "missing jwt or role_id: Twinkeep has no certificate or cloud login; use an AppRole (role_id and secret_id), or a Kubernetes or JWT role (role and jwt)",
+            "missing jwt or role_id: Twinkeep has no certificate or cloud login; use an AppRole \
+             (role_id and secret_id), or a Kubernetes or JWT role (role and jwt)",
         )),
     }
 }
@@ -69,5 +70,8 @@ async fn by_rules(call: &Call<'_>) -> Outcome {
     if call.params.text("role")?.is_none_or(|role| role.is_empty()) {
         return Ok(reply);
     }
-    Ok(reply.with_warning("role was not used: the instance has no login roles on this mount, so the JWT issuer's rules chose the caller"))
+    Ok(reply.with_warning(
+        "role was not used: the instance has no login roles on this mount, so the JWT issuer's \
+         rules chose the caller",
+    ))
 }

@@ -37,15 +37,18 @@ pub(super) const ROUTES: &[Route] = &[
 pub(super) const REFUSED: &[Refused] = &[
     Refused {
         path: "token/*other",
-        reason: "a token acts only on itself; use `twinkeep access create-token` and `revoke-token`, or destroy the token's secret id",
+        reason: "a token acts only on itself; use `twinkeep access create-token` and \
+                 `revoke-token`, or destroy the token's secret id",
     },
     Refused {
         path: "*mount/login/:user",
-        reason: "Twinkeep has no userpass or LDAP login; use an AppRole, or a JWT from your identity provider",
+        reason: "Twinkeep has no userpass or LDAP login; use an AppRole, or a JWT from your \
+                 identity provider",
     },
     Refused {
         path: "*other",
-        reason: "sign in with an AppRole or a JWT; set them up with `twinkeep access login-role` and `put-jwt-issuer`",
+        reason: "sign in with an AppRole or a JWT; set them up with `twinkeep access login-role` \
+                 and `put-jwt-issuer`",
     },
 ];
 
@@ -62,5 +65,8 @@ fn revoked(is_effective_everywhere: bool) -> Reply {
     if is_effective_everywhere {
         return Reply::empty();
     }
-    Reply::data(&()).with_warning("revoked, but an unreachable node may still accept the credential; see `twinkeep cluster status`")
+    Reply::data(&()).with_warning(
+        "revoked, but an unreachable node may still accept the credential; see `twinkeep cluster \
+         status`",
+    )
 }

@@ -138,7 +138,8 @@ pub(super) async fn create(call: &Call<'_>) -> Outcome {
 
 /// Refuses a child that would differ from its parent in more than its lifetime.
 fn check_child(call: &Call<'_>, parent: &v1::LoginToken) -> Result<(), Error> {
-    const SAME_ACCESS: &str = "a child token has all of its parent's access; for other access, use a login role or `twinkeep access create-token`";
+    const SAME_ACCESS: &str = "a child token has all of its parent's access; for other access, \
+                               use a login role or `twinkeep access create-token`";
     let params = call.params;
     params.refuse(
         "no_parent",

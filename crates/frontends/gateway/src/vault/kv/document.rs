@@ -95,7 +95,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
 
         #[test]
         fn any_text_is_shown_as_an_object_without_loss(text in r#"(\{"data":|"é"|null|[\[\]{}, 1\\]){0,6}"#) {

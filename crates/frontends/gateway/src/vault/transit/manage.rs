@@ -213,9 +213,9 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
         );
         scheduled.map_err(|mut error| {
             if error.is(ErrorReason::DeletionProtected) {
-                error.message =
-                    "deletion is not allowed for this key; set deletion_allowed in its config"
-                        .to_owned();
+                error.message = "deletion is not allowed for this key; set deletion_allowed in \
+                                 its config"
+                    .to_owned();
             }
             error
         })?;

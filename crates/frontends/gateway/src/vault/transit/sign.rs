@@ -69,7 +69,8 @@ impl Scheme {
             "sha3-512" => (&digest::SHA3_512, Algorithm::EcdsaSha512),
             _ => {
                 return Err(Error::invalid(
-                    "hash_algorithm must be sha2-224, -256, -384 or -512, or sha3-256, -384 or -512",
+                    "hash_algorithm must be sha2-224, -256, -384 or -512, or sha3-256, -384 or \
+                     -512",
                 ));
             }
         };

@@ -107,8 +107,7 @@ pub(super) const ED25519_PRIVATE: [u8; 48] = unhex(
 
 /// RFC 8032, section 7.1, test 3: public key, in the `SubjectPublicKeyInfo` of RFC 8410.
 const ED25519_PUBLIC: [u8; 44] = unhex(
-    "302a300506032b6570032100 \
-     fc51cd8e6218a1a38da47ed00230f0580816ed13ba3303ac5deb911548908025",
+    "302a300506032b6570032100 fc51cd8e6218a1a38da47ed00230f0580816ed13ba3303ac5deb911548908025",
 );
 
 /// RFC 8032, section 7.1, test 3: message.

@@ -69,7 +69,8 @@ impl Tally {
         let found = toml::to_string(&BTreeMap::from([(family, self)])).expect("counts are TOML");
         assert!(
             expected.get(family) == Some(self),
-            "counts of {family} differ from `expected.toml`; if that is right, it is to say:\n\n{found}"
+            "counts of {family} differ from `expected.toml`; if that is right, it is to \
+             say:\n\n{found}"
         );
     }
 }

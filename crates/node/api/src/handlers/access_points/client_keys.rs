@@ -192,7 +192,10 @@ fn check_password(password: &str) -> Result<(), &'static str> {
     let is_valid = (8..=64).contains(&bytes.len())
         && bytes.iter().all(u8::is_ascii_graphic)
         && classes.iter().filter(|class| bytes.iter().any(class)).count() >= 2;
-    is_valid.then_some(()).ok_or("give 8 to 64 printable ASCII characters without spaces, from at least two of digits, lower case, upper case and symbols")
+    is_valid.then_some(()).ok_or(
+        "give 8 to 64 printable ASCII characters without spaces, from at least two of digits, \
+         lower case, upper case and symbols",
+    )
 }
 
 fn validity(request: &v1::CreateClientKeyRequest, now_ms: UnixMs) -> Result<[UnixMs; 2], Invalid> {

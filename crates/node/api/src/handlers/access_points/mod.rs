@@ -108,7 +108,8 @@ fn check_unused(binding: &Binding) -> Result<(), Invalid> {
         return Ok(());
     }
     let problem = format!(
-        "caller {} already has roles or policies, which the access point would inherit; choose another name",
+        "caller {} already has roles or policies, which the access point would inherit; choose \
+         another name",
         binding.caller
     );
     Err(Invalid::Text { field: "name", problem })

@@ -103,7 +103,8 @@ impl Handle<op::RejectChange> for Approvals {
                 return Ok(ApprovalChange::Reject(id).into());
             }
             Err(CallError::NeedsMoreAccess(
-                "only the requester or an approver can reject a request, and only the requester if it changes a rule; without approval, it expires",
+                "only the requester or an approver can reject a request, and only the requester \
+                 if it changes a rule; without approval, it expires",
             ))
         };
         let token = self.changes.token(call, request)?;

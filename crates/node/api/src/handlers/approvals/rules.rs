@@ -24,7 +24,8 @@ impl Handle<op::PutApprovalRule> for Approvals {
         let scope = scope(call, &request.instance_id)?;
         if !call.sees(Resource::Cluster) {
             return Err(CallError::NeedsMoreAccess(
-                "an instance's approval rule also gates cluster-wide changes; ask a cluster admin to set it",
+                "an instance's approval rule also gates cluster-wide changes; ask a cluster admin \
+                 to set it",
             ));
         }
         let rule = Rule {

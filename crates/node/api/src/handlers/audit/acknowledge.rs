@@ -93,7 +93,8 @@ fn check_manifest(request: &v1::AcknowledgeLostNodeRequest) -> Result<(), Invali
     check_hex("last_sha256", &request.last_sha256, 64)?;
     let has_none = request.last_number == 0;
     if has_none != request.last_sha256.is_empty() || has_none != (request.last_end_unix_ms == 0) {
-        let problem = "give it with last_sha256 and last_end_unix_ms, or none of the three for a node without manifests";
+        let problem = "give it with last_sha256 and last_end_unix_ms, or none of the three for a \
+                       node without manifests";
         return Err(Invalid::Text { field: "last_number", problem: problem.to_owned() });
     }
     Ok(())

@@ -15,8 +15,9 @@ use twinkeep_pipeline::ports::Reached;
 use super::AuditLog;
 use super::delivery::{resource, selected};
 
-const NOT_ASSIGNED: &str = "bucket: the directory is not assigned to the instance; use an s3:// or oss:// bucket, or have a \
-    cluster admin assign it by running `twinkeep instance audit enable` with this URL";
+const NOT_ASSIGNED: &str = "bucket: the directory is not assigned to the instance; use an s3:// \
+                            or oss:// bucket, or have a cluster admin assign it by running \
+                            `twinkeep instance audit enable` with this URL";
 
 /// Tells whether the caller may use a location that other scopes use too.
 fn may_share(call: &AdmittedCall, bucket: &Bucket) -> Result<bool, CallError> {

@@ -30,7 +30,8 @@ type Change = (&'static str, &'static str);
 
 const OTHER_INSTANCE: Change = (
     "can no longer re-encrypt into another instance",
-    "allow it kms:Decrypt on the source keys, or after the raise add the condition kms:DestinationInstance to an Allow of kms:ReEncrypt",
+    "allow it kms:Decrypt on the source keys, or after the raise add the condition \
+     kms:DestinationInstance to an Allow of kms:ReEncrypt",
 );
 const KNOWN_MATERIAL: Change = (
     "can no longer choose an imported or external key for a secret that it cannot read",
@@ -38,10 +39,12 @@ const KNOWN_MATERIAL: Change = (
 );
 const DENIED_NAME: Change = (
     "is also denied new and former aliases that match its Deny",
-    "narrow the Deny, or have another caller create those aliases; `twinkeep alias forget` removes a former alias",
+    "narrow the Deny, or have another caller create those aliases; `twinkeep alias forget` \
+     removes a former alias",
 );
 const NAMED_MATERIAL: Change = (
-    "can no longer give an alias to imported or external key material, because it is denied the use of all keys",
+    "can no longer give an alias to imported or external key material, because it is denied the \
+     use of all keys",
     "have another caller create those aliases",
 );
 const RETENTION: Change = (
@@ -49,12 +52,15 @@ const RETENTION: Change = (
     "have another caller change these settings, or remove the Deny on deleting",
 );
 const NAME_SCOPE: Change = (
-    "no longer resolves unqualified names in instances that are neither its defaults nor named by its cluster-wide policy",
+    "no longer resolves unqualified names in instances that are neither its defaults nor named by \
+     its cluster-wide policy",
     "run `twinkeep access set-default-instances` with all of its instances",
 );
 const PATTERN: Change = (
-    "has an action pattern that starts to match rewrapping, patching, or deleting, undeleting or destroying versions",
-    "replace the pattern with the actions that you mean; `twinkeep access put-policy --dry-run` lists its matches",
+    "has an action pattern that starts to match rewrapping, patching, or deleting, undeleting or \
+     destroying versions",
+    "replace the pattern with the actions that you mean; `twinkeep access put-policy --dry-run` \
+     lists its matches",
 );
 
 impl Handle<op::ListAccessChanges> for Cluster {

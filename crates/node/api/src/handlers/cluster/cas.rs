@@ -180,7 +180,8 @@ impl Cluster {
             (CaStep::Switch, Some(other), false) | (CaStep::SwitchBack, Some(other), true) => {
                 if end_ms(&other).is_some_and(|end_ms| end_ms <= self.clock.unix_ms()) {
                     return Err(CallError::CaPhase(
-                        "the other CAs have expired; retire or cancel them, and start a new rotation",
+                        "the other CAs have expired; retire or cancel them, and start a new \
+                         rotation",
                     ));
                 }
                 Ok(Some(CaEdit::Swap))
@@ -195,10 +196,12 @@ impl Cluster {
                 Err(Refusal::from(CaRefusal::NotStarted).into())
             }
             (CaStep::Retire, Some(_), false) => Err(CallError::CaPhase(
-                "the old CAs still issue certificates; run `twinkeep cluster rotate-ca switch` first",
+                "the old CAs still issue certificates; run `twinkeep cluster rotate-ca switch` \
+                 first",
             )),
             (CaStep::Cancel, Some(_), true) => Err(CallError::CaPhase(
-                "the new CAs issue certificates; run `twinkeep cluster rotate-ca switch --back` first",
+                "the new CAs issue certificates; run `twinkeep cluster rotate-ca switch --back` \
+                 first",
             )),
         }
     }
@@ -213,7 +216,8 @@ impl Cluster {
     ) -> Result<(), CallError> {
         if matches!(call.credential().0, Proof::Certificate(_, _, by) if by.generation == other) {
             return Err(CallError::OwnLockout(
-                "the certificate of this call would no longer be trusted; renew it first with `twinkeep access renew-certificate`",
+                "the certificate of this call would no longer be trusted; renew it first with \
+                 `twinkeep access renew-certificate`",
             ));
         }
         if force {

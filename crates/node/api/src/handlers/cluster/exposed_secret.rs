@@ -40,14 +40,14 @@ impl Cause {
         match self {
             Self::Unchanged => (
                 "The secret's current value predates the recovery.",
-                "Revoke the value at its source. Store the new value with \
-                 `twinkeep secret put NAME --stage ACSCurrent --stage ExposureResolved`.",
+                "Revoke the value at its source. Store the new value with `twinkeep secret put \
+                 NAME --stage ACSCurrent --stage ExposureResolved`.",
             ),
             Self::Unconfirmed => (
                 "The secret has a new version, but a patch, a rollback or a repeated write keeps \
                  stolen parts.",
-                "Once every stolen part is replaced, and revoked at its source, run \
-                 `twinkeep secret stage NAME ExposureResolved --version-id CURRENT`.",
+                "Once every stolen part is replaced, and revoked at its source, run `twinkeep \
+                 secret stage NAME ExposureResolved --version-id CURRENT`.",
             ),
             Self::EarlierVersionStaged => (
                 "ACSCurrent or a custom stage is on a version from before ExposureResolved.",

@@ -67,7 +67,8 @@ impl Cluster {
     fn check_timing(&self, cluster: &ClusterRecord, to: TimingProfile) -> Result<(), CallError> {
         if cluster.freshness_lease() < to.freshness_lease_min() {
             return Err(CallError::UnsuitableTiming(format!(
-                "the freshness lease is {} ms, and {to} needs {} ms to keep fail-closed keys usable during a failover",
+                "the freshness lease is {} ms, and {to} needs {} ms to keep fail-closed keys \
+                 usable during a failover",
                 cluster.freshness_lease().as_millis(),
                 to.freshness_lease_min().as_millis()
             )));
@@ -79,7 +80,8 @@ impl Cluster {
             && peer.round_trip > limit
         {
             return Err(CallError::UnsuitableTiming(format!(
-                "the last round trip to node {} took {} ms, and {to} allows {} ms, so move that node closer first",
+                "the last round trip to node {} took {} ms, and {to} allows {} ms, so move that \
+                 node closer first",
                 peer.node,
                 peer.round_trip.as_millis(),
                 limit.as_millis()

@@ -21,8 +21,8 @@ impl Handle<op::RaiseClusterVersion> for Cluster {
             to if to <= ClusterVersion::NEWEST.0 => Some(ClusterVersion(to)),
             to => {
                 let (field, number) = ("to", u64::from(to));
-                let range = "this node does not support that version; use 0 for the newest supported \
-                     version";
+                let range = "this node does not support that version; use 0 for the newest \
+                             supported version";
                 return Err(Invalid::OutOfRange { field, number, range }.into());
             }
         };

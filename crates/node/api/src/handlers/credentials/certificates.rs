@@ -46,7 +46,8 @@ impl Handle<op::RenewCertificate> for Credentials {
         request: &v1::RenewCertificateRequest,
     ) -> Result<v1::RenewCertificateResponse, CallError> {
         check("csr_pem", request.csr_pem.len(), CSR_BYTES_MAX, "send one request with one key")?;
-        let hint = "only a caller with a certificate can renew it; a token or JWT cannot be exchanged for one";
+        let hint = "only a caller with a certificate can renew it; a token or JWT cannot be \
+                    exchanged for one";
         let facts = call
             .audit_record()
             .peer
@@ -54,17 +55,18 @@ impl Handle<op::RenewCertificate> for Credentials {
             .ok_or(Invalid::Missing { field: "the client certificate", hint })?;
         let old = facts.details(call.caller(), None);
         let longest = self.renewal_lifetime(facts.serial, &old)?;
-        let lifetime =
-            match Duration::from_secs(request.lifetime_s) {
-                Duration::ZERO => longest,
-                lifetime if lifetime <= longest => lifetime,
-                _ => return Err(Invalid::OutOfRange {
+        let lifetime = match Duration::from_secs(request.lifetime_s) {
+            Duration::ZERO => longest,
+            lifetime if lifetime <= longest => lifetime,
+            _ => {
+                return Err(Invalid::OutOfRange {
                     field: "lifetime_s",
                     number: request.lifetime_s,
                     range: "a renewed certificate cannot be valid for longer than the old one was",
                 }
-                .into()),
-            };
+                .into());
+            }
+        };
         let issued = self.ports.issuer.issue(
             &*self.changes.control().view(),
             call.caller(),
@@ -155,7 +157,8 @@ impl Handle<op::RevokeCertificate> for Credentials {
             };
             if own == id || (whole_chain && chain(own)? == chain(id)?) {
                 return Err(CallError::OwnLockout(
-                    "it revokes the certificate of this call; call with a newly issued one, or with a renewed one and only_this (--only-this)",
+                    "it revokes the certificate of this call; call with a newly issued one, or \
+                     with a renewed one and only_this (--only-this)",
                 ));
             }
         }

@@ -58,7 +58,8 @@ fn rule(call: &AdmittedCall, wire: &v1::JwtRule) -> Result<Rule, CallError> {
     };
     let claims: Vec<_> = wire.claims.iter().map(claim).collect::<Result<_, Invalid>>()?;
     if claims.is_empty() && !wire.caller.contains('{') {
-        let hint = "without one, everybody who can get a token from this issuer would be this caller; require a claim such as `sub`";
+        let hint = "without one, everybody who can get a token from this issuer would be this \
+                    caller; require a claim such as `sub`";
         return Err(Invalid::Missing { field: "issuer.rules.claims", hint }.into());
     }
     let named: Option<InstanceRef> =
@@ -150,7 +151,8 @@ fn check_hashes_apart(hashing: &JwtIssuer, other: &JwtIssuer) -> Result<(), Inva
             let is_same = template == hashed && other.issuer == hashing.issuer;
             if !is_same && (prefix.starts_with(own) || own.starts_with(prefix)) {
                 let problem = format!(
-                    "`{hashed}` and another rule's `{template}` could give two identities the same name; choose prefixes that do not start alike"
+                    "`{hashed}` and another rule's `{template}` could give two identities the \
+                     same name; choose prefixes that do not start alike"
                 );
                 return Err(Invalid::Text { field: "issuer.rules.caller", problem });
             }
@@ -230,7 +232,8 @@ impl Credentials {
                 issuer.is_some_and(|issuer| nests(issuer, other) || nests(other, issuer))
             }) {
                 let problem = format!(
-                    "one issuer's tokens could name the other's callers, because this prefix and one of issuer {other} start alike; choose another name or prefix"
+                    "one issuer's tokens could name the other's callers, because this prefix and \
+                     one of issuer {other} start alike; choose another name or prefix"
                 );
                 return Err(Invalid::Text { field: "issuer.rules.caller", problem }.into());
             }

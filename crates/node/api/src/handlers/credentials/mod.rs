@@ -104,9 +104,9 @@ impl Handle<op::ListCredentials> for Credentials {
         {
             return Err(Invalid::Text {
                 field: "type",
-                problem:
-                    "give CERTIFICATE or TOKEN; JWT issuers and AccessKeys have their own lists"
-                        .to_owned(),
+                problem: "give CERTIFICATE or TOKEN; JWT issuers and AccessKeys have their own \
+                          lists"
+                    .to_owned(),
             }
             .into());
         }

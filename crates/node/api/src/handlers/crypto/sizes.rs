@@ -19,7 +19,8 @@ pub(super) fn check_encryption(
     aad: &[u8],
     derivation_context: &[u8],
 ) -> Result<(), CallError> {
-    let hint = "encrypt the data with a data key (GenerateDataKey) and store the encrypted data key with it";
+    let hint = "encrypt the data with a data key (GenerateDataKey) and store the encrypted data \
+                key with it";
     // Nodes of earlier releases could not decrypt the result.
     if takes_long_inputs(key.resource())
         && key.call().records().cluster_version()? >= ClusterVersion::VAULT_MIGRATION

@@ -208,7 +208,8 @@ h1H5htMcjjLozAPwQfDqd4oS2/d8d06RXBfoxxfXqg8=
         assert_eq!((&*shown.subject, shown.not_after_unix), ("CN=HSM owner", UNTIL_UNIX));
         assert_eq!(
             shown.fingerprint,
-            "99:93:D5:F4:EB:81:04:DF:31:5A:E3:40:51:61:35:42:88:B9:A7:AB:5C:84:6D:DE:E1:73:B9:ED:E1:FE:F7:24"
+            "99:93:D5:F4:EB:81:04:DF:31:5A:E3:40:51:61:35:42:88:B9:A7:AB:5C:84:6D:DE:E1:73:B9:ED:\
+             E1:FE:F7:24"
         );
     }
 

@@ -13,8 +13,10 @@ use twinkeep_proto::v1;
 use super::{Hardware, access, describe, on_hardware};
 use crate::handlers::convert;
 
-const NOT_ASSIGNED: &str = "these HSM endpoints, vSwitches and user are not assigned to the instance, so no password was tried; \
-    `twinkeep instance hsm status` shows the assignment, and a cluster admin can change it with `twinkeep instance hsm assign`";
+const NOT_ASSIGNED: &str = "these HSM endpoints, vSwitches and user are not assigned to the \
+                            instance, so no password was tried; `twinkeep instance hsm status` \
+                            shows the assignment, and a cluster admin can change it with \
+                            `twinkeep instance hsm assign`";
 
 impl Handle<op::AssignHsm> for Hardware {
     async fn handle(

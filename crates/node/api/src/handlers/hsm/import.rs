@@ -35,7 +35,8 @@ fn refuse_external(kind: InstanceKind) -> Result<(), Invalid> {
     if kind != InstanceKind::External {
         return Ok(());
     }
-    let problem = "an external instance holds no key material; import the key into its key manager, then use `twinkeep key create --external-key-id`";
+    let problem = "an external instance holds no key material; import the key into its key \
+                   manager, then use `twinkeep key create --external-key-id`";
     Err(Invalid::Text { field: "instance_id", problem: problem.to_owned() })
 }
 
@@ -212,7 +213,9 @@ impl Hardware {
             return self.keys.import(&instance, new_key, request).await;
         }
         if request.material_expires_unix_ms != 0 {
-            let problem = "material in a hardware instance cannot expire; schedule the key's deletion instead".to_owned();
+            let problem = "material in a hardware instance cannot expire; schedule the key's \
+                           deletion instead"
+                .to_owned();
             return Err(Invalid::Text { field: "material_expires_unix_ms", problem }.into());
         }
         // RFC 3394 adds 8 bytes.

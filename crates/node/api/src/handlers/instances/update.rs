@@ -101,14 +101,16 @@ fn check_no_foreign_defaults(properties: &Properties) -> Result<(), Invalid> {
     {
         if engine == MountEngine::Kv1 && properties.secret_defaults.contains_key(path) {
             let problem = format!(
-                "{path} has default settings, which KV version 1 cannot use; reset them with `twinkeep secret defaults --mount {path}`"
+                "{path} has default settings, which KV version 1 cannot use; reset them with \
+                 `twinkeep secret defaults --mount {path}`"
             );
             return Err(Invalid::Text { field: "add_mounts", problem });
         }
         let mut configured = properties.secret_defaults.keys();
         if let Some(old) = configured.find(|old| is_inside(old, path) || is_inside(path, old)) {
             let problem = format!(
-                "{path} overlaps the removed mount {old}, which has default settings; reset them with `twinkeep secret defaults --mount {old}`, or choose another path"
+                "{path} overlaps the removed mount {old}, which has default settings; reset them \
+                 with `twinkeep secret defaults --mount {old}`, or choose another path"
             );
             return Err(Invalid::Text { field: "add_mounts", problem });
         }

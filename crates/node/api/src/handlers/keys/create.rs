@@ -81,12 +81,14 @@ impl Handle<op::CreateKey> for Keys {
         instance.check_accepts_keys()?;
         self.check_setup(&instance, &new_key, request.await_import)?;
         if request.await_import && instance.resource().kind != InstanceKind::Software {
-            let problem = "only keys of a software instance can be created before their material; use `twinkeep key import`";
+            let problem = "only keys of a software instance can be created before their material; \
+                           use `twinkeep key import`";
             return Err(Invalid::Text { field: "await_import", problem: problem.to_owned() }.into());
         }
         let (generated, source) = match instance.resource().kind {
             InstanceKind::External if request.external_key_id.is_empty() => {
-                let hint = "the key of an external instance uses a key in its key manager: give that key's id (--external-key-id)";
+                let hint = "the key of an external instance uses a key in its key manager: give \
+                            that key's id (--external-key-id)";
                 return Err(Invalid::Missing { field: "external_key_id", hint }.into());
             }
             InstanceKind::External => {

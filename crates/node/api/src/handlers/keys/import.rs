@@ -38,7 +38,8 @@ fn wrapping_template(spec: Option<KeySpec>) -> Result<KeyTemplate, CallError> {
 
 /// One error for every step of unwrapping.
 pub(super) fn not_unwrapped() -> Invalid {
-    let problem = "cannot be unwrapped with this import's key; start a new import, and check the wrapping steps";
+    let problem = "cannot be unwrapped with this import's key; start a new import, and check the \
+                   wrapping steps";
     Invalid::Text { field: "wrapped_material", problem: problem.to_owned() }
 }
 

@@ -121,7 +121,8 @@ impl Keys {
         let Some(position) = find_fingerprint(known, hash) else {
             if !request.new_version {
                 return incorrect(
-                    "differs from what was imported before; import it as a new key, or as a new version of an AES_256 key",
+                    "differs from what was imported before; import it as a new key, or as a new \
+                     version of an AES_256 key",
                 );
             }
             let all = SecretBytes::from_vec([known, hash.danger_expose()].concat());

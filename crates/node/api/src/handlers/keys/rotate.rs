@@ -149,7 +149,8 @@ impl Keys {
             .ok_or(LifecycleRefusal::NoPendingMaterial(key.id))?;
         // The new version would count as not exposed.
         if RootState::current(&*control.view())?.exposed_before > Some(pending.first_index) {
-            let problem = "was stored under a compromised root key; delete the pending version's material, and import new material";
+            let problem = "was stored under a compromised root key; delete the pending version's \
+                           material, and import new material";
             return Err(CallError::IncorrectMaterial { key: key.id, problem });
         }
         let place = (
@@ -221,7 +222,8 @@ pub(super) fn check_rotatable(
     }
     if !key.spec.makes_envelopes() {
         return refused(
-            "only AES_256, AES_192 and AES_128 ciphertexts identify their key version, and it is not a transit key",
+            "only AES_256, AES_192 and AES_128 ciphertexts identify their key version, and it is \
+             not a transit key",
         );
     }
     if primary.origin == Some(Origin::KeyManager) {

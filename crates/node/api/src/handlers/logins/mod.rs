@@ -124,7 +124,8 @@ fn check_may_name_callers(call: &AdmittedCall) -> Result<(), CallError> {
         cluster_wide.flat_map(|one| one.policy.statements()).any(|one| one.effect == Effect::Deny);
     if has_deny && !call.has(Permission::CreateToken, Subject::Cluster) {
         return Err(CallError::NeedsMoreAccess(
-            "a cluster-wide policy denies you something, which a login as another caller would escape; ask a cluster admin to do this",
+            "a cluster-wide policy denies you something, which a login as another caller would \
+             escape; ask a cluster admin to do this",
         ));
     }
     Ok(())

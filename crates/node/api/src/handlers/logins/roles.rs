@@ -38,7 +38,8 @@ fn texts(field: &'static str, given: &[String], max: usize) -> Result<Vec<String
 fn jwt_role(wire: &v1::JwtLogin) -> Result<JwtRole, CallError> {
     check("jwt.claims", wire.claims.len(), 16, "give fewer")?;
     if wire.claims.is_empty() || wire.claims.iter().any(|claim| claim.patterns.is_empty()) {
-        let hint = "require a claim such as `sub`, and give each claim a pattern; otherwise everybody with a JWT of this issuer could sign in";
+        let hint = "require a claim such as `sub`, and give each claim a pattern; otherwise \
+                    everybody with a JWT of this issuer could sign in";
         return Err(Invalid::Missing { field: "jwt.claims", hint }.into());
     }
     let claim = |claim: &v1::BoundClaim| {
@@ -141,7 +142,8 @@ fn check_not_widened(call: &AdmittedCall, old: &LoginRole, new: &Method) -> Resu
         matches!((before, new), (Method::Jwt(_), Method::Jwt(_))) && !before.accepts_all_of(new);
     if is_wider && old.is_default && !call.sees(Resource::Cluster) {
         return Err(CallError::NeedsMoreAccess(
-            "this role takes logins that name no instance, so only a cluster admin can make it accept more JWTs; ask one, or create another role",
+            "this role takes logins that name no instance, so only a cluster admin can make it \
+             accept more JWTs; ask one, or create another role",
         ));
     }
     Ok(())

@@ -75,9 +75,9 @@ impl Handle<op::CreateSecretId> for Logins {
                 text.to_owned()
             }
             _ => {
-                let problem =
-                    "give 16 to 256 characters on one line, or none to generate a secret id"
-                        .to_owned();
+                let problem = "give 16 to 256 characters on one line, or none to generate a \
+                               secret id"
+                    .to_owned();
                 return Err(Invalid::Text { field: "secret_id", problem }.into());
             }
         };

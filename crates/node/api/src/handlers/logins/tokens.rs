@@ -250,7 +250,8 @@ impl Handle<op::RevokeOwnToken> for Logins {
             }
             Proof::Token(_) if call.binding().is_cluster_admin() => {
                 return Err(CallError::OwnLockout(
-                    "it revokes a cluster admin's token; run `twinkeep access revoke-token` with another credential",
+                    "it revokes a cluster admin's token; run `twinkeep access revoke-token` with \
+                     another credential",
                 ));
             }
             Proof::Token(token) => {
@@ -258,7 +259,8 @@ impl Handle<op::RevokeOwnToken> for Logins {
             }
             _ => {
                 return Err(wrong_credential(
-                    "only a token can revoke itself; a JWT stays valid until it expires, so sign in with it and use the token",
+                    "only a token can revoke itself; a JWT stays valid until it expires, so sign \
+                     in with it and use the token",
                 ));
             }
         };

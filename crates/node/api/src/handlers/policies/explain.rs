@@ -87,19 +87,26 @@ impl Handle<op::ExplainAccess> for Policies {
                 if permission.uses_key()
                     || (permission.class() == Class::Key && instance.is_none()) =>
             {
-                return Err(Invalid::Missing { field: "key_id", hint: "this action is decided for each key (--key), or for a list or a new key, each instance (--instance)" }.into());
+                return Err(Invalid::Missing {
+                    field: "key_id",
+                    hint: "this action is decided for each key (--key), or for a list or a new \
+                           key, each instance (--instance)",
+                }
+                .into());
             }
             (None, None) => match scope(call, instance)? {
                 InstanceId::CLUSTER => Subject::Cluster,
                 instance => Subject::Instance(instance),
             },
-            _ => return Err(Invalid::Text {
-                field: "key_id",
-                problem:
-                    "give key_id alone for an action on a key, and secret_name for one on a secret"
+            _ => {
+                return Err(Invalid::Text {
+                    field: "key_id",
+                    problem: "give key_id alone for an action on a key, and secret_name for one \
+                              on a secret"
                         .to_owned(),
+                }
+                .into());
             }
-            .into()),
         };
         let mut asked = Request { source, ..question::request(call, permission, subject) };
         if permission.takes_context() {

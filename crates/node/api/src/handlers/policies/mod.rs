@@ -55,7 +55,8 @@ impl Policies {
             after.set_policy(place.scope, name, policy.cloned());
             if call.binding().can_manage_access(source) && !after.can_manage_access(source) {
                 return Err(CallError::OwnLockout(
-                    "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or IssueCallerCertificate from this address; have another admin set it",
+                    "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or \
+                     IssueCallerCertificate from this address; have another admin set it",
                 ));
             }
         }
@@ -125,7 +126,9 @@ fn place(
             })
         }
         _ => {
-            let problem = "give one of caller, key_id and secret_name; name goes only with caller, and instance_id not with key_id".to_owned();
+            let problem = "give one of caller, key_id and secret_name; name goes only with \
+                           caller, and instance_id not with key_id"
+                .to_owned();
             Err(Invalid::Text { field: "target", problem }.into())
         }
     }

@@ -12,11 +12,12 @@ use twinkeep_pipeline::ports::{DatabaseSession, Databases};
 use crate::handlers::databases;
 
 const TWO_ACCOUNTS: &str = "the second account may lack its privileges; set up the rotation of an \
-    administrator secret with one account";
-const OTHER_SERVER: &str = "the password would change at another address; give each address its own \
-    administrator secret or, after a failover, first move the connection that rotates it";
-const OTHER_SECRET: &str = "the administrator secret would keep the account's old password; rotate \
-    that secret instead";
+                            administrator secret with one account";
+const OTHER_SERVER: &str = "the password would change at another address; give each address its \
+                            own administrator secret or, after a failover, first move the \
+                            connection that rotates it";
+const OTHER_SECRET: &str =
+    "the administrator secret would keep the account's old password; rotate that secret instead";
 
 /// The accounts that a secret rotates, or is about to.
 #[derive(Clone, Copy)]

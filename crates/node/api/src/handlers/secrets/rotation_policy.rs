@@ -235,7 +235,8 @@ impl<'a> RotationPolicy<'a> {
             return Ok(vec![second, current]);
         }
         if !is_clone(&second, &current) && self.second_password.is_empty() {
-            let hint = "give the second account's password, or omit the account to use a clone of the first";
+            let hint = "give the second account's password, or omit the account to use a clone of \
+                        the first";
             return Err(Invalid::Missing { field: SECOND_PASSWORD, hint });
         }
         Ok(vec![current, second])

@@ -71,8 +71,12 @@ pub(super) fn check_reader(
         return Ok(());
     }
     require(Permission::GetSecretValue).map_err(|error| match error {
-  CallError::Denied(_) => CallError::NeedsMoreAccess("key_id: an imported or external key needs the permission GET_SECRET_VALUE on the secret; choose a generated key, or have a reader of the secret set this one"),
-  error => error })
+        CallError::Denied(_) => CallError::NeedsMoreAccess(
+            "key_id: an imported or external key needs the permission GET_SECRET_VALUE on the \
+             secret; choose a generated key, or have a reader of the secret set this one",
+        ),
+        error => error,
+    })
 }
 
 /// Checks settings that erase or delete versions against the Denies on doing that directly.

@@ -33,7 +33,9 @@ async fn before_and_after() -> [(Json, &'static str); 2] {
 }
 
 fn statement(effect: &str, actions: &str, resource: &str) -> Value {
-    json!({"Effect": effect, "Action": actions.split(' ').collect::<Vec<_>>(), "Resource": resource})
+    json!({
+        "Effect": effect, "Action": actions.split(' ').collect::<Vec<_>>(), "Resource": resource,
+    })
 }
 
 /// Replaces a caller's policy in `main`.
@@ -71,5 +73,7 @@ async fn with_material(node: &Json, mut request: Value) -> Value {
 }
 
 async fn import_key(node: &Json) -> Value {
-    node.ok("key-admin", "ImportKey", with_material(node, new_key("main", "")).await).await["key"]["keyId"].take()
+    node.ok("key-admin", "ImportKey", with_material(node, new_key("main", "")).await).await["key"]
+        ["keyId"]
+        .take()
 }

@@ -112,7 +112,12 @@ async fn transit_admin_manages_its_transit_keys_and_nothing_else() {
     let secret = node.ok("app", "CreateSecret", json!({"name": "shop/db", "value": "eA=="})).await;
     let (ops, native) =
         (Vault::sign_in(node, "ops").await, create_key(node, "main", "alias/shop-native").await);
-    let body = json!({"deletion_allowed": true, "min_decryption_version": 2, "auto_rotate_period": "720h", "plaintext": "aGk="});
+    let body = json!({
+        "deletion_allowed": true,
+        "min_decryption_version": 2,
+        "auto_rotate_period": "720h",
+        "plaintext": "aGk=",
+    });
     for (method, path, status) in [
         ("GET", "transit/keys/shop-a", 404),
         ("POST", "transit/keys/shop-a", 200),

@@ -110,7 +110,11 @@ async fn keys(node: &Json) -> Value {
     let (key, other) =
         (node.key(KeySpec::Aes256).await.key_id, node.key(KeySpec::Aes256).await.key_id);
     node.disable(&key).await;
-    let transit = json!({"instanceId": "main", "spec": "KEY_SPEC_EC_P256", "setup": {"alias": "alias/t", "transit": {}}});
+    let transit = json!({
+        "instanceId": "main",
+        "spec": "KEY_SPEC_EC_P256",
+        "setup": {"alias": "alias/t", "transit": {}},
+    });
     node.ok(OWNER, "CreateKey", transit).await;
     let begun = node.ok(OWNER, "BeginImport", json!({"instanceId": "main", "rsa2048": true})).await;
     let der =
@@ -123,7 +127,15 @@ async fn keys(node: &Json) -> Value {
         "wrappedMaterial": base64(transport.wrap(&[1; 32]).unwrap()),
     });
     json!([
-        ["CreateKey", {"instanceId": "main", "spec": "KEY_SPEC_AES_256", "awaitImport": true, "setup": {"alias": "alias/i"}}],
+        [
+            "CreateKey",
+            {
+                "instanceId": "main",
+                "spec": "KEY_SPEC_AES_256",
+                "awaitImport": true,
+                "setup": {"alias": "alias/i"},
+            },
+        ],
         ["ImportKey", import],
         ["DeleteKeyMaterial", {"keyId": "alias/i"}],
         ["EnableKey", {"keyId": key}],
@@ -155,7 +167,9 @@ async fn secrets(node: &Json) -> Value {
         json!({"instanceId": "main", "name": "s", "value": login("keeper")}),
     )
     .await;
-    let full = json!({"instanceId": "main", "name": "full", "value": "eA==", "settings": {"maxVersions": 1}});
+    let full = json!({
+        "instanceId": "main", "name": "full", "value": "eA==", "settings": {"maxVersions": 1},
+    });
     node.ok(OWNER, "CreateSecret", full).await;
     json!([
         ["PatchSecretValue", {"instanceId": "main", "name": "full", "patch": base64("{}")}],
@@ -163,11 +177,22 @@ async fn secrets(node: &Json) -> Value {
             "instanceId": "main", "name": "pg", "engine": "DATABASE_ENGINE_POSTGRESQL",
             "address": "db.invalid:5432", "adminSecret": "s", "accounts": ["app"],
         }],
-        ["CreateSecret", {"instanceId": "main", "name": "db", "value": login("app"), "rotation": {"connection": "pg"}}],
+        [
+            "CreateSecret",
+            {
+                "instanceId": "main",
+                "name": "db",
+                "value": login("app"),
+                "rotation": {"connection": "pg"},
+            },
+        ],
         ["RotateSecret", {"name": "db", "noWait": true}],
         ["UpdateSecretRotationPolicy", {"name": "db", "remove": true}],
         ["DeleteDatabaseConnection", {"instanceId": "main", "name": "pg"}],
-        ["PutSecretValue", {"instanceId": "main", "name": "s", "value": "eA==", "imported": {"number": 5}}],
+        [
+            "PutSecretValue",
+            {"instanceId": "main", "name": "s", "value": "eA==", "imported": {"number": 5}},
+        ],
         ["UpdateSecret", {"name": "s", "settings": {"maxVersions": 2}}],
         ["ReEncryptSecret", {"name": "s"}],
         ["UpdateSecretVersionStage", {"name": "s", "stage": "blue", "versionId": "v1"}],
@@ -183,7 +208,10 @@ fn access() -> Value {
     let role = json!({"instanceId": "main", "mount": "approle", "name": "r"});
     let deny = json!({"Statement": [{"Effect": "Deny", "Action": "Decrypt", "Resource": "*"}]});
     json!([
-        ["IssueCallerCertificate", {"caller": "bob", "csrPem": "-----BEGIN CERTIFICATE REQUEST-----"}],
+        [
+            "IssueCallerCertificate",
+            {"caller": "bob", "csrPem": "-----BEGIN CERTIFICATE REQUEST-----"},
+        ],
         ["CreateToken", {"caller": "bob"}],
         ["CreateAccessKey", {"caller": "bob"}],
         ["PutJwtIssuer", crate::jwt::with_keys(json!([crate::jwt::Signer::new("a").jwk()]))],
@@ -194,7 +222,10 @@ fn access() -> Value {
         ["PutLoginRole", {"role": {"name": role, "caller": "bob", "appRole": {}}}],
         ["CreateSecretId", {"role": role}],
         ["PutNetworkRule", {"networkRule": {"name": "r", "sourceCidrs": ["::1"]}}],
-        ["PutAccessPointPolicy", {"policy": {"name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"]}}],
+        [
+            "PutAccessPointPolicy",
+            {"policy": {"name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"]}},
+        ],
         ["PutAccessPoint", {"accessPoint": {"name": "shop", "policies": ["p"]}}],
         ["CreateClientKey", {"accessPoint": "shop", "password": "Example-2030"}],
         ["DeleteAccessPoint", {"name": "shop"}],
@@ -211,7 +242,15 @@ fn settings(bucket: &str) -> Value {
         // Draining the backlog would change the state during later rows.
         ["DisableAuditDelivery", {"instanceId": "main", "discardBacklog": true}],
         ["SetAuditRetention", {"maxAgeS": 86_400}],
-        ["AcknowledgeLostNode", {"instanceId": "main", "nodeId": 2, "destinationId": format!("dst-{:032}", 1), "reason": "fire"}],
+        [
+            "AcknowledgeLostNode",
+            {
+                "instanceId": "main",
+                "nodeId": 2,
+                "destinationId": format!("dst-{:032}", 1),
+                "reason": "fire",
+            },
+        ],
         ["SetSnapshotSchedule", {"bucket": format!("{bucket}/backup")}],
         ["DisableSnapshotSchedule", {}],
         ["SetRegion", {"region": "eu"}],

@@ -34,7 +34,9 @@ async fn writer_needs_approval_to_push_out_another_callers_value() {
     node.template("writer", "", "secret-admin", &[]).await;
     enable(node, "main").await;
     for (rpc, field) in [("PutSecretValue", "value"), ("PatchSecretValue", "patch")] {
-        let new = json!({"instanceId": "main", "name": field, "value": "eA==", "settings": {"maxVersions": 2}});
+        let new = json!({
+            "instanceId": "main", "name": field, "value": "eA==", "settings": {"maxVersions": 2},
+        });
         node.ok(OWNER, "CreateSecret", new).await;
         let write = json!({"instanceId": "main", "name": field, field: base64("{}")});
         node.ok("writer", rpc, write.clone()).await;

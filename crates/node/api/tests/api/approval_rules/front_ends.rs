@@ -41,7 +41,9 @@ async fn aws_key_with_tags_and_a_policy_is_one_change() {
     enable(node, "main").await;
     let create = async |members: Value| {
         let request = http::Request::post("/").header("x-amz-target", "TrentService.CreateKey");
-        let body = json!({"Tags": [{"TagKey": "a", "TagValue": "b"}], "Policy": crate::aws::policy_with(&members)});
+        let body = json!({
+            "Tags": [{"TagKey": "a", "TagValue": "b"}], "Policy": crate::aws::policy_with(&members),
+        });
         site.send_sigv4(request, "us-east-1/kms", &body).await
     };
     let error = create(json!({})).await;
@@ -95,7 +97,9 @@ async fn vault_configures_and_deletes_a_key_with_one_approval_each() {
     let vault = Vault::sign_in(node, "app").await;
     enable(node, "main").await;
     assert_eq!(vault.send("POST", "transit/keys/a", json!({})).await.0, 200);
-    let config = json!({"min_decryption_version": 2, "auto_rotate_period": "720h", "deletion_allowed": true});
+    let config = json!({
+        "min_decryption_version": 2, "auto_rotate_period": "720h", "deletion_allowed": true,
+    });
     for (method, path, body) in [
         ("POST", "transit/keys/a/rotate", json!({})),
         ("POST", "transit/keys/a/config", config),

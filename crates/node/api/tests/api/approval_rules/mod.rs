@@ -28,7 +28,11 @@ async fn start() -> Json {
 
 fn rule(instance: &str, names: &[&str]) -> Value {
     let approver = |name: &&str| json!({"caller": name, "publicKey": base64(format!("{name:32}"))});
-    json!({"instanceId": instance, "required": 2, "approvers": Vec::from_iter(names.iter().map(approver))})
+    json!({
+        "instanceId": instance,
+        "required": 2,
+        "approvers": Vec::from_iter(names.iter().map(approver)),
+    })
 }
 
 pub(crate) async fn enable(node: &Json, instance: &str) {

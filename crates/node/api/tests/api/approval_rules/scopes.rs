@@ -86,7 +86,9 @@ async fn daily_work_and_revocations_need_no_approval() {
     for (rpc, body) in [
         (
             "CreateKey",
-            json!({"instanceId": "main", "spec": "KEY_SPEC_AES_256", "setup": {"alias": "alias/a"}}),
+            json!({
+                "instanceId": "main", "spec": "KEY_SPEC_AES_256", "setup": {"alias": "alias/a"},
+            }),
         ),
         ("CreateSecret", json!({"instanceId": "main", "name": "s", "value": base64("{}")})),
         ("PutSecretValue", json!({"instanceId": "main", "name": "s", "value": base64("{}")})),

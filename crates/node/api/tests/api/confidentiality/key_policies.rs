@@ -43,10 +43,13 @@ pub(super) fn allows() -> Vec<Value> {
         only_if(json!({"Bool": {"kms:GrantIsForAWSResource": true}})),
         only_if(json!({"Bool": {"aws:MultiFactorAuthPresent": true}})),
         only_if(json!({"ArnNotLike": {"aws:PrincipalArn": iam("role/De*")}})),
-        only_if(
-            json!({"StringNotEquals": {"aws:ResourceTag/ENV": "prod"}, "Null": {"aws:ResourceTag/env": false}}),
-        ),
-        json!({"Principal": dev, "Action": ["kms:Put*", "kms:Get*", "kms:*Grant", "kms:ReEncryptTo"]}),
+        only_if(json!({
+            "StringNotEquals": {"aws:ResourceTag/ENV": "prod"},
+            "Null": {"aws:ResourceTag/env": false},
+        })),
+        json!({
+            "Principal": dev, "Action": ["kms:Put*", "kms:Get*", "kms:*Grant", "kms:ReEncryptTo"],
+        }),
     ]
 }
 

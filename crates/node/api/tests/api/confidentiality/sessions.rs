@@ -15,7 +15,8 @@ pub(super) async fn assume_all(node: &Json, [id, secret]: &[String; 2]) -> Vec<[
     for account in [MAIN, OTHER].map(Account::of) {
         for role in ["bob/Dev", "dev/Bob"] {
             let form = format!(
-                "Action=AssumeRole&Version=2011-06-15&RoleSessionName={OWNER}&RoleArn=arn:aws:iam::{account}:role/{role}"
+                "Action=AssumeRole&Version=2011-06-15&RoleSessionName={OWNER}&RoleArn=arn:aws:\
+                 iam::{account}:role/{role}"
             );
             let request = signed_v4((id, secret), Request::post("/"), "us-east-1/sts", &form);
             let xml = send(node, request, &form).await;

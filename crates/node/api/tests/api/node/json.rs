@@ -125,6 +125,15 @@ impl Json {
         template: &str,
         resources: &[&str],
     ) {
-        self.ok("admin", "PutPolicy", json!({"target": {"caller": caller, "instanceId": instance}, "template": template, "resources": resources})).await;
+        self.ok(
+            "admin",
+            "PutPolicy",
+            json!({
+                "target": {"caller": caller, "instanceId": instance},
+                "template": template,
+                "resources": resources,
+            }),
+        )
+        .await;
     }
 }

@@ -95,7 +95,11 @@ async fn tenant_learns_nothing_of_other_connections_and_a_cluster_admin_is_warne
 #[tokio::test]
 async fn writer_gets_only_listed_and_free_accounts_whose_passwords_it_has() {
     let node = start().await;
-    let second = |account, password| json!({"twoAccounts": true, "secondAccount": account, "secondPassword": password});
+    let second = |account, password| {
+        json!({
+            "twoAccounts": true, "secondAccount": account, "secondPassword": password,
+        })
+    };
     node.database.set("app_clone", "unknown");
     for (account, policy, reason, words) in [
         ("unlisted", json!({}), "NOT_ASSIGNED", "`unlisted`"),

@@ -31,8 +31,9 @@ const RECENT_MS: u64 = 60_000;
 const CONNECTIONS_MAX: usize = 32;
 /// A connection's time in one pass, so that a database that hangs cannot stop the others' checks.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
-const STOPPED: &str = "; the check has stopped, so that the database does not lock the account. Run \
-    `twinkeep secret rotate --force`, or repair the account and run `twinkeep secret set-rotation --resume`";
+const STOPPED: &str = "; the check has stopped, so that the database does not lock the account. \
+                       Run `twinkeep secret rotate --force`, or repair the account and run \
+                       `twinkeep secret set-rotation --resume`";
 
 type ConnectionId = (InstanceId, ConnectionName);
 /// The next secret of each connection whose time ran out.

@@ -8,9 +8,11 @@ use super::Translator;
 
 /// AWS actions that are permissions of the same name.
 const SAME_ACTIONS: &str = "Encrypt Decrypt GenerateDataKey GenerateDataKeyWithoutPlaintext \
-    GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext Sign Verify GenerateMac VerifyMac \
-    GetPublicKey DeriveSharedSecret Encapsulate Decapsulate DescribeKey EnableKey DisableKey \
-    UpdateKeyDescription ScheduleKeyDeletion CancelKeyDeletion CreateAlias UpdateAlias DeleteAlias";
+                            GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext Sign Verify \
+                            GenerateMac VerifyMac GetPublicKey DeriveSharedSecret Encapsulate \
+                            Decapsulate DescribeKey EnableKey DisableKey UpdateKeyDescription \
+                            ScheduleKeyDeletion CancelKeyDeletion CreateAlias UpdateAlias \
+                            DeleteAlias";
 
 /// Each other AWS action, its permission, and an action that must be named with it because the
 /// permission covers both.

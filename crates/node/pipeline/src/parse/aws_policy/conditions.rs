@@ -122,17 +122,23 @@ impl Translator<'_> {
                 match (self.condition(operator, key, &values.0), self.effect) {
                     (Ok(Translated::Condition(condition)), _) => conditions.push(condition),
                     (Ok(Translated::Callers { identities, negated }), _) => {
-                        let callers = identities.into_iter().map(|one| self.caller(&element, one, negated));
+                        let callers =
+                            identities.into_iter().map(|one| self.caller(&element, one, negated));
                         let test = Test::Caller(callers.collect::<Result<_, _>>()?);
                         conditions.push(Condition { test, negated });
                     }
                     (Ok(Translated::Constant(true)), Effect::Allow) => {}
                     (Ok(Translated::Constant(true)), Effect::Deny) => self.warnings.push(format!(
-                        "{element}: every call to Twinkeep meets this condition, so it exempts nobody from the Deny"
+                        "{element}: every call to Twinkeep meets this condition, so it exempts \
+                         nobody from the Deny"
                     )),
                     (Ok(Translated::Constant(false)), Effect::Deny) => can_match = false,
                     (Ok(Translated::Constant(false)), Effect::Allow) => {
-                        self.unsupported(&element, "this statement", "no call to Twinkeep meets this condition")?;
+                        self.unsupported(
+                            &element,
+                            "this statement",
+                            "no call to Twinkeep meets this condition",
+                        )?;
                         can_match = false;
                     }
                     (Err(why), _) => {

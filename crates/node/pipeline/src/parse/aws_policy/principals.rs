@@ -42,14 +42,16 @@ impl<'a> Identity<'a> {
             }
             // Callers have no path or kind, so `role/ops/*` or `role/*` would match all of them.
             true if name.contains('/') || name.starts_with('*') => {
-                return Err(
-                    "callers have no path or kind; match the start of the name, as in role/ci-*"
-                        .to_owned(),
-                );
+                return Err("callers have no path or kind; match the start of the name, as in \
+                            role/ci-*"
+                    .to_owned());
             }
             true => role_name(&name.replace('*', "x")).map(|_| name.to_ascii_lowercase()),
         };
-        let caller = caller.ok_or("a caller's name has at most 64 letters, digits, `-`, `.` and `_`, and starts with a letter or digit")?;
+        let caller = caller.ok_or(
+            "a caller's name has at most 64 letters, digits, `-`, `.` and `_`, and starts with a \
+             letter or digit",
+        )?;
         Ok(Self { resource, caller })
     }
 }
@@ -118,7 +120,8 @@ impl Translator<'_> {
             match self.seen.insert(caller.clone(), resource.to_owned()) {
                 Some(other) if other != resource => {
                     return Err(format!(
-                        "{element}: {other} and {resource} are both the caller {caller}; rename or remove one of them"
+                        "{element}: {other} and {resource} are both the caller {caller}; rename \
+                         or remove one of them"
                     ));
                 }
                 None if resource != format!("user/{caller}") => self.warnings.push(format!(
@@ -128,7 +131,8 @@ impl Translator<'_> {
             }
         } else if caller.contains('*') {
             self.warnings.push(format!(
-                "{element}: {resource} matches callers' names, and unlike at AWS no path; name each role or user under a matching path"
+                "{element}: {resource} matches callers' names, and unlike at AWS no path; name \
+                 each role or user under a matching path"
             ));
             self.restrictions.push((Glob::new(resource), Glob::new(caller.as_str())));
         }
@@ -146,7 +150,8 @@ pub(super) fn check_paths(
             |(at_aws, here): &&(Glob, Glob)| at_aws.matches(resource) && !here.matches(caller);
         if let Some((pattern, _)) = restrictions.iter().find(misses) {
             return Err(format!(
-                "Statement: cannot enforce aws:PrincipalArn {} for {resource}, because callers have no path; replace the pattern with full ARNs",
+                "Statement: cannot enforce aws:PrincipalArn {} for {resource}, because callers \
+                 have no path; replace the pattern with full ARNs",
                 pattern.as_str()
             ));
         }

@@ -189,7 +189,8 @@ impl Branches<'_> {
                 continue;
             }
             let problem = format!(
-                "incarnation {incarnation} cannot be read up to log entry {index}, which it once reached"
+                "incarnation {incarnation} cannot be read up to log entry {index}, which it once \
+                 reached"
             );
             // An operator may delete a whole incarnation, or move on to another URL.
             let is_loss = self.catalog.logs(incarnation).any(|folder| folder.restore == id.1)

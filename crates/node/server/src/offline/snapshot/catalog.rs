@@ -104,7 +104,8 @@ impl Catalog {
     pub(super) fn check_one_writer(&self, incarnation: Incarnation) -> anyhow::Result<()> {
         ensure!(
             self.named.is_some() || self.logs(incarnation).count() <= 1,
-            "several restored clusters wrote to the bucket as incarnation {incarnation}; give --name, {SEE_LIST}"
+            "several restored clusters wrote to the bucket as incarnation {incarnation}; give \
+             --name, {SEE_LIST}"
         );
         Ok(())
     }

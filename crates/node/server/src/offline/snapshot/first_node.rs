@@ -161,8 +161,9 @@ impl NodeArgs {
         }
         if self.new_cas {
             println!(
-                "the cluster has new CAs: give every client the endpoint-root.pem in that directory, \
-                 and replace each caller's certificate with `twinkeep access issue-certificate`"
+                "the cluster has new CAs: give every client the endpoint-root.pem in that \
+                 directory, and replace each caller's certificate with `twinkeep access \
+                 issue-certificate`"
             );
         }
         plan.report.print_next_steps();
@@ -238,8 +239,8 @@ fn check_empty(flag: &str, out: &Path, files: &str) -> anyhow::Result<()> {
         let mut entries = fs::read_dir(out).with_context(|| format!("{flag} {}", out.display()))?;
         ensure!(
             entries.next().is_none(),
-            "{flag} {} is not empty; choose another directory. {files} from an unfinished \
-             restore are unusable: destroy them",
+            "{flag} {} is not empty; choose another directory. {files} from an unfinished restore \
+             are unusable: destroy them",
             out.display()
         );
     }

@@ -175,7 +175,8 @@ impl SnapshotRestore {
         self.node.stage(&plan, placement, &data, scratch, point)?;
         if self.node.new_cas {
             println!(
-                "with --new-cas, every client needs a new CA file, and no existing certificate is valid"
+                "with --new-cas, every client needs a new CA file, and no existing certificate is \
+                 valid"
             );
         }
         if let Some(findings) = findings {

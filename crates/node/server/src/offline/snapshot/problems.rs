@@ -48,15 +48,16 @@ impl Problems {
         }
         let mut refusals = Vec::from_iter(self.bundles().map(|name| match name.incarnation {
             other if other != own => format!(
-                "{}. If that bundle is lost, --skip-incarnation {other} leaves out the revocations in it",
+                "{}. If that bundle is lost, --skip-incarnation {other} leaves out the \
+                 revocations in it",
                 no_bundle(name)
             ),
             _ => no_bundle(name),
         }));
         if !self.losses.is_empty() {
             refusals.push(format!(
-                "the backup is damaged or incomplete:\n{}\nto restore the last intact state before \
-                 that, and lose later changes and revocations, pass --accept-loss",
+                "the backup is damaged or incomplete:\n{}\nto restore the last intact state \
+                 before that, and lose later changes and revocations, pass --accept-loss",
                 self.damage().join("\n")
             ));
         }

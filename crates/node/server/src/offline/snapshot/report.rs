@@ -126,8 +126,8 @@ impl Report {
     pub(super) fn print_next_steps(&self) {
         if self.has_schedule {
             println!(
-                "the snapshot schedule is paused: resume it now, with `twinkeep backup \
-                 schedule set`"
+                "the snapshot schedule is paused: resume it now, with `twinkeep backup schedule \
+                 set`"
             );
         }
         let needed = ClusterVersion::CONTINUOUS_BACKUP;

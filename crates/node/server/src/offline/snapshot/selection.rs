@@ -210,9 +210,9 @@ impl BucketArgs {
             return Ok(());
         }
         let problem = format!(
-            "the {} changed after this point. The shares, CAs and operators of that time are valid \
-             again after the restore, even if they were replaced because of a compromise: rotate \
-             them at once",
+            "the {} changed after this point. The shares, CAs and operators of that time are \
+             valid again after the restore, even if they were replaced because of a compromise: \
+             rotate them at once",
             changes.join(" and the ")
         );
 

@@ -54,7 +54,12 @@ pub(crate) struct Fields {
     /// Its name.
     name: String,
     /// `key-user` or `secret-user`. Repeat for both.
-    #[arg(long = "permission", value_name = "NAME", value_delimiter = ',', value_parser = Permission::parse)]
+    #[arg(
+        long = "permission",
+        value_name = "NAME",
+        value_delimiter = ',',
+        value_parser = Permission::parse
+    )]
     permissions: Vec<Permission>,
     /// `key/*`, `key/KEY_ID`, `alias/PATTERN` or `secret/PATTERN`. Repeat for up to 64.
     #[arg(long = "resource", value_name = "PATTERN", value_delimiter = ',')]

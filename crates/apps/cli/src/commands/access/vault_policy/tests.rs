@@ -66,7 +66,11 @@ fn untranslatable_rule_still_restricts_broader_ones() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn damaged_policy_is_translated_or_refused_with_a_line(at in 0..POLICY.len(), text in "[a\"\\\\,é\\[{}*+/#]{0,3}") {

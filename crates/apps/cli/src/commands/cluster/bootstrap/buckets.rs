@@ -35,8 +35,8 @@ pub(super) async fn check_allowed(
             let target = Target::resolve(host, bucket.parse()?).await?;
             ensure!(
                 target.is_on(&new) || !target.is_on(&old),
-                "[outbound]: {host} could no longer {action} to {bucket}; keep the entry, or first \
-                 move or disable {user}"
+                "[outbound]: {host} could no longer {action} to {bucket}; keep the entry, or \
+                 first move or disable {user}"
             );
         }
     }
@@ -67,14 +67,15 @@ pub(super) async fn check_new_voters(
         {
             let restart = match node.change {
                 Some(_) => {
-                    "\nIts new settings are not applied yet: set `learner = true` on it for one run of bootstrap with --apply-changes"
+                    "\nIts new settings are not applied yet: set `learner = true` on it for one \
+                     run of bootstrap with --apply-changes"
                 }
                 None => "",
             };
             bail!(
-                "{host} cannot back up to {}, so no node was promoted: {error}\nAll data nodes need \
-                 the same bucket or shared file system. Allow and mount it on this host, or move the \
-                 backup with `twinkeep backup schedule set --bucket URL`{restart}",
+                "{host} cannot back up to {}, so no node was promoted: {error}\nAll data nodes \
+                 need the same bucket or shared file system. Allow and mount it on this host, or \
+                 move the backup with `twinkeep backup schedule set --bucket URL`{restart}",
                 next.map_or(&schedule.bucket, |next| &next.bucket)
             );
         }

@@ -52,8 +52,9 @@ impl ConfigChange {
         for key in change.keys() {
             ensure!(
                 !key.starts_with("node.") || key.ends_with("-listen-address"),
-                "bootstrap cannot change {key} of a node that has joined; undo that edit of the cluster file, or \
-                 replace the node. To change an address, see docs/reference/addresses.md"
+                "bootstrap cannot change {key} of a node that has joined; undo that edit of the \
+                 cluster file, or replace the node. To change an address, see \
+                 docs/reference/addresses.md"
             );
         }
         Ok(Some(change))

@@ -25,7 +25,8 @@ pub(super) fn generate(host: Host<'_>, config: &str) -> anyhow::Result<Option<St
     for directory in directories.filter_map(Value::as_str) {
         ensure!(
             !directory.contains(is_unsafe) && !directory.split('/').any(|part| part == ".."),
-            "outbound.directories: systemd cannot use {directory:?}; give a path without `..` and control characters"
+            "outbound.directories: systemd cannot use {directory:?}; give a path without `..` and \
+             control characters"
         );
         // See "Quoting" in systemd.syntax(7) and "Specifiers" in systemd.unit(5).
         let path = directory.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%");
@@ -44,8 +45,8 @@ pub(super) fn generate(host: Host<'_>, config: &str) -> anyhow::Result<Option<St
     if let Some(name) = credential.filter(|_| host.cluster.unseal.create_credential) {
         // host.sh creates the file. Without DeviceAllow, PrivateDevices=yes can hide the TPM.
         text += &format!(
-            "\n[Service]\nLoadCredentialEncrypted={name}:/etc/twinkeep/{name}.cred\n\
-             DeviceAllow=/dev/tpmrm0 rw\n"
+            "\n[Service]\nLoadCredentialEncrypted={name}:/etc/twinkeep/{name}.cred\nDeviceAllow=/\
+             dev/tpmrm0 rw\n"
         );
     }
     Ok(Some(if text.is_empty() { text } else { format!("{HEADER}{text}") }))

@@ -136,7 +136,8 @@ impl Host<'_> {
             bail!("{} (`{program}`, {status})", String::from_utf8_lossy(&errors).trim());
         }
         Results::parse(&output).context(
-            "hosts.shell returned no result; it must start `sh` and pass standard input to it, without a terminal",
+            "hosts.shell returned no result; it must start `sh` and pass standard input to it, \
+             without a terminal",
         )
     }
 }

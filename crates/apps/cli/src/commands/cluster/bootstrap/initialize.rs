@@ -77,7 +77,8 @@ pub(super) fn check_unchanged(
         .collect();
     ensure!(
         changes.is_empty(),
-        "bootstrap cannot change the settings of an initialized cluster ({}); undo that edit of the cluster file",
+        "bootstrap cannot change the settings of an initialized cluster ({}); undo that edit of \
+         the cluster file",
         changes.join(", ")
     );
     Ok(())
@@ -95,8 +96,8 @@ fn save(first: &Prepared<'_>, results: &Results, out: &OutputDir) -> anyhow::Res
     for (folder, name) in shares.chain(others) {
         let text = results.require(&name).with_context(|| {
             format!(
-                "{} was initialized, but its output was lost before it was saved, as after a reboot; stop \
-                 the node, empty its data directory, and use a new --out",
+                "{} was initialized, but its output was lost before it was saved, as after a \
+                 reboot; stop the node, empty its data directory, and use a new --out",
                 first.host
             )
         })?;

@@ -33,7 +33,8 @@ pub(super) fn check(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::R
             let host @ Host { cluster, node } = pending.host;
             ensure!(
                 !pending.in_cluster,
-                "{host} was removed from the cluster; delete it from the cluster file, or stop it and empty its data directory"
+                "{host} was removed from the cluster; delete it from the cluster file, or stop it \
+                 and empty its data directory"
             );
             ensure!(
                 place.vpc == cluster.vpc(),
@@ -47,7 +48,8 @@ pub(super) fn check(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::R
             };
             ensure!(
                 fits,
-                "zones.{} conflicts with node {id}, which is in zone {}, vSwitch {}, {recorded}; use those values",
+                "zones.{} conflicts with node {id}, which is in zone {}, vSwitch {}, {recorded}; \
+                 use those values",
                 node.zone,
                 place.zone,
                 place.vswitch
@@ -56,7 +58,8 @@ pub(super) fn check(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::R
                 let address = SocketAddr::new(pending.ip, port).to_string();
                 ensure!(
                     address != place.client_address && address != place.peer_address,
-                    "{host} is new, but {address} belongs to node {id}; to replace that node, first run `twinkeep cluster remove {id}`"
+                    "{host} is new, but {address} belongs to node {id}; to replace that node, \
+                     first run `twinkeep cluster remove {id}`"
                 );
             }
         }
@@ -76,7 +79,8 @@ pub(super) async fn plan(
         let host @ Host { node, .. } = prepared.host;
         match (prepared.find_in(&status.members).is_some_and(votes), node.learner) {
             (true, true) => bail!(
-                "{host} is a voter, and cannot become a learner; remove `learner`, or replace the node"
+                "{host} is a voter, and cannot become a learner; remove `learner`, or replace the \
+                 node"
             ),
             (true, false) => voters.staying.push(node.zone.parse()?),
             (false, false) => voters.joining.push(node.zone.parse()?),
@@ -106,7 +110,8 @@ pub(super) async fn plan(
             || voters.joining.is_empty()
             || preferred.is_some()
             || status.cluster_version >= needed,
-        "several voters in one zone need cluster version {needed}; run `twinkeep cluster raise-version`"
+        "several voters in one zone need cluster version {needed}; run `twinkeep cluster \
+         raise-version`"
     );
     Ok([voters.steps(preferred.as_ref())?, learners].concat())
 }
@@ -148,8 +153,8 @@ pub(super) async fn remove(ops: &Client, member: &v1::Member) -> anyhow::Result<
 pub(super) async fn wait_until_saved(node: &Prepared<'_>, wait: Duration) -> anyhow::Result<()> {
     let is_saved = async || {
         node.host.run("inspect", &[]).await?.get("identity").map(drop).context(
-            "it is a member, but has no identity.toml; if it has exited, remove it with `twinkeep cluster \
-             remove` and empty its data directory",
+            "it is a member, but has no identity.toml; if it has exited, remove it with `twinkeep \
+             cluster remove` and empty its data directory",
         )
     };
     node.host.wait_until("finish joining", wait, is_saved).await
@@ -231,7 +236,8 @@ pub(super) async fn wait_until_serving(
             .context("check that it is running, and that this machine can reach its client port")?;
         ensure!(
             !status.sealed,
-            "it is sealed; {} share holders must each run `twinkeep unseal --socket {}/admin.sock` on it",
+            "it is sealed; {} share holders must each run `twinkeep unseal --socket \
+             {}/admin.sock` on it",
             host.cluster.unseal.threshold,
             shell_word(&host.node.expand(&host.cluster.hosts.data_dir))
         );

@@ -30,8 +30,9 @@ pub(super) async fn check(
     if !options.is_empty() {
         let config = shell_word(&out.caller(OPS).path("toml").to_string_lossy());
         bail!(
-            "the cluster file's operators or approvals differ from the cluster's. Update the file to match \
-             `twinkeep cluster root-key`, or change the cluster with\n  twinkeep --config {config} operator change DIR {}",
+            "the cluster file's operators or approvals differ from the cluster's. Update the file \
+             to match `twinkeep cluster root-key`, or change the cluster with\n  twinkeep \
+             --config {config} operator change DIR {}",
             options.join(" ")
         );
     }

@@ -35,8 +35,9 @@ impl Voters {
                 Some(Step::Promote) => self.staying.append(&mut self.joining),
                 Some(Step::Remove(id)) => self.leaving.retain(|(other, _)| *other != id),
                 None => bail!(
-                    "nodes: this change would give one zone a majority of the voters, which a cluster with several \
-                     zones refuses; keep both zones and the witness, and replace nodes one at a time"
+                    "nodes: this change would give one zone a majority of the voters, which a \
+                     cluster with several zones refuses; keep both zones and the witness, and \
+                     replace nodes one at a time"
                 ),
             }
             steps.extend(next);

@@ -64,7 +64,8 @@ pub(super) async fn prepare<'a>(
         ips.dedup();
         let Some(&ip) = ips.iter().find(|ip| cidr.contains(*ip)) else {
             bail!(
-                "{host} resolves {} to {ips:?}, not to an address in {cidr}; check DNS and its /etc/hosts",
+                "{host} resolves {} to {ips:?}, not to an address in {cidr}; check DNS and its \
+                 /etc/hosts",
                 node.address
             );
         };
@@ -81,8 +82,8 @@ pub(super) async fn prepare<'a>(
             };
             ensure!(
                 is_ours,
-                "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; check the \
-                 host, or pass that cluster's directory as --out"
+                "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; \
+                 check the host, or pass that cluster's directory as --out"
             );
             let (on_host, generated) = (host_config(&found), found.get("generated"));
             change = ConfigChange::find(
@@ -117,8 +118,8 @@ pub(super) async fn prepare<'a>(
     if let Some(id) = expected {
         ensure!(
             inspected.iter().any(|(host, _, in_cluster, ..)| *in_cluster && host.node.is_data()),
-            "{out} is for cluster {}, but no data node of this file belongs to it; for a new cluster, \
-             choose another --out",
+            "{out} is for cluster {}, but no data node of this file belongs to it; for a new \
+             cluster, choose another --out",
             id.trim()
         );
     }
@@ -166,7 +167,8 @@ fn check_replaceable(found: &Results, config: &str, path: &str) -> anyhow::Resul
     let Some(old) = host_config(found) else { return Ok(()) };
     ensure!(
         old.lines().next() == config.lines().next(),
-        "{path} was not generated for this node and data directory; check the host, or move the file away"
+        "{path} was not generated for this node and data directory; check the host, or move the \
+         file away"
     );
     let on_host = settings::parse(old)
         .with_context(|| format!("{path} is not valid; correct it, or move it away"))?;
@@ -175,9 +177,9 @@ fn check_replaceable(found: &Results, config: &str, path: &str) -> anyhow::Resul
     let edits = settings::edits(&on_host, &original, &settings::parse(config)?);
     ensure!(
         edits.is_empty(),
-        "{path} has settings that the cluster file would undo:{edits}\n\
-         to keep them, copy them to the cluster file, under [data-config] or into this node's `config`; \
-         to drop them, move the host's file away"
+        "{path} has settings that the cluster file would undo:{edits}\nto keep them, copy them to \
+         the cluster file, under [data-config] or into this node's `config`; to drop them, move \
+         the host's file away"
     );
     Ok(())
 }

@@ -73,9 +73,10 @@ pub(super) async fn check_unsealing(ops: &Client, nodes: &[Prepared<'_>]) -> any
         let host = node.host;
         ensure!(
             methods.iter().any(|method| method != "peers" || with_peers > 1),
-            "{host} would stay sealed after a restart, because no auto-unseal method works both before and after \
-             the change. No node was restarted or removed. Make the change in {} on that host, then restart and \
-             unseal the node yourself; see docs/operations/auto-unseal.md",
+            "{host} would stay sealed after a restart, because no auto-unseal method works both \
+             before and after the change. No node was restarted or removed. Make the change in {} \
+             on that host, then restart and unseal the node yourself; see \
+             docs/operations/auto-unseal.md",
             host.cluster.host_file(host.node, "twinkeepd.toml")
         );
     }

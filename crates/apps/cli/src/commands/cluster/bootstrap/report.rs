@@ -158,9 +158,9 @@ impl Show for Report {
         let Some(waiting) = &self.waiting_for else { return Ok(()) };
         writeln!(
             out,
-            "\nWaiting for approvals: {} of {} received; none yet from {}. Before {}, each operator runs\n  \
-             twinkeep operator approve --key FILE --name NAME {} > NAME.approval\n\
-             Put their files in {}, and run this command again.",
+            "\nWaiting for approvals: {} of {} received; none yet from {}. Before {}, each \
+             operator runs\n  twinkeep operator approve --key FILE --name NAME {} > \
+             NAME.approval\nPut their files in {}, and run this command again.",
             waiting.approved_by.len(),
             waiting.approvals_min,
             waiting.not_approved_by.join(", "),
@@ -195,8 +195,8 @@ impl Show for Configured {
         writeln!(
             out,
             "The hosts are configured, and no node was started. Restore on node {} ({}), with\n  \
-             twinkeep backup restore --config {} --admin-out DIR ...\n\
-             Then start and unseal that node, copy DIR here, and run bootstrap with --out DIR.",
+             twinkeep backup restore --config {} --admin-out DIR ...\nThen start and unseal that \
+             node, copy DIR here, and run bootstrap with --out DIR.",
             self.first_node,
             self.host,
             shell_word(&self.config),

@@ -216,7 +216,7 @@ fn security_domain(said: &v1::DescribeHsmResponse) -> Option<Certificate> {
         not_after_unix: said.cluster.as_ref()?.security_domain.as_ref()?.not_after_unix_ms / 1000,
         notice_days: DOMAIN_NOTICE_DAYS,
         hint: "renew it following the HSM vendor's instructions, then run `twinkeep instance hsm \
-             reconnect --security-domain`"
+               reconnect --security-domain`"
             .into(),
         instance: said.instance.as_ref().map(|instance| instance.instance_id.clone()),
     })
@@ -254,13 +254,11 @@ fn renewed_certificate(certificate: &v1::CertificateEnd) -> Certificate {
         notice_days: RENEWED_NOTICE_DAYS,
         instance: None,
         hint: match certificate.kind.as_str() {
-            "https" => {
-                "replace https.certificate-file and https.key-file, then send the node SIGHUP"
-                    .into()
-            }
+            "https" => "replace https.certificate-file and https.key-file, then send the node \
+                        SIGHUP"
+                .into(),
             _ => Remedy::from(
-                "nodes renew this certificate automatically; check the node's logs for the \
-             failure",
+                "nodes renew this certificate automatically; check the node's logs for the failure",
             )
             .see("runbook.md", "certificate-ends"),
         },
@@ -274,8 +272,8 @@ fn ca_certificate(certificate: &v1::CertificateEnd) -> Certificate {
         notice_days: CA_NOTICE_DAYS,
         instance: None,
         hint: Remedy::from(
-            "all certificates that this CA signed expire with it; replace the CAs with \
-             `twinkeep cluster rotate-ca start`",
+            "all certificates that this CA signed expire with it; replace the CAs with `twinkeep \
+             cluster rotate-ca start`",
         )
         .see("runbook.md", "ca-ends"),
     }
@@ -302,7 +300,8 @@ fn ops_certificate(own: &Path) -> Option<Certificate> {
     let (path, config) = (folder.join("ops.pem"), folder.join("ops.toml"));
     let config = shell_word(&config.to_string_lossy());
     let hint = format!(
-        "before it expires, run `twinkeep --config {config} access renew-certificate`; afterwards, an admin must issue a new one"
+        "before it expires, run `twinkeep --config {config} access renew-certificate`; \
+         afterwards, an admin must issue a new one"
     );
     Some(Certificate {
         whose: format!("the certificate {}, which setup and bootstrap use,", path.display()),

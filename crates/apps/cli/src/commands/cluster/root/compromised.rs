@@ -85,11 +85,11 @@ impl CompromiseOptions {
             ..routine.order().clone()
         };
         eprintln!(
-            "The switch leaves {caller} as the only caller with a credential. Every application stops.\n\
-             - Revoked: {}; and every unrecorded certificate. See {}.\n\
-             - To change or review afterwards: {}.\n\
-             - Before the next run, replace each host's auto-unseal credential.\n\
-             - Before approving, compare the order's node keys with `twinkeepd identity` on each host.",
+            "The switch leaves {caller} as the only caller with a credential. Every application \
+             stops.\n- Revoked: {}; and every unrecorded certificate. See {}.\n- To change or \
+             review afterwards: {}.\n- Before the next run, replace each host's auto-unseal \
+             credential.\n- Before approving, compare the order's node keys with `twinkeepd \
+             identity` on each host.",
             exposure.counts(true),
             shown(&dir.path(WILL_STOP)),
             exposure.counts(false),
@@ -150,8 +150,9 @@ impl<'a> Recovery<'a> {
                 shown(&files.path("key"))
             ),
             None => eprintln!(
-                "warning: {} is missing; before the switch, make sure that {} has the key that the order names. \
-                 If that key is lost, cancel the ceremony: nobody could call the cluster afterwards",
+                "warning: {} is missing; before the switch, make sure that {} has the key that \
+                 the order names. If that key is lost, cancel the ceremony: nobody could call the \
+                 cluster afterwards",
                 shown(&files.path("key")),
                 self.admin.caller
             ),
@@ -169,7 +170,8 @@ impl<'a> Recovery<'a> {
         let files = self.files();
         if !files.path("key").exists() {
             eprintln!(
-                "only {} can call the cluster now: give them this directory, to add {} and run this command again",
+                "only {} can call the cluster now: give them this directory, to add {} and run \
+                 this command again",
                 self.admin.caller,
                 shown(&files.path("key"))
             );
@@ -180,7 +182,8 @@ impl<'a> Recovery<'a> {
             match self.connect().await {
                 Ok(client) => return Ok(Some(client)),
                 Err(error) if Instant::now() >= deadline => {
-                    let what = "the switch is done, but the new admin cannot connect; run the command again";
+                    let what = "the switch is done, but the new admin cannot connect; run the \
+                                command again";
                     return Err(error.context(what));
                 }
                 Err(_) => sleep(RETRY_INTERVAL).await,
@@ -199,8 +202,8 @@ impl<'a> Recovery<'a> {
             );
         }
         eprintln!(
-            "Every earlier credential is revoked. Continue as {} with `twinkeep --config {}`.\n\
-             To change or review: {}. See {}.",
+            "Every earlier credential is revoked. Continue as {} with `twinkeep --config {}`.\nTo \
+             change or review: {}. See {}.",
             self.admin.caller,
             shown(&self.files().path("toml")),
             exposure.counts(false),

@@ -148,12 +148,13 @@ impl<'a> Ceremony<'a> {
             let request = v1::CancelRootRequest { number, approval, ..Default::default() };
             self.client.cancel_root(request).await.context(Advice {
                 what: "the cancellation failed",
-                hint: "run it again as the caller that staged the order, or add --approval with an approver's \
-                       `twinkeep operator approve --cancel`",
+                hint: "run it again as the caller that staged the order, or add --approval with \
+                       an approver's `twinkeep operator approve --cancel`",
             })?;
         } else if root.next_order_number <= number {
             return Err(conflict(
-                "the order is not staged, so there is nothing to cancel; its approvals stay valid until it expires",
+                "the order is not staged, so there is nothing to cancel; its approvals stay valid \
+                 until it expires",
             ));
         }
         let mut report = Report::new(self.order(), &self.dir);
@@ -172,8 +173,8 @@ impl<'a> Ceremony<'a> {
     async fn describe(&self) -> anyhow::Result<v1::DescribeRootResponse> {
         let described = latest(self.context, &self.client).await;
         described.context(
-            "cannot read the root key's state from a data node that the order names (if the cluster was \
-             restored since, start again with a new directory)",
+            "cannot read the root key's state from a data node that the order names (if the \
+             cluster was restored since, start again with a new directory)",
         )
     }
 
@@ -190,7 +191,8 @@ impl<'a> Ceremony<'a> {
         };
         if RootOrderFile::parse(&staged.order)?.order() != self.order() {
             return Err(conflict(format!(
-                "{} has staged another order; run this command with an empty directory to continue or cancel it",
+                "{} has staged another order; run this command with an empty directory to \
+                 continue or cancel it",
                 staged.starter
             )));
         }
@@ -249,8 +251,9 @@ impl<'a> Ceremony<'a> {
             let approvals = staged.approvals.clone();
             *root = self.stage(approvals, true).await?;
             eprintln!(
-                "warning: root key {0} will never be used. Whoever confirmed it must confirm again, delete \
-                 share-{0}.txt, recovery-bundle-{0} and audit-key-{0}.pem, and replace their off-site copies",
+                "warning: root key {0} will never be used. Whoever confirmed it must confirm \
+                 again, delete share-{0}.txt, recovery-bundle-{0} and audit-key-{0}.pem, and \
+                 replace their off-site copies",
                 plain(&key.label)
             );
         } else if let Some(saved) = saved {
@@ -280,8 +283,8 @@ impl<'a> Ceremony<'a> {
             };
             if Instant::now() >= deadline {
                 return Err(conflict(format!(
-                    "not every data node holds the new root key ({missing}); start and unseal those nodes, or add \
-                     `--without NODE` for each, and run the command again"
+                    "not every data node holds the new root key ({missing}); start and unseal \
+                     those nodes, or add `--without NODE` for each, and run the command again"
                 )));
             }
             if Instant::now() >= report_at {
@@ -314,8 +317,8 @@ impl<'a> Ceremony<'a> {
             && !client.get_status(Default::default()).await.is_ok_and(|status| status.single_zone)
         {
             eprintln!(
-                "warning: only one zone has stored the switch; keep the old shares and bundle until \
-                 `twinkeep cluster status` shows both zones in sync"
+                "warning: only one zone has stored the switch; keep the old shares and bundle \
+                 until `twinkeep cluster status` shows both zones in sync"
             );
         }
         if !switched.effective_everywhere {
@@ -377,8 +380,8 @@ fn new_order(
         && let Some(holders) = &order.holders
     {
         eprintln!(
-            "the new shares go to the operators, {} of {} (now {} of {}); to choose other holders, start again \
-             with --holder in a new directory",
+            "the new shares go to the operators, {} of {} (now {} of {}); to choose other \
+             holders, start again with --holder in a new directory",
             holders.threshold,
             holders.members.len(),
             root.share_threshold,
@@ -398,7 +401,8 @@ fn download(
     let starter = plain(&staged.starter);
     if let Some(option) = wish.contradiction(file.order()) {
         return Err(conflict(format!(
-            "{starter} has staged an order that contradicts {option}; continue or cancel it first, without that option"
+            "{starter} has staged an order that contradicts {option}; continue or cancel it \
+             first, without that option"
         )));
     }
     eprintln!("continuing order {}, which {starter} has staged", staged.order_number);
@@ -422,8 +426,8 @@ fn signature(approval: &Approval) -> v1::Approval {
 
 fn lost(survey: &Survey) -> anyhow::Error {
     conflict(format!(
-        "no node holds the staged root key, as after a restart of all data nodes ({}); run the command with \
-         --restage, and have everybody confirm the new handout",
+        "no node holds the staged root key, as after a restart of all data nodes ({}); run the \
+         command with --restage, and have everybody confirm the new handout",
         survey.missing(&[]).unwrap_or_default()
     ))
 }

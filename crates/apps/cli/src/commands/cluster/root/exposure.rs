@@ -99,8 +99,9 @@ impl Exposure {
     pub(super) fn write_revoked(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
-            "These credentials stop working at the switch. So does every unrecorded certificate, such as the first\n\
-             admin's and those from before cluster version 13. Every client needs the new endpoint-root.pem."
+            "These credentials stop working at the switch. So does every unrecorded certificate, \
+             such as the first\nadmin's and those from before cluster version 13. Every client \
+             needs the new endpoint-root.pem."
         )?;
         self.write_entries(out, true)
     }
@@ -135,8 +136,8 @@ impl Show for Exposure {
         self.write_entries(out, false)?;
         writeln!(
             out,
-            "\nNot listed: change the HSM seal's password and each host's auto-unseal credential, if you use them.\n\
-             See \"After a compromise\" in docs/operations/root-key.md."
+            "\nNot listed: change the HSM seal's password and each host's auto-unseal credential, \
+             if you use them.\nSee \"After a compromise\" in docs/operations/root-key.md."
         )
     }
 }

@@ -72,7 +72,12 @@ struct CeremonyOptions {
     dir: PathBuf,
     /// A holder of a new unseal share, with the public key from `twinkeep operator key`. Can be
     /// repeated. Default: the new operators.
-    #[arg(long = "holder", value_name = "NAME=KEY", value_parser = NamedKey, requires = "share_threshold")]
+    #[arg(
+        long = "holder",
+        value_name = "NAME=KEY",
+        value_parser = NamedKey,
+        requires = "share_threshold"
+    )]
     holders: Vec<Operator>,
     /// Number of shares required to unseal a node. Default: the new operators' threshold.
     #[arg(long, value_name = "NUMBER")]

@@ -111,7 +111,8 @@ impl Wish {
         };
         if self.must_change_operators && operators == *current {
             return Err(Usage(
-                "nothing would change: pass --add, --remove or another --threshold, or run `twinkeep cluster rotate-root`"
+                "nothing would change: pass --add, --remove or another --threshold, or run \
+                 `twinkeep cluster rotate-root`"
                     .to_owned(),
             ));
         }
@@ -135,7 +136,8 @@ impl Wish {
                 operators.members.iter().find(|o| *o != holder && overlap(o, holder))
             {
                 return Err(Usage(format!(
-                    "--holder: holder {} and operator {} must have the same name and key, or differ in both",
+                    "--holder: holder {} and operator {} must have the same name and key, or \
+                     differ in both",
                     holder.name, other.name
                 )));
             }
@@ -213,7 +215,8 @@ fn check_group(group: &Group, what: &str, option: &str, least: u8) -> Result<(),
     }
     if group.threshold < least || usize::from(group.threshold) > count {
         return Err(Usage(format!(
-            "a threshold of {} does not suit {count} {what}; set {option} to a number from {least} to {count}",
+            "a threshold of {} does not suit {count} {what}; set {option} to a number from \
+             {least} to {count}",
             group.threshold
         )));
     }

@@ -115,9 +115,9 @@ impl Report {
     fn await_approvals(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,
-            "Waiting for approvals: {} of {} received; none yet from {}. Before {}, each operator runs\n  \
-             twinkeep operator approve --key FILE --name NAME {} > NAME.approval\n\
-             Put their files in {}, and run this command again.",
+            "Waiting for approvals: {} of {} received; none yet from {}. Before {}, each operator \
+             runs\n  twinkeep operator approve --key FILE --name NAME {} > NAME.approval\nPut \
+             their files in {}, and run this command again.",
             self.approved_by.len(),
             self.approvals_min,
             self.not_approved_by.join(", "),
@@ -136,9 +136,8 @@ impl Report {
         let counts: Vec<_> = holders.chain([count(&self.operators, "operators")]).collect();
         writeln!(
             out,
-            "Waiting for confirmations: {}; none yet from {}. Before {}, each of them runs\n\
-             {} > NAME.confirmation\n\
-             Put their files in {}, and run this command again.",
+            "Waiting for confirmations: {}; none yet from {}. Before {}, each of them runs\n{} > \
+             NAME.confirmation\nPut their files in {}, and run this command again.",
             counts.join(" and "),
             self.not_confirmed_by.join(", "),
             self.expires,
@@ -157,9 +156,8 @@ impl Report {
         let config = self.beside_order(&format!("{admin}.toml"));
         writeln!(
             out,
-            "- Save a snapshot now, which needs the role OPERATOR:\n  \
-             twinkeep --config {config} access grant {} --role OPERATOR\n  \
-             twinkeep --config {config} backup save FILE",
+            "- Save a snapshot now, which needs the role OPERATOR:\n  twinkeep --config {config} \
+             access grant {} --role OPERATOR\n  twinkeep --config {config} backup save FILE",
             shell_word(admin),
         )
     }
@@ -168,14 +166,16 @@ impl Report {
         match &self.rewrap {
             Some(rewrap) => writeln!(
                 out,
-                "The new root key is in use, and the cluster is re-wrapping by itself: {rewrap}. Run this command again to follow it."
+                "The new root key is in use, and the cluster is re-wrapping by itself: {rewrap}. \
+                 Run this command again to follow it."
             )?,
             None => writeln!(out, "The rotation is complete, and the old keys are retired.")?,
         }
         if !self.not_confirmed_by.is_empty() {
             writeln!(
                 out,
-                "- No confirmation from {}. The cluster has deleted the encrypted shares, so keep the handout until each has run\n{}",
+                "- No confirmation from {}. The cluster has deleted the encrypted shares, so keep \
+                 the handout until each has run\n{}",
                 self.not_confirmed_by.join(", "),
                 self.confirm_command(),
             )?;
@@ -184,26 +184,30 @@ impl Report {
         for node in &self.nodes_without_key {
             writeln!(
                 out,
-                "- Node {node} did not get the new root key. Unseal it with {secret} when it returns."
+                "- Node {node} did not get the new root key. Unseal it with {secret} when it \
+                 returns."
             )?;
         }
         self.advise_snapshot(out)?;
         if let Some(label) = &self.label {
             writeln!(
                 out,
-                "- Check that the off-site copy is recovery-bundle-{label}. No other bundle decrypts new snapshots."
+                "- Check that the off-site copy is recovery-bundle-{label}. No other bundle \
+                 decrypts new snapshots."
             )?;
         }
         writeln!(
             out,
-            "- Snapshots with an index below {} need an earlier recovery bundle. Keep bundle {} as long as its snapshots.",
+            "- Snapshots with an index below {} need an earlier recovery bundle. Keep bundle {} \
+             as long as its snapshots.",
             self.switch_index.unwrap_or_default(),
             self.previous_label,
         )?;
         if let Some(object) = &self.former_hsm_object {
             writeln!(
                 out,
-                "- The HSM object {object} sealed the old root key. Destroy it once you have deleted those snapshots."
+                "- The HSM object {object} sealed the old root key. Destroy it once you have \
+                 deleted those snapshots."
             )?;
         }
         match self.holders {
@@ -235,13 +239,14 @@ impl Show for Report {
             State::WaitingForConfirmations => self.await_confirmations(out),
             State::WaitingForYes => writeln!(
                 out,
-                "The new keys are confirmed. The switch revokes every credential, and stops every application.\n\
-                 Run this command with --yes to switch."
+                "The new keys are confirmed. The switch revokes every credential, and stops every \
+                 application.\nRun this command with --yes to switch."
             ),
             State::Rewrapping | State::Complete => self.after_switch(out),
             State::Cancelled => writeln!(
                 out,
-                "The ceremony is cancelled, and the root key is unchanged. Files from its handout can be deleted, also off site."
+                "The ceremony is cancelled, and the root key is unchanged. Files from its handout \
+                 can be deleted, also off site."
             ),
         }
     }

@@ -145,8 +145,8 @@ async fn check_switch(
         let path = shown(&path);
         return Err(Error::Precondition(format!(
             "{path} lacks the endpoint root of generation {}, so this context could not connect \
-             after the switch; run `twinkeep cluster rotate-ca status --out {path}`, and give that \
-             file to every client",
+             after the switch; run `twinkeep cluster rotate-ca status --out {path}`, and give \
+             that file to every client",
             target.generation
         ))
         .into());
@@ -199,10 +199,12 @@ fn next_step(phase: v1::CaPhase) -> Option<&'static str> {
     match phase {
         v1::CaPhase::Unspecified | v1::CaPhase::Idle => None,
         v1::CaPhase::Trusting => Some(
-            "give every client the CA file and restart it, then run `twinkeep cluster rotate-ca switch`",
+            "give every client the CA file and restart it, then run `twinkeep cluster rotate-ca \
+             switch`",
         ),
         v1::CaPhase::Switched => Some(
-            "renew every caller's certificate with `twinkeep access renew-certificate`, then run `twinkeep cluster rotate-ca retire`",
+            "renew every caller's certificate with `twinkeep access renew-certificate`, then run \
+             `twinkeep cluster rotate-ca retire`",
         ),
     }
 }

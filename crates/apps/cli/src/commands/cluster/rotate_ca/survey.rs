@@ -145,7 +145,8 @@ impl Survey {
                 Some("run `twinkeep cluster rotate-ca retire`")
             }
             v1::CaPhase::Switched if self.old_callers().is_empty() => Some(
-                "wait until every data node is reachable and has a new endpoint certificate, then run `twinkeep cluster rotate-ca retire`",
+                "wait until every data node is reachable and has a new endpoint certificate, then \
+                 run `twinkeep cluster rotate-ca retire`",
             ),
             phase => next_step(phase),
         }

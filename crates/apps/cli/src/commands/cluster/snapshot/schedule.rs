@@ -116,7 +116,8 @@ impl Set {
         // An older node ignores the field.
         anyhow::ensure!(
             !self.continuous || set.schedule.as_ref().is_some_and(|set| set.continuous),
-            "the schedule was set, but without continuous backup: upgrade the nodes and raise the cluster version to 18"
+            "the schedule was set, but without continuous backup: upgrade the nodes and raise the \
+             cluster version to 18"
         );
         Ok(set.schedule)
     }
@@ -163,7 +164,8 @@ fn check_history(
     match history_s(interval_s, request.keep.unwrap_or(current.keep)) {
         Some(after) if is_same_bucket && before.is_none_or(|before| after < before) => {
             Err(Usage(format!(
-                "this shortens the history (--keep times --interval) from {} to {}, and older snapshots will be deleted: raise --keep, or add `--yes` to confirm",
+                "this shortens the history (--keep times --interval) from {} to {}, and older \
+                 snapshots will be deleted: raise --keep, or add `--yes` to confirm",
                 before.map_or("unlimited".to_owned(), values::duration),
                 values::duration(after)
             )))

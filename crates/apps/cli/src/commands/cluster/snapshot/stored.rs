@@ -80,7 +80,8 @@ impl Download {
         let highest = same_cluster.map(|other| other.name.incarnation).max();
         if let Some(highest) = highest.filter(|highest| *highest > stored.name.incarnation) {
             eprintln!(
-                "twinkeep: the cluster later reached incarnation {highest}; restore with a higher --incarnation"
+                "twinkeep: the cluster later reached incarnation {highest}; restore with a higher \
+                 --incarnation"
             );
         }
         show(format, &Downloaded { file, snapshot: Entry::of(stored) })
@@ -173,7 +174,8 @@ impl Show for Downloaded {
         let (file, saved) = (shown(&self.file), time(*saved_unix_ms));
         writeln!(
             out,
-            "downloaded {file} ({bytes} bytes): cluster {cluster_id}, incarnation {incarnation}, up to log entry {index}, {saved}, root key {root_key}"
+            "downloaded {file} ({bytes} bytes): cluster {cluster_id}, incarnation {incarnation}, \
+             up to log entry {index}, {saved}, root key {root_key}"
         )?;
         writeln!(
             out,

@@ -46,7 +46,11 @@ async fn only_cluster(bucket: &Bucket) -> anyhow::Result<Option<ClusterId>> {
     let cluster = listed.first().map(|stored| stored.name.cluster);
     ensure!(
         listed.iter().all(|stored| Some(stored.name.cluster) == cluster),
-        Usage("the bucket has snapshots of several clusters; give --cluster-id, see `twinkeep backup list`".to_owned())
+        Usage(
+            "the bucket has snapshots of several clusters; give --cluster-id, see `twinkeep \
+             backup list`"
+                .to_owned()
+        )
     );
     Ok(cluster)
 }
@@ -80,7 +84,8 @@ impl Show for Verified<'_> {
         if report.missing_objects > 0 {
             writeln!(
                 out,
-                "put the missing objects back; if old objects were deleted on purpose, give --expired-before or --skip-incarnation"
+                "put the missing objects back; if old objects were deleted on purpose, give \
+                 --expired-before or --skip-incarnation"
             )?;
         }
         match report.findings.len() {

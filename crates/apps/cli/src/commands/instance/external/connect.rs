@@ -127,7 +127,8 @@ impl Connect {
             (proxy.access_key_id.is_empty(), "give --access-key-id or --proxy-config"),
             (
                 !proxy.client_certificate_pem.is_empty() && key.is_none(),
-                "the connection uses mutual TLS; give --client-key again, or --no-client-certificate",
+                "the connection uses mutual TLS; give --client-key again, or \
+                 --no-client-certificate",
             ),
         ] {
             if is_missing {

@@ -45,14 +45,34 @@ impl External {
             Self::Connect(connect) => {
                 let response = connect.run(client).await?;
                 let status = Status::of(response.instance, response.proxy, response.endpoints)?;
-                show(format, &status.changed(Effect::of(response.effective_everywhere, response.pending_in), response.durability))
+                show(
+                    format,
+                    &status.changed(
+                        Effect::of(response.effective_everywhere, response.pending_in),
+                        response.durability,
+                    ),
+                )
             }
-            Self::Disconnect { yes: false, .. } => Err(Usage("this stops all encryption and decryption with the instance's keys; confirm with --yes".to_owned()).into()),
+            Self::Disconnect { yes: false, .. } => Err(Usage(
+                "this stops all encryption and decryption with the instance's keys; confirm with \
+                 --yes"
+                    .to_owned(),
+            )
+            .into()),
             Self::Disconnect { instance, .. } => {
-                let request = v1::DisconnectExternalRequest { instance_id: lookup::instance_id(client, &instance).await?, ..Default::default() };
+                let request = v1::DisconnectExternalRequest {
+                    instance_id: lookup::instance_id(client, &instance).await?,
+                    ..Default::default()
+                };
                 let response = client.disconnect_external(request).await?;
                 let status = Status::of(response.instance, None, Vec::new())?;
-                show(format, &status.changed(Effect::of(response.effective_everywhere, response.pending_in), response.durability))
+                show(
+                    format,
+                    &status.changed(
+                        Effect::of(response.effective_everywhere, response.pending_in),
+                        response.durability,
+                    ),
+                )
             }
             Self::Status { instance } => {
                 let response = describe(client, &instance).await?;

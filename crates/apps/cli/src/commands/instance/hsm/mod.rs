@@ -27,7 +27,12 @@ pub(crate) enum Hsm {
         #[command(flatten)]
         instance: Which,
         /// HSM endpoints for a zone's nodes, once per zone, as for `connect`.
-        #[arg(long, value_name = "ZONE=ENDPOINTS", value_parser = connect::zone, required_unless_present = "withdraw")]
+        #[arg(
+            long,
+            value_name = "ZONE=ENDPOINTS",
+            value_parser = connect::zone,
+            required_unless_present = "withdraw"
+        )]
         via: Vec<v1::HsmZone>,
         /// The HSM user. Default: `kmsuser`.
         #[arg(long)]
@@ -39,7 +44,10 @@ pub(crate) enum Hsm {
     },
     /// Connect an instance to its HSM for the first time. Prompts for the HSM user's password and
     /// tries it once.
-    #[command(mut_arg("via", |via| via.required(true)), mut_arg("security_domain", |file| file.required(true)))]
+    #[command(
+        mut_arg("via", |via| via.required(true)),
+        mut_arg("security_domain", |file| file.required(true))
+    )]
     Connect(Connect),
     /// Supply the password again, or change it for a connected instance. Omitted settings are
     /// unchanged.

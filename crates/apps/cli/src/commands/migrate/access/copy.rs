@@ -18,7 +18,9 @@ use crate::commands::migrate::report::{Findings, Outcome, Report, Status};
 
 const POLICY_NAME: &str = "vault";
 const PENDING: &str = "an unreachable node may still apply the earlier settings";
-const NEEDS_INSTANCE: &str = "its logins must set VAULT_NAMESPACE or use the instance's DNS name. A run by a cluster admin removes that need, unless another instance has the same role";
+const NEEDS_INSTANCE: &str = "its logins must set VAULT_NAMESPACE or use the instance's DNS name. \
+                              A run by a cluster admin removes that need, unless another instance \
+                              has the same role";
 
 pub(super) struct Copier<'a> {
     pub(super) migration: &'a Migration,
@@ -79,8 +81,8 @@ impl Copier<'_> {
             let has_policy = self.is_new_policy(&role.caller, None).await?;
             ensure!(
                 has_policy || options.copy_missing,
-                "its policy is not copied yet, or was deleted in Twinkeep; pass --copy-missing, or \
-                 --exclude to keep it deleted"
+                "its policy is not copied yet, or was deleted in Twinkeep; pass --copy-missing, \
+                 or --exclude to keep it deleted"
             );
         }
         let writes_policy = new_policy && !options.dry_run;
@@ -197,7 +199,8 @@ impl Copier<'_> {
         let wanted = method.required_issuer().unwrap_or(&issuer);
         ensure!(
             wanted == issuer,
-            "Vault accepts the JWTs of {wanted}, but the issuer {name} is {issuer}; pass another --jwt-issuer"
+            "Vault accepts the JWTs of {wanted}, but the issuer {name} is {issuer}; pass another \
+             --jwt-issuer"
         );
         Ok(())
     }

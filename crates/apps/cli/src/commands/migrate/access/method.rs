@@ -138,8 +138,9 @@ impl Method {
         };
         let audience = audiences.first().map_or("AUDIENCE", String::as_str);
         format!(
-            "it needs a trusted issuer: have a cluster admin run `twinkeep access put-jwt-issuer NAME \
-             --logins-only --issuer {issuer} --audience {audience}{keys}`, and pass `--jwt-issuer {}=NAME`",
+            "it needs a trusted issuer: have a cluster admin run `twinkeep access put-jwt-issuer \
+             NAME --logins-only --issuer {issuer} --audience {audience}{keys}`, and pass \
+             `--jwt-issuer {}=NAME`",
             self.mount
         )
     }

@@ -157,7 +157,8 @@ fn role_path(mount: &str, name: &str) -> String {
 fn still_open(role: &v1::LoginRole) -> String {
     let v1::LoginRoleName { instance_id, mount, name, .. } = role.name.clone().unwrap_or_default();
     format!(
-        "the earlier copy still accepts logins; `twinkeep access login-role delete {mount}/{name} --instance {instance_id}` removes it"
+        "the earlier copy still accepts logins; `twinkeep access login-role delete {mount}/{name} \
+         --instance {instance_id}` removes it"
     )
 }
 

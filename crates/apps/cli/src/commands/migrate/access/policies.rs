@@ -139,7 +139,8 @@ impl Policies {
         for name in self.written().filter(|name| !in_use.contains(name)) {
             let path = format!("{FOLDER}{name}");
             if report.status(&path).is_none() {
-                let note = "no copied role has it; `twinkeep access put-policy --file` gives it to a caller";
+                let note = "no copied role has it; `twinkeep access put-policy --file` gives it \
+                            to a caller";
                 report.add(path, Status::OtherEngine.because(note));
             }
         }

@@ -66,7 +66,9 @@ impl Role {
             );
         }
         if self.token_num_uses > 0 {
-            return Err("Twinkeep does not count a token's uses; set token_num_uses=0 and a short token_max_ttl".to_owned());
+            return Err("Twinkeep does not count a token's uses; set token_num_uses=0 and a \
+                        short token_max_ttl"
+                .to_owned());
         }
         let mut role = v1::LoginRole {
             token_cidrs: ranges(&self.token_bound_cidrs)?,
@@ -126,7 +128,11 @@ impl Role {
             );
         }
         if !listed(&self.token_bound_cidrs).is_empty() {
-            findings.notes.push("unlike in Vault, token_bound_cidrs also restricts the login; add the address of any host that signs in for the application".to_owned());
+            findings.notes.push(
+                "unlike in Vault, token_bound_cidrs also restricts the login; add the address of \
+                 any host that signs in for the application"
+                    .to_owned(),
+            );
         }
         Ok(v1::AppRoleLogin {
             role_id: String::new(),
@@ -164,7 +170,10 @@ impl Role {
         }
         let groups = &self.groups_claim;
         if !groups.is_empty() && claims.iter().all(|claim| claim.name != *groups) {
-            findings.losses.push(format!("a JWT whose claim {groups} is an empty list is refused; remove groups_claim to accept it"));
+            findings.losses.push(format!(
+                "a JWT whose claim {groups} is an empty list is refused; remove groups_claim to \
+                 accept it"
+            ));
         }
         // Vault refuses a JWT that lacks one of these.
         for name in [&self.user_claim, &self.groups_claim] {
@@ -178,16 +187,26 @@ impl Role {
     fn kubernetes(&self, findings: &mut Findings) -> Result<v1::JwtLogin, String> {
         let namespaces = listed(&self.bound_service_account_namespaces);
         if !self.bound_service_account_namespace_selector.is_empty() {
-            let problem = "Twinkeep cannot select namespaces by label; name them all in bound_service_account_namespaces".to_owned();
+            let problem = "Twinkeep cannot select namespaces by label; name them all in \
+                           bound_service_account_namespaces"
+                .to_owned();
             if namespaces.is_empty() {
                 return Err(problem);
             }
             findings.losses.push(problem);
         }
         if self.audience.is_empty() {
-            findings.notes.push("it has no audience, so the issuer's audiences must include that of the pods' tokens".to_owned());
+            findings.notes.push(
+                "it has no audience, so the issuer's audiences must include that of the pods' \
+                 tokens"
+                    .to_owned(),
+            );
         }
-        findings.notes.push("there is no TokenReview: a deleted pod's JWT works until it expires, and a JWT without an expiry is refused".to_owned());
+        findings.notes.push(
+            "there is no TokenReview: a deleted pod's JWT works until it expires, and a JWT \
+             without an expiry is refused"
+                .to_owned(),
+        );
         Ok(v1::JwtLogin {
             issuer: String::new(),
             audiences: Vec::from_iter(Some(self.audience.clone()).filter(|text| !text.is_empty())),
@@ -209,7 +228,8 @@ fn claim(name: &str, patterns: Vec<String>) -> v1::BoundClaim {
 fn literal(name: &str, values: Vec<String>) -> Result<v1::BoundClaim, String> {
     if values.iter().any(|value| value.contains('*')) {
         return Err(format!(
-            "Vault compares the `*` of the claim {name} literally, and Twinkeep would match any text; remove that value, or use bound_claims with bound_claims_type=glob"
+            "Vault compares the `*` of the claim {name} literally, and Twinkeep would match any \
+             text; remove that value, or use bound_claims with bound_claims_type=glob"
         ));
     }
     Ok(claim(name, values))

@@ -16,7 +16,10 @@ impl Call<'_> {
     pub(super) async fn encrypt(&self, body: Bytes) -> Outcome {
         let request = messages::EncryptRequest::decode(body)?;
         if !request.iv.is_empty() {
-            return Err(Code::Unsupported.because("Iv: the service generates every IV; leave Iv empty, and store the one in the response"));
+            return Err(Code::Unsupported.because(
+                "Iv: the service generates every IV; leave Iv empty, and store the one in the \
+                 response",
+            ));
         }
         let algorithm = match algorithm::cipher(&request.algorithm, &request.padding_mode)? {
             // AdvanceDecrypt may come without a KeyId, and only an envelope names its key.

@@ -114,7 +114,10 @@ pub(super) async fn decrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
     let ciphertext = params.base64("CiphertextBlob")?;
     // Alibaba's ciphertexts start with a version id of 36 characters.
     if ciphertext.get(..36).is_some_and(|start| start.iter().all(u8::is_ascii_graphic)) {
-        return Err(Code::INVALID.with("CiphertextBlob is not from this API; a ciphertext of Alibaba Cloud KMS or of the transfer client must be decrypted there and encrypted again"));
+        return Err(Code::INVALID.with(
+            "CiphertextBlob is not from this API; a ciphertext of Alibaba Cloud KMS or of the \
+             transfer client must be decrypted there and encrypted again",
+        ));
     }
     let encryption_context = context(params, "EncryptionContext")?;
     let has_flag = text::has_flag(&ciphertext);
@@ -122,9 +125,9 @@ pub(super) async fn decrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
     if has_flag && out.algorithm == ENVELOPE {
         let plaintext = str::from_utf8(&out.plaintext)
             .map_err(|_| invalid("CiphertextBlob", "a ciphertext that Encrypt returned"))?;
-        return Ok(
-            json!({ "KeyId": out.key_id, "KeyVersionId": out.key_version_id, "Plaintext": plaintext }),
-        );
+        return Ok(json!({
+            "KeyId": out.key_id, "KeyVersionId": out.key_version_id, "Plaintext": plaintext,
+        }));
     }
     Ok(reply(out.key_id, out.key_version_id, [("Plaintext", out.plaintext)]))
 }
@@ -246,9 +249,9 @@ pub(super) async fn generate_mac(session: &Session<'_>, params: &Params<'_>) -> 
     let (key_id, message) = (params.key()?, params.base64_data("Message")?);
     let algorithm = params.required_choice("Algorithm", MACS)?;
     let out = fast!(session, GenerateMacRequest { key_id, message, algorithm })?;
-    Ok(
-        json!({ "KeyId": out.key_id, "Algorithm": params.get("Algorithm"), "Mac": base64(&out.mac) }),
-    )
+    Ok(json!({
+        "KeyId": out.key_id, "Algorithm": params.get("Algorithm"), "Mac": base64(&out.mac),
+    }))
 }
 
 pub(super) async fn verify_mac(session: &Session<'_>, params: &Params<'_>) -> Reply {

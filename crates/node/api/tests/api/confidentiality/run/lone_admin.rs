@@ -64,7 +64,9 @@ impl LoneAdmin {
             ("CreateSecret", json!({"name": "prod-b", "value": base64(PLAINTEXT)})),
             (
                 "CreateSecret",
-                json!({"name": "prod-c", "value": base64(PLAINTEXT), "settings": {"maxVersions": 1}}),
+                json!({
+                    "name": "prod-c", "value": base64(PLAINTEXT), "settings": {"maxVersions": 1},
+                }),
             ),
         ] {
             run.node.ok(OWNER, rpc, request).await;
@@ -89,7 +91,11 @@ impl LoneAdmin {
         let ciphertext = self.run.calls.last().unwrap().response["ciphertext"].clone();
         let (main, other) = (MAIN.to_string(), OTHER.to_string());
         let target = json!({"caller": DEV, "name": "read"});
-        let grant = |caller: &str, instance: &str| json!({"caller": caller, "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}]});
+        let grant = |caller: &str, instance: &str| {
+            json!({
+                "caller": caller, "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}],
+            })
+        };
         let (before, mut succeeded) = (self.inventory().await, Vec::new());
         let attempts = [
             ("CreateToken", json!({"caller": OWNER, "lifetimeS": 3600})),

@@ -27,8 +27,8 @@ impl Address {
         let own: Vec<_> = interfaces.iter().map(|(_, net)| net.addr().to_string()).collect();
         let usage = || {
             Usage(format!(
-                "--address: give one of this host's addresses ({}), or a name that resolves to one \
-                 other than loopback",
+                "--address: give one of this host's addresses ({}), or a name that resolves to \
+                 one other than loopback",
                 own.join(", ")
             ))
         };

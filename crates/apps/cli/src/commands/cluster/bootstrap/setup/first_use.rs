@@ -35,7 +35,8 @@ pub(super) fn choose_region(
         ensure!(
             given.is_none_or(|given| given == saved),
             Usage(format!(
-                "--aws-region: the instance {INSTANCE} has the region {saved}; omit the flag, and add an instance with `twinkeep instance create --aws-region`"
+                "--aws-region: the instance {INSTANCE} has the region {saved}; omit the flag, and \
+                 add an instance with `twinkeep instance create --aws-region`"
             ))
         );
         return Ok(saved);
@@ -119,7 +120,8 @@ pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()>
     ensure!(
         unused.is_empty() || unused == format!(" --context {CONTEXT}"),
         Usage(format!(
-            "setup always uses its own context, `{CONTEXT}`; remove `{}`, and unset $TWINKEEP_CONTEXT",
+            "setup always uses its own context, `{CONTEXT}`; remove `{}`, and unset \
+             $TWINKEEP_CONTEXT",
             unused.trim()
         ))
     );
@@ -167,8 +169,8 @@ pub(super) async fn check_sign_in(context: &Context) -> anyhow::Result<()> {
     };
     sign_in.await.context(Advice {
         what: "the node and its backup are running, but the context `admin` cannot sign in",
-        hint: "if its certificate is revoked, expired or lost, give it another with `twinkeep context set admin \
-               --certificate FILE --private-key FILE`. Without one, start with `twinkeep recover admin-order`; \
-               see docs/operations/expired-certificates.md",
+        hint: "if its certificate is revoked, expired or lost, give it another with `twinkeep \
+               context set admin --certificate FILE --private-key FILE`. Without one, start with \
+               `twinkeep recover admin-order`; see docs/operations/expired-certificates.md",
     })
 }

@@ -103,16 +103,16 @@ impl Layout {
     pub(super) fn check(&self, is_complete: bool) -> anyhow::Result<()> {
         ensure!(
             !is_complete || self.has_node(),
-            "this host was set up, but {} has no node; mount its disk, or restore the backup as in \
-             docs/operations/install.md",
+            "this host was set up, but {} has no node; mount its disk, or restore the backup as \
+             in docs/operations/install.md",
             shown(&self.data)
         );
         let Mode::Volume { .. } = self.mode else { return Ok(()) };
         let path = self.credentials.join(CREDENTIAL);
         self.check_credential(&path).with_context(|| {
             format!(
-                "mount an unseal credential at {}, with the output of `openssl rand -hex 32`, mode \
-                 0400 and owner {}",
+                "mount an unseal credential at {}, with the output of `openssl rand -hex 32`, \
+                 mode 0400 and owner {}",
                 shown(&path),
                 rustix::process::geteuid().as_raw()
             )
@@ -188,8 +188,8 @@ impl Layout {
         for path in files.into_iter().chain([self.data.join("identity.toml")]) {
             ensure!(
                 !path.exists(),
-                "{} belongs to a node whose cluster file is not in {}; put that directory back, or \
-                 use `twinkeep cluster bootstrap`",
+                "{} belongs to a node whose cluster file is not in {}; put that directory back, \
+                 or use `twinkeep cluster bootstrap`",
                 shown(&path),
                 shown(&self.setup)
             );
@@ -281,17 +281,16 @@ impl Layout {
             _ => (
                 "/var/log/twinkeepd.log".to_owned(),
                 format!(
-                    "[ -s {credentials}/{CREDENTIAL} ] || od -vAn -N32 -tx1 /dev/urandom | tr -d ' \\n' |\n  \
-                     install -m 0400 -o {user} /dev/stdin {credentials}/{CREDENTIAL}\n\
-                     sync {credentials}/{CREDENTIAL} {credentials}\n"
+                    "[ -s {credentials}/{CREDENTIAL} ] || od -vAn -N32 -tx1 /dev/urandom | tr -d \
+                     ' \\n' |\n  install -m 0400 -o {user} /dev/stdin \
+                     {credentials}/{CREDENTIAL}\nsync {credentials}/{CREDENTIAL} {credentials}\n"
                 ),
             ),
         };
         let start = format!(
-            "flock -n {data} true || exit 0\n{create_credential}\
-             export CREDENTIALS_DIRECTORY={credentials}\n\
-             (flock -s 1; exec setsid {}twinkeepd run --config {config}) </dev/null >>{log} 2>&1 &\n\
-             echo $! >{pid}\n",
+            "flock -n {data} true || exit 0\n{create_credential}export \
+             CREDENTIALS_DIRECTORY={credentials}\n(flock -s 1; exec setsid {}twinkeepd run \
+             --config {config}) </dev/null >>{log} 2>&1 &\necho $! >{pid}\n",
             self.as_user()
         );
         let signal = |name| {
@@ -299,9 +298,9 @@ impl Layout {
         };
         // Stopping a container's node would also end the shell that must start it again.
         let stop = format!(
-            "flock -n {data} true && exit\n\
-             if grep -qx 1 {pid}; then echo edit {config} and restart the container >&2; exit 1; fi\n\
-             {} && flock -w 60 {data} flock -w 60 {log} true\n",
+            "flock -n {data} true && exit\nif grep -qx 1 {pid}; then echo edit {config} and \
+             restart the container >&2; exit 1; fi\n{} && flock -w 60 {data} flock -w 60 {log} \
+             true\n",
             signal("TERM")
         );
         let settings = [

@@ -225,8 +225,8 @@ pub(super) fn check_members(nodes: &[Prepared<'_>], members: &[v1::Member]) -> a
     for member in members {
         ensure!(
             nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest),
-            "node {} is not in this host's cluster file; update the file, or use `twinkeep cluster \
-             bootstrap` with your current copy. For the console, run `twinkeep console`",
+            "node {} is not in this host's cluster file; update the file, or use `twinkeep \
+             cluster bootstrap` with your current copy. For the console, run `twinkeep console`",
             label(member.node_id, &member.name)
         );
     }

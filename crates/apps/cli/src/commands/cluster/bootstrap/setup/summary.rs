@@ -35,9 +35,9 @@ impl Show for Summary {
         match &self.console_url {
             Some(url) => writeln!(
                 out,
-                "  Console  {url}\n           \
-                 The link works once; `twinkeep console link` prints another.\n           \
-                 From another machine, first run `ssh -L {PORT}:127.0.0.1:{PORT} HOST`."
+                "  Console  {url}\n           The link works once; `twinkeep console link` prints \
+                 another.\n           From another machine, first run `ssh -L \
+                 {PORT}:127.0.0.1:{PORT} HOST`."
             )?,
             None => writeln!(out, "  Console  run `twinkeep console --port {PORT}`")?,
         }
@@ -57,9 +57,9 @@ impl Summary {
         if let Some(recovery) = &self.recovery_directory {
             writeln!(
                 out,
-                "\nBefore you store real data:\n  \
-                 1. Copy {} to a safe place off this host. No backup can be restored without it.\n  \
-                 2. Delete {} here. Its operator keys and shares unlock every key.",
+                "\nBefore you store real data:\n  1. Copy {} to a safe place off this host. No \
+                 backup can be restored without it.\n  2. Delete {} here. Its operator keys and \
+                 shares unlock every key.",
                 shown(&self.directory),
                 shown(recovery)
             )?;
@@ -67,21 +67,23 @@ impl Summary {
         if self.backup.starts_with("file:") {
             writeln!(
                 out,
-                "\nUnless the backup's directory is a network mount, it is lost with this host.\n\
-                 Copy it elsewhere regularly, or run setup again with --backup and a bucket's URL."
+                "\nUnless the backup's directory is a network mount, it is lost with this \
+                 host.\nCopy it elsewhere regularly, or run setup again with --backup and a \
+                 bucket's URL."
             )?;
         }
         if !self.supervised {
             writeln!(
                 out,
-                "\nsystemd does not manage this node. After a reboot or a crash, run setup again to start it."
+                "\nsystemd does not manage this node. After a reboot or a crash, run setup again \
+                 to start it."
             )?;
         }
         if self.nodes == 1 {
             writeln!(
                 out,
-                "\nOne node does not survive the loss of its host: calls fail until it is back or restored.\n\
-                 To add nodes, edit {}; see docs/operations/grow.md.",
+                "\nOne node does not survive the loss of its host: calls fail until it is back or \
+                 restored.\nTo add nodes, edit {}; see docs/operations/grow.md.",
                 shown(&self.directory.join(CLUSTER_FILE))
             )?;
         }
