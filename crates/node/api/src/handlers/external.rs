@@ -248,8 +248,8 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
                 )?,
             ))
         };
-        let (instance, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
-            self.edit(call, (id, None), edit).await?;
+        let (instance, propagation, reached) = self.edit(call, (id, None), edit).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } = propagation;
         Ok(v1::ConnectExternalResponse {
             instance,
             proxy: Some(settings(&proxy)),
@@ -317,8 +317,9 @@ impl Handle<op::SetXksProxy> for ExternalInstances {
     ) -> Result<v1::SetXksProxyResponse, CallError> {
         let target = (authorized(call, &request.instance_id)?, self.changes.token(call, request)?);
         call.on_cluster()?;
-        let (instance, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
+        let (instance, propagation, reached) =
             self.edit(call, target, |_| Ok(ExternalEdit::Serve(request.enabled))).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } = propagation;
         Ok(v1::SetXksProxyResponse {
             instance,
             effective_everywhere,

@@ -12,7 +12,11 @@ use twinkeep_testkit::tier::sized;
 use crate::node::{Json, MAIN, OTHER, base64};
 
 /// The base point of P-256, as a public key.
-const JWKS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY", "y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU"}]}"#;
+const JWKS: &str = concat!(
+    r#"{"keys": [{"kty": "EC", "crv": "P-256", "#,
+    r#""x": "axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY", "#,
+    r#""y": "T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU"}]}"#,
+);
 
 /// The operation of a call, and the kind and whole value of its named resources.
 struct Recorded {

@@ -383,7 +383,9 @@ proptest! {
             "Effect": "Deny", "Principal": {"AWS": iam(&resource)}, "Action": actions,
         });
         let covers = parse(&policy_with(&members)).ok().map(|(policy, _)| {
-            policy.compiled().any(|(one, denied)| one.names(&caller("bob")) && denied.contains(Permission::Decrypt))
+            policy.compiled().any(|(one, denied)| {
+                one.names(&caller("bob")) && denied.contains(Permission::Decrypt)
+            })
         });
         prop_assert_eq!(covers, (!resource.contains('*')).then_some(true));
     }

@@ -370,7 +370,10 @@ async fn trail_reveals_neither_the_key_nor_the_existence_of_a_foreign_alias() {
             let shown: Vec<_> = own.flat_map(|record| record.resources.listed()).collect();
             let shown: Vec<_> = shown.iter().map(ToString::to_string).collect();
             assert!(
-                matches!(&shown[..], [instance, name] if *instance == OTHER.to_string() && name.ends_with(alias)),
+                matches!(
+                    &shown[..],
+                    [instance, name] if *instance == OTHER.to_string() && name.ends_with(alias)
+                ),
                 "{caller} {alias}: {shown:?}"
             );
         }

@@ -42,41 +42,142 @@ async fn network_refuses_overlaps_and_the_deletion_of_what_is_in_use() {
         (NetworkServiceClient::new(node.channel_as("admin")), node.instances("admin"));
     macro_rules! steps {
         ($($expected:literal $client:ident.$rpc:ident($($request:tt)*);)*) => {$(
-            assert_eq!(call!($client, $rpc, $($request)*), $expected, "{}", stringify!($($request)*));
+            assert_eq!(
+                call!($client, $rpc, $($request)*),
+                $expected,
+                "{}",
+                stringify!($($request)*)
+            );
         )*};
     }
     steps! {
-        "ALREADY_EXISTS" network.create_vpc(CreateVpcRequest { vpc: "vpc-1", cidrs: texts(["10.0.0.0/8"]) });
-        "NETWORK_CONFLICT" network.create_vpc(CreateVpcRequest { vpc: "v", cidrs: texts(["127.0.0.0/8"]) });
-        "NETWORK_CONFLICT" network.create_vpc(CreateVpcRequest { vpc: "v", cidrs: texts(["10.0.0.0/8", "10.1.0.0/16"]) });
-        "OK" network.create_vpc(CreateVpcRequest { vpc: "v", cidrs: texts(["10.0.0.0/8", "fd00::/48"]) });
-        "NETWORK_CONFLICT" network.update_vpc(UpdateVpcRequest { vpc: "vpc-1", add_cidrs: texts(["10.9.0.0/16"]) });
-        "NETWORK_CONFLICT" network.create_vswitch(CreateVswitchRequest { vswitch: "a", vpc: "v", zone: "zone-a", cidr: "11.0.0.0/24" });
-        "OK" network.create_vswitch(CreateVswitchRequest { vswitch: "a", vpc: "v", zone: "zone-a", cidr: "10.0.0.0/24" });
-        "NETWORK_CONFLICT" network.create_vswitch(CreateVswitchRequest { vswitch: "b", vpc: "v", zone: "zone-b", cidr: "10.0.0.128/25" });
-        "OK" network.create_vswitch(CreateVswitchRequest { vswitch: "b", vpc: "v", zone: "zone-b", cidr: "fd00::/64" });
-        "OK" network.create_vswitch(CreateVswitchRequest { vswitch: "b2", vpc: "v", zone: "zone-b", cidr: "10.0.2.0/24" });
-        "OK" network.create_vswitch(CreateVswitchRequest { vswitch: "c", vpc: "v", zone: "zone-c", cidr: "10.0.3.0/24" });
-        "NETWORK_CONFLICT" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["vsw-a", "b"]) });
-        "NOT_FOUND" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "c"]) });
-        "INVALID_FIELD" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["b", "b2"]) });
-        "OK" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "b"]) });
-        "OK" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["b", "a"]) });
-        "INSTANCE_STATE" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "b2"]) });
+        "ALREADY_EXISTS" network.create_vpc(CreateVpcRequest {
+            vpc: "vpc-1",
+            cidrs: texts(["10.0.0.0/8"]),
+        });
+        "NETWORK_CONFLICT" network.create_vpc(CreateVpcRequest {
+            vpc: "v",
+            cidrs: texts(["127.0.0.0/8"]),
+        });
+        "NETWORK_CONFLICT" network.create_vpc(CreateVpcRequest {
+            vpc: "v",
+            cidrs: texts(["10.0.0.0/8", "10.1.0.0/16"]),
+        });
+        "OK" network.create_vpc(CreateVpcRequest {
+            vpc: "v",
+            cidrs: texts(["10.0.0.0/8", "fd00::/48"]),
+        });
+        "NETWORK_CONFLICT" network.update_vpc(UpdateVpcRequest {
+            vpc: "vpc-1",
+            add_cidrs: texts(["10.9.0.0/16"]),
+        });
+        "NETWORK_CONFLICT" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "a",
+            vpc: "v",
+            zone: "zone-a",
+            cidr: "11.0.0.0/24",
+        });
+        "OK" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "a",
+            vpc: "v",
+            zone: "zone-a",
+            cidr: "10.0.0.0/24",
+        });
+        "NETWORK_CONFLICT" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "b",
+            vpc: "v",
+            zone: "zone-b",
+            cidr: "10.0.0.128/25",
+        });
+        "OK" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "b",
+            vpc: "v",
+            zone: "zone-b",
+            cidr: "fd00::/64",
+        });
+        "OK" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "b2",
+            vpc: "v",
+            zone: "zone-b",
+            cidr: "10.0.2.0/24",
+        });
+        "OK" network.create_vswitch(CreateVswitchRequest {
+            vswitch: "c",
+            vpc: "v",
+            zone: "zone-c",
+            cidr: "10.0.3.0/24",
+        });
+        "NETWORK_CONFLICT" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["vsw-a", "b"]),
+        });
+        "NOT_FOUND" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["a", "c"]),
+        });
+        "INVALID_FIELD" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["b", "b2"]),
+        });
+        "OK" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["a", "b"]),
+        });
+        "OK" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["b", "a"]),
+        });
+        "INSTANCE_STATE" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["a", "b2"]),
+        });
         "NETWORK_CONFLICT" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b" });
         "NETWORK_CONFLICT" network.delete_vpc(DeleteVpcRequest { vpc: "v" });
-        "NETWORK_CONFLICT" network.update_vpc(UpdateVpcRequest { vpc: "v", remove_cidrs: texts(["10.0.0.0/8"]) });
-        "OK" network.update_vpc(UpdateVpcRequest { vpc: "v", remove_cidrs: texts(["10.0.0.0/8"]), add_cidrs: texts(["10.0.0.0/16"]) });
-        "INVALID_FIELD" instances.create_instance(CreateInstanceRequest { name: MAIN.to_string(), r#type: v1::InstanceType::Software });
+        "NETWORK_CONFLICT" network.update_vpc(UpdateVpcRequest {
+            vpc: "v",
+            remove_cidrs: texts(["10.0.0.0/8"]),
+        });
+        "OK" network.update_vpc(UpdateVpcRequest {
+            vpc: "v",
+            remove_cidrs: texts(["10.0.0.0/8"]),
+            add_cidrs: texts(["10.0.0.0/16"]),
+        });
+        "INVALID_FIELD" instances.create_instance(CreateInstanceRequest {
+            name: MAIN.to_string(),
+            r#type: v1::InstanceType::Software,
+        });
         "OK" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b2" });
-        "OK" instances.upgrade_instance(UpgradeInstanceRequest { instance_id: "main", specification: v1::InstanceSpecification { vpcs: Some(1), ..Default::default() } });
-        "QUOTA_EXCEEDED" instances.update_instance(UpdateInstanceRequest { instance_id: "main", associate_vpcs: texts(["vpc-1"]) });
-        "INVALID_FIELD" instances.update_instance(UpdateInstanceRequest { instance_id: "main", dissociate_vpcs: texts(["v"]) });
-        "ALREADY_EXISTS" instances.update_instance(UpdateInstanceRequest { instance_id: "main", name: "other" });
+        "OK" instances.upgrade_instance(UpgradeInstanceRequest {
+            instance_id: "main",
+            specification: v1::InstanceSpecification { vpcs: Some(1), ..Default::default() },
+        });
+        "QUOTA_EXCEEDED" instances.update_instance(UpdateInstanceRequest {
+            instance_id: "main",
+            associate_vpcs: texts(["vpc-1"]),
+        });
+        "INVALID_FIELD" instances.update_instance(UpdateInstanceRequest {
+            instance_id: "main",
+            dissociate_vpcs: texts(["v"]),
+        });
+        "ALREADY_EXISTS" instances.update_instance(UpdateInstanceRequest {
+            instance_id: "main",
+            name: "other",
+        });
     }
     put_node(&node, 2, "zone-c");
     steps! {
-        "OK" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "c"]), allow_move: true });
+        "OK" instances.enable_instance(EnableInstanceRequest {
+            instance_id: "main",
+            vpc: "v",
+            vswitches: texts(["a", "c"]),
+            allow_move: true,
+        });
         "OK" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b" });
     }
 }

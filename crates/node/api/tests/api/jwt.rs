@@ -446,13 +446,30 @@ proptest! {
     })]
 
     #[test]
-    fn changed_token_is_refused(at: prop::sample::Index, noise in "[A-Za-z0-9._=é-]{1,3}", template in "[a.{}]{0,9}") {
+    fn changed_token_is_refused(
+        at: prop::sample::Index,
+        noise in "[A-Za-z0-9._=é-]{1,3}",
+        template in "[a.{}]{0,9}",
+    ) {
         let signer = Signer::new("one");
         let keys = KeySet::parse(json!({"keys": [signer.jwk()]}).to_string().as_bytes()).unwrap();
-        let rules = vec![twinkeep_core::credential::Rule { claims: Vec::new(), caller: "x.{sub}".to_owned(), default_instance: None }];
-        let (issuer, audiences) = ("https://issuer.invalid".to_owned(), vec!["twinkeep".to_owned()]);
-        let issuer = twinkeep_core::credential::JwtIssuer { issuer, audiences, keys: twinkeep_core::credential::KeySource::Discovery, ca_pem: String::new(), rules };
-        let is_valid = |text: &str| Unverified::parse(text).and_then(|token| token.verify(&issuer, &keys, START_MS)).is_ok();
+        let rules = vec![twinkeep_core::credential::Rule {
+            claims: Vec::new(),
+            caller: "x.{sub}".to_owned(),
+            default_instance: None,
+        }];
+        let (issuer, audiences) =
+            ("https://issuer.invalid".to_owned(), vec!["twinkeep".to_owned()]);
+        let issuer = twinkeep_core::credential::JwtIssuer {
+            issuer,
+            audiences,
+            keys: twinkeep_core::credential::KeySource::Discovery,
+            ca_pem: String::new(),
+            rules,
+        };
+        let is_valid = |text: &str| {
+            Unverified::parse(text).and_then(|token| token.verify(&issuer, &keys, START_MS)).is_ok()
+        };
         let mut text = signer.bearer(json!({})).split_off("Bearer ".len());
         prop_assert!(is_valid(&text));
         text.insert_str(at.index(text.len()), &noise);

@@ -82,7 +82,10 @@ async fn each_state_allows_exactly_its_operations() {
     let mut wrong = Vec::new();
     // One letter for each state above: `y` succeeds, `-` fails with that state's reason.
     macro_rules! table {
-        (|$key:ident, $ciphertext:ident| $($allowed:literal $client:ident.$rpc:ident($($request:tt)*);)*) => {$(
+        (
+            |$key:ident, $ciphertext:ident|
+            $($allowed:literal $client:ident.$rpc:ident($($request:tt)*);)*
+        ) => {$(
             for ((state, refusal), allowed) in STATES.into_iter().zip($allowed.chars()) {
                 let ($key, $ciphertext) = key_in_state(&node, state).await;
                 let _ = (&$key, &$ciphertext);
@@ -97,19 +100,40 @@ async fn each_state_allows_exactly_its_operations() {
     table! { |key, ciphertext|
         "y----" crypto.encrypt(EncryptRequest { key_id: key, plaintext: "x" });
         "y----" crypto.decrypt(DecryptRequest { ciphertext: ciphertext });
-        "y----" crypto.re_encrypt(ReEncryptRequest { ciphertext: ciphertext, destination_key_id: key });
-        "y----" crypto.generate_data_key(GenerateDataKeyRequest { key_id: key, length_bytes: 32_u32 });
-        "y----" data_keys.generate_data_key_pair(GenerateDataKeyPairRequest { key_id: key, key_pair_spec: KeySpec::Ed25519 });
+        "y----" crypto.re_encrypt(ReEncryptRequest {
+            ciphertext: ciphertext,
+            destination_key_id: key,
+        });
+        "y----" crypto.generate_data_key(GenerateDataKeyRequest {
+            key_id: key,
+            length_bytes: 32_u32,
+        });
+        "y----" data_keys.generate_data_key_pair(GenerateDataKeyPairRequest {
+            key_id: key,
+            key_pair_spec: KeySpec::Ed25519,
+        });
         "y----" keys.rotate_key(RotateKeyRequest { key_id: key });
         "yyyyy" keys.describe_key(DescribeKeyRequest { key_id: key });
         "yy---" keys.enable_key(EnableKeyRequest { key_id: key });
         "yy---" keys.disable_key(DisableKeyRequest { key_id: key });
-        "yyy--" keys.update_rotation_policy(UpdateRotationPolicyRequest { key_id: key, period_days: 30_u32 });
-        "yyy--" keys.schedule_key_deletion(ScheduleKeyDeletionRequest { key_id: key, pending_window_days: 7_u32 });
-        "yyy--" keys.set_deletion_protection(SetDeletionProtectionRequest { key_id: key, enabled: true });
+        "yyy--" keys.update_rotation_policy(UpdateRotationPolicyRequest {
+            key_id: key,
+            period_days: 30_u32,
+        });
+        "yyy--" keys.schedule_key_deletion(ScheduleKeyDeletionRequest {
+            key_id: key,
+            pending_window_days: 7_u32,
+        });
+        "yyy--" keys.set_deletion_protection(SetDeletionProtectionRequest {
+            key_id: key,
+            enabled: true,
+        });
         "yyy--" keys.tag_key(TagKeyRequest { key_id: key, tags: tags.clone() });
         "yyy--" keys.untag_key(UntagKeyRequest { key_id: key, tag_keys: vec!["a".to_owned()] });
-        "yyy--" keys.create_alias(CreateAliasRequest { alias: format!("alias/{key}"), key_id: key });
+        "yyy--" keys.create_alias(CreateAliasRequest {
+            alias: format!("alias/{key}"),
+            key_id: key,
+        });
         "---y-" keys.cancel_key_deletion(CancelKeyDeletionRequest { key_id: key });
     }
     assert!(wrong.is_empty(), "{wrong:#?}");

@@ -5,8 +5,15 @@
 
 /// Calls an RPC with these fields and returns its reason.
 macro_rules! call {
-    ($client:expr, $rpc:ident, $request:ident { $($field:ident: $value:expr),* }) => {
-        crate::node::reason_of(&$client.$rpc(twinkeep_proto::v1::$request { $($field: $value.into(),)* ..Default::default() }).await)
+    ($client:expr, $rpc:ident, $request:ident { $($field:ident: $value:expr),* $(,)? }) => {
+        crate::node::reason_of(
+            &$client
+                .$rpc(twinkeep_proto::v1::$request {
+                    $($field: $value.into(),)*
+                    ..Default::default()
+                })
+                .await,
+        )
     };
 }
 

@@ -142,9 +142,9 @@ async fn deny_beats_a_role_for_each_item_and_has_no_way_around_through_other_rpc
         (node.key(KeySpec::Aes256).await.key_id, node.key(KeySpec::Aes256).await.key_id);
     let mut ciphertexts = Vec::new();
     for key in [&open, &closed] {
-        ciphertexts.push(json!({
-            "ciphertext": node.ok("key-user", "Encrypt", json!({"keyId": key, "plaintext": "eA=="})).await["ciphertext"],
-        }));
+        let response =
+            node.ok("key-user", "Encrypt", json!({"keyId": key, "plaintext": "eA=="})).await;
+        ciphertexts.push(json!({"ciphertext": response["ciphertext"]}));
     }
     node.policy(
         json!({"keyId": closed}),
@@ -449,9 +449,10 @@ async fn mistake_in_a_document_is_refused_with_its_place() {
             "write 10.0.0.0/8",
         ),
         (
-            one(
-                r#""Action": "*", "Condition": {"StringEquals": {"kms:tag/a": "1"}, "StringEquals": {"kms:tag/b": "2"}}"#,
-            ),
+            one(concat!(
+                r#""Action": "*", "Condition": {"StringEquals": {"kms:tag/a": "1"}, "#,
+                r#""StringEquals": {"kms:tag/b": "2"}}"#,
+            )),
             "occurs twice",
         ),
         (one(r#""Action": "*", "Condition": {"Bool": {"x": "true"}}"#), "the operators are"),
@@ -459,11 +460,19 @@ async fn mistake_in_a_document_is_refused_with_its_place() {
         (one(r#""Action": "*""#) + "}", "trailing characters"),
         (
             format!(
-                r#"{{"Statement": [{{"Effect": "Allow", "Action": "*", "Resource": "{OTHER}/*"}}]}}"#
+                r#"{{"Statement": [{{"Effect": "Allow", "Action": "*", "Resource": "{}/*"}}]}}"#,
+                OTHER
             ),
             "another instance",
         ),
-        (r#"{"Statement": [{"Effect": "Deny", "Action": "GetSecretValue", "Resource": "alias/x"}]}"#.to_owned(), "could never match"),
+        (
+            concat!(
+                r#"{"Statement": [{"Effect": "Deny", "Action": "GetSecretValue", "#,
+                r#""Resource": "alias/x"}]}"#,
+            )
+            .to_owned(),
+            "could never match",
+        ),
         ("[".repeat(30_000), "document"),
         (" ".repeat(33_000), "32768"),
     ] {

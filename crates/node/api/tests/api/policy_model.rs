@@ -240,46 +240,134 @@ proptest! {
         in_main in vec(statement(true), 0..3),
         in_other in vec(statement(true), 0..2),
         of_resource in vec(statement(false), 0..3),
-        grant in prop::option::of((select(Role::ALL), select(vec![Scope::Cluster, Scope::Instance(MAIN), Scope::Instance(OTHER), Scope::Key(KEY)]))),
+        grant in prop::option::of((
+            select(Role::ALL),
+            select(vec![
+                Scope::Cluster,
+                Scope::Instance(MAIN),
+                Scope::Instance(OTHER),
+                Scope::Key(KEY),
+            ]),
+        )),
         calls in vec(call(), 8),
     ) {
-        let mut binding = Binding { grants: grant.iter().map(|&(role, scope)| Grant { role, scope }).collect(), ..Binding::empty(caller(CALLER)) };
-        for (scope, statements) in [(InstanceId::CLUSTER, &everywhere), (MAIN, &in_main), (OTHER, &in_other)] {
-            binding.set_policy(scope, &"p".parse().unwrap(), parsed(statements, Kind::Caller(InstanceId::CLUSTER)));
+        let mut binding = Binding {
+            grants: grant.iter().map(|&(role, scope)| Grant { role, scope }).collect(),
+            ..Binding::empty(caller(CALLER))
+        };
+        for (scope, statements) in
+            [(InstanceId::CLUSTER, &everywhere), (MAIN, &in_main), (OTHER, &in_other)]
+        {
+            binding.set_policy(
+                scope,
+                &"p".parse().unwrap(),
+                parsed(statements, Kind::Caller(InstanceId::CLUSTER)),
+            );
         }
-        let (policy, rights) = (parsed(&of_resource, Kind::Key).map(Box::new), Rights::of(&binding.grants));
+        let (policy, rights) =
+            (parsed(&of_resource, Kind::Key).map(Box::new), Rights::of(&binding.grants));
         for call in calls {
-            let tags: BTreeMap<_, _> = call.tag.iter().map(|value| ("env".parse().unwrap(), value.parse().unwrap())).collect();
-            let aliases = [(format!("alias/{}", call.name).parse().unwrap(), AliasTimes { created_ms: 0, updated_ms: 0 })].into();
+            let tags: BTreeMap<_, _> = call
+                .tag
+                .iter()
+                .map(|value| ("env".parse().unwrap(), value.parse().unwrap()))
+                .collect();
+            let aliases = [(
+                format!("alias/{}", call.name).parse().unwrap(),
+                AliasTimes { created_ms: 0, updated_ms: 0 },
+            )]
+            .into();
             let key = KeyRecord {
-                id: KEY, instance: MAIN, spec: KeySpec::Aes256, usage: KeyUsage::EncryptDecrypt, state: KeyState::Enabled, primary: KeyVersionNumber::FIRST,
-                description: Default::default(), created_by: caller("x"), created_ms: 0, updated_ms: 0, revision: Revision::FIRST, when_stale: None,
-                lifecycle: Lifecycle { aliases, tags: tags.clone(), policy: policy.clone(), ..Lifecycle::default() },
+                id: KEY,
+                instance: MAIN,
+                spec: KeySpec::Aes256,
+                usage: KeyUsage::EncryptDecrypt,
+                state: KeyState::Enabled,
+                primary: KeyVersionNumber::FIRST,
+                description: Default::default(),
+                created_by: caller("x"),
+                created_ms: 0,
+                updated_ms: 0,
+                revision: Revision::FIRST,
+                when_stale: None,
+                lifecycle: Lifecycle {
+                    aliases,
+                    tags: tags.clone(),
+                    policy: policy.clone(),
+                    ..Lifecycle::default()
+                },
             };
             let secret = Secret {
-                instance: MAIN, name: call.name.parse().unwrap(), origin: ValueId::from_bytes([0; 16]), key: KEY, description: Default::default(), tags,
-                versions: Vec::new(), stages: BTreeMap::new(), versions_added: 0, rotation: None, metadata: Default::default(), created_by: caller("x"), created_ms: 0, updated_ms: 0,
-                revision: Revision::FIRST, deletion_ms: None, policy: policy.clone(),
+                instance: MAIN,
+                name: call.name.parse().unwrap(),
+                origin: ValueId::from_bytes([0; 16]),
+                key: KEY,
+                description: Default::default(),
+                tags,
+                versions: Vec::new(),
+                stages: BTreeMap::new(),
+                versions_added: 0,
+                rotation: None,
+                metadata: Default::default(),
+                created_by: caller("x"),
+                created_ms: 0,
+                updated_ms: 0,
+                revision: Revision::FIRST,
+                deletion_ms: None,
+                policy: policy.clone(),
             };
-            let context: Vec<_> = call.context.iter().map(|value| ("tenant".as_bytes(), value.as_bytes())).collect();
-            let subject = if call.is_on_secret() { Subject::Secret(&secret) } else { Subject::Key(&key) };
-            let request = Request { permission: call.permission, subject, decrypts: call.decrypts(), destination: None, favors: None, vault: None, context: &context, source: call.source.map(|text| text.parse().unwrap()) };
+            let context: Vec<_> =
+                call.context.iter().map(|value| ("tenant".as_bytes(), value.as_bytes())).collect();
+            let subject =
+                if call.is_on_secret() { Subject::Secret(&secret) } else { Subject::Key(&key) };
+            let request = Request {
+                permission: call.permission,
+                subject,
+                decrypts: call.decrypts(),
+                destination: None,
+                favors: None,
+                vault: None,
+                context: &context,
+                source: call.source.map(|text| text.parse().unwrap()),
+            };
 
-            let has = |effect: &str| everywhere.iter().chain(&in_main).chain(&of_resource).any(|statement| statement["Effect"] == effect && call.matches(statement));
-            let in_scope = |scope| scope != Scope::Instance(OTHER) && !(scope == Scope::Key(KEY) && call.is_on_secret());
-            let by_role = grant.is_some_and(|(role, scope)| role.permits(call.permission) && in_scope(scope));
+            let has = |effect: &str| {
+                everywhere
+                    .iter()
+                    .chain(&in_main)
+                    .chain(&of_resource)
+                    .any(|statement| statement["Effect"] == effect && call.matches(statement))
+            };
+            let in_scope = |scope| {
+                scope != Scope::Instance(OTHER)
+                    && !(scope == Scope::Key(KEY) && call.is_on_secret())
+            };
+            let by_role =
+                grant.is_some_and(|(role, scope)| role.permits(call.permission) && in_scope(scope));
             let decision = request.decide(&binding, &rights);
-            prop_assert_eq!((decision.is_allowed(), decision.denied_by.is_some()), (!has("Deny") && (by_role || has("Allow")), has("Deny")), "{:?}", call);
+            prop_assert_eq!(
+                (decision.is_allowed(), decision.denied_by.is_some()),
+                (!has("Deny") && (by_role || has("Allow")), has("Deny")),
+                "{:?}",
+                call
+            );
         }
     }
 
     #[test]
-    fn patterns_match_like_a_backtracking_matcher(pattern in "[abé*]{0,6}", text in "[abéè*]{0,6}") {
+    fn patterns_match_like_a_backtracking_matcher(
+        pattern in "[abé*]{0,6}",
+        text in "[abéè*]{0,6}",
+    ) {
         prop_assert_eq!(Glob::new(&pattern).matches(&text), like(&pattern, &text));
     }
 
     #[test]
-    fn damaged_document_is_refused_in_printable_words_or_read_back(statements in vec(statement(true), 1..3), at: prop::sample::Index, noise in "(?s).{0,3}") {
+    fn damaged_document_is_refused_in_printable_words_or_read_back(
+        statements in vec(statement(true), 1..3),
+        at: prop::sample::Index,
+        noise in "(?s).{0,3}",
+    ) {
         let mut text = json!({"Statement": statements}).to_string();
         text.insert_str(at.index(text.len()), &noise);
         match parse(&text, Kind::Caller(MAIN)) {

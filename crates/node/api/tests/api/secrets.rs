@@ -82,10 +82,8 @@ async fn stages_move_and_the_oldest_version_without_one_makes_room() {
     node.ok("app", "UpdateSecretVersionStage", stage("acscurrent", "v1")).await;
     assert_eq!(stages(&node).await, "v1[ACSCurrent] v3[next] v4[ACSPrevious]");
     assert_eq!(node.ok("app", "GetSecretValue", db()).await["value"], base64("one"));
-    assert_eq!(
-        node.ok("app", "GetSecretValue", json!({"name": "db", "stage": "next"})).await["version"]["versionId"],
-        "v3"
-    );
+    let next = node.ok("app", "GetSecretValue", json!({"name": "db", "stage": "next"})).await;
+    assert_eq!(next["version"]["versionId"], "v3");
     node.fails(
         "app",
         "UpdateSecretVersionStage",

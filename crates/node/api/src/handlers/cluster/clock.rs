@@ -40,7 +40,11 @@ impl Handle<op::SetClusterClock> for Cluster {
             to_unix_ms = machine.unix_ms;
             let command = Command::SetClock { unix_ms: to_unix_ms, expected_ms: from_unix_ms };
             (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
-            tracing::warn!(from = %Utc(from_unix_ms), to = %Utc(to_unix_ms), "the replicated clock was set back");
+            tracing::warn!(
+                from = %Utc(from_unix_ms),
+                to = %Utc(to_unix_ms),
+                "the replicated clock was set back"
+            );
         }
         Ok(v1::SetClusterClockResponse {
             from_unix_ms,

@@ -185,5 +185,6 @@ macro_rules! handle {
 }
 
 handle! {
-    Encrypt Decrypt GenerateDataKey GenerateDataKeyWithoutPlaintext Sign Verify GenerateMac VerifyMac
+    Encrypt Decrypt GenerateDataKey GenerateDataKeyWithoutPlaintext
+    Sign Verify GenerateMac VerifyMac
 }

@@ -194,7 +194,8 @@ impl Crypto {
         if control.freshness() == Freshness::Fresh
             && let Ok(Ok(_permit)) = timeout_at(deadline.into(), self.catch_ups.acquire()).await
             // The call before this one may have caught up already.
-            && (call.records().version(key, version)?.is_some() || control.catch_up(deadline).await.is_ok())
+            && (call.records().version(key, version)?.is_some()
+                || control.catch_up(deadline).await.is_ok())
         {
             return Ok(());
         }

@@ -113,7 +113,11 @@ impl Hardware {
             };
         if instance.hsm.is_none() {
             // Should the connection not be stored, nothing else names it.
-            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was created");
+            tracing::info!(
+                instance = %instance.id,
+                object = %findings.probe.key,
+                "a probe key was created"
+            );
         }
         if call.records().cluster()?.version < ClusterVersion::POST_QUANTUM {
             // Older members could not decode these offers.
@@ -159,7 +163,11 @@ impl Hardware {
                 .change(call, transition(instance, InstanceEvent::Fail, Some(why.to_string())))
                 .await
         {
-            tracing::warn!(instance = %instance.id, %error, "a failed connection stays shown as under way");
+            tracing::warn!(
+                instance = %instance.id,
+                %error,
+                "a failed connection stays shown as under way"
+            );
         }
         why
     }

@@ -109,7 +109,11 @@ async fn sweep(ports: &Ports, counts: &mut HashMap<InstanceId, usize>) {
             Ok(0) => drop(counts.remove(&instance.id)),
             Ok(count) => {
                 counts.insert(instance.id, count);
-                tracing::warn!(instance = %instance.id, count, "objects in the HSM belong to no key; see `twinkeep instance hsm orphans`");
+                tracing::warn!(
+                    instance = %instance.id,
+                    count,
+                    "objects in the HSM belong to no key; see `twinkeep instance hsm orphans`"
+                );
             }
             Err(error) => tracing::warn!(instance = %instance.id, %error, "the HSM was not swept"),
         }

@@ -95,12 +95,23 @@ impl Keys {
 macro_rules! point_alias {
     ($($operation:ident $request:ident $response:ident $edit:ident;)*) => {$(
         impl Handle<op::$operation> for Keys {
-            async fn handle(&self, call: &AdmittedCall, request: &v1::$request) -> Result<v1::$response, CallError> {
+            async fn handle(
+                &self,
+                call: &AdmittedCall,
+                request: &v1::$request,
+            ) -> Result<v1::$response, CallError> {
                 let AliasRef { instance, name } = field::parse("alias", &request.alias)?;
-                let (key, token) = (field::key("key_id", &request.key_id)?, self.changes.token(call, request)?);
-                let (key, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
-                    self.edit_alias(call, key, instance, LifecycleEdit::$edit(name.clone()), token).await?;
-                let alias = Some(convert::alias(&key, &name).ok_or(LifecycleRefusal::NoAlias(name))?);
+                let (key, token) =
+                    (field::key("key_id", &request.key_id)?, self.changes.token(call, request)?);
+                let (
+                    key,
+                    Propagation { effective_everywhere, pending_in, pending_node_ids },
+                    reached,
+                ) = self
+                    .edit_alias(call, key, instance, LifecycleEdit::$edit(name.clone()), token)
+                    .await?;
+                let alias =
+                    Some(convert::alias(&key, &name).ok_or(LifecycleRefusal::NoAlias(name))?);
                 Ok(v1::$response {
                     alias,
                     pending_node_ids,

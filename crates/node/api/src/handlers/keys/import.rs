@@ -152,7 +152,11 @@ impl Keys {
         if import.is_some_and(|import| import.reserved_for.as_deref() == Some(token)) {
             let end = LifecycleChange::EndImport { instance, id };
             if let Err(error) = self.changes.propose(call, None, end.into()).await {
-                tracing::warn!(import = %id, %error, "the wrapping key of a used import was not deleted");
+                tracing::warn!(
+                    import = %id,
+                    %error,
+                    "the wrapping key of a used import was not deleted"
+                );
             }
         }
     }

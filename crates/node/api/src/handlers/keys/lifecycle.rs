@@ -79,45 +79,90 @@ impl Keys {
 
 /// Implements a handler that makes one edit and responds with the key.
 macro_rules! edits {
-    ($($operation:ident: |$call:ident, $request:ident: $request_type:ident| -> $response:ident $edit:block)*) => {$(
+    (
+        $($operation:ident: |$call:ident, $request:ident: $request_type:ident|
+            -> $response:ident $edit:block)*
+    ) => {$(
         impl Handle<op::$operation> for Keys {
-            async fn handle(&self, $call: &AdmittedCall, $request: &v1::$request_type) -> Result<v1::$response, CallError> {
+            async fn handle(
+                &self,
+                $call: &AdmittedCall,
+                $request: &v1::$request_type,
+            ) -> Result<v1::$response, CallError> {
                 let edit = $edit;
-                let (key, reached) = self.edit_named($call, $request, (&$request.key_id, $request.expected_revision), edit).await?;
-                Ok(v1::$response { key: Some(shown($call, &key)?), durability: durability(reached), state_index: reached.index })
+                let (key, reached) = self
+                    .edit_named(
+                        $call,
+                        $request,
+                        (&$request.key_id, $request.expected_revision),
+                        edit,
+                    )
+                    .await?;
+                Ok(v1::$response {
+                    key: Some(shown($call, &key)?),
+                    durability: durability(reached),
+                    state_index: reached.index,
+                })
             }
         }
     )*};
 }
 
 edits! {
-    UpdateRotationPolicy: |call, request: UpdateRotationPolicyRequest| -> UpdateRotationPolicyResponse {
+    UpdateRotationPolicy: |call, request: UpdateRotationPolicyRequest|
+        -> UpdateRotationPolicyResponse
+    {
         let days = Some(request.period_days).filter(|days| *days != 0);
         if let Some(days) = days {
-            check_days("period_days", days, &ROTATION_DAYS, "give 1 to 2560, or 0 to turn automatic rotation off")?;
+            check_days(
+                "period_days",
+                days,
+                &ROTATION_DAYS,
+                "give 1 to 2560, or 0 to turn automatic rotation off",
+            )?;
             let key = call.on_key(field::key("key_id", &request.key_id)?)?;
             check_rotatable(key.resource(), &*call.records().primary(key.resource())?)?;
         }
         LifecycleEdit::SetRotation(days)
     }
     CancelKeyDeletion: |call, request: CancelKeyDeletionRequest| -> CancelKeyDeletionResponse {
-        if request.disable { LifecycleEdit::CancelDeletionAndDisable } else { LifecycleEdit::CancelDeletion }
+        if request.disable {
+            LifecycleEdit::CancelDeletionAndDisable
+        } else {
+            LifecycleEdit::CancelDeletion
+        }
     }
     SetKeyCertificate: |call, request: SetKeyCertificateRequest| -> SetKeyCertificateResponse {
         super::certificate::edit(call, request)?
     }
-    SetDeletionProtection: |call, request: SetDeletionProtectionRequest| -> SetDeletionProtectionResponse {
+    SetDeletionProtection: |call, request: SetDeletionProtectionRequest|
+        -> SetDeletionProtectionResponse
+    {
         LifecycleEdit::Protect(request.enabled)
     }
 }
 
 /// As `edits!`, for an edit of tags.
 macro_rules! tag_edits {
-    ($($operation:ident: |$call:ident, $request:ident: $request_type:ident| -> $response:ident $edit:block)*) => {$(
+    (
+        $($operation:ident: |$call:ident, $request:ident: $request_type:ident|
+            -> $response:ident $edit:block)*
+    ) => {$(
         impl Handle<op::$operation> for Keys {
-            async fn handle(&self, $call: &AdmittedCall, $request: &v1::$request_type) -> Result<v1::$response, CallError> {
+            async fn handle(
+                &self,
+                $call: &AdmittedCall,
+                $request: &v1::$request_type,
+            ) -> Result<v1::$response, CallError> {
                 let edit = $edit;
-                let (key, reached) = self.edit_named($call, $request, (&$request.key_id, $request.expected_revision), edit).await?;
+                let (key, reached) = self
+                    .edit_named(
+                        $call,
+                        $request,
+                        (&$request.key_id, $request.expected_revision),
+                        edit,
+                    )
+                    .await?;
                 let Propagation { effective_everywhere, pending_in, pending_node_ids } =
                     self.propagate_labels($call, &key, reached).await?;
                 Ok(v1::$response {
@@ -141,7 +186,13 @@ tag_edits! {
     UntagKey: |call, request: UntagKeyRequest| -> UntagKeyResponse {
         check_some("tag_keys", &request.tag_keys)?;
         check("tag_keys", request.tag_keys.len(), KEY_TAGS_MAX, "a key cannot have more")?;
-        LifecycleEdit::Untag(request.tag_keys.iter().map(|key| field::parse("tag_keys", key)).collect::<Result<_, _>>()?)
+        LifecycleEdit::Untag(
+            request
+                .tag_keys
+                .iter()
+                .map(|key| field::parse("tag_keys", key))
+                .collect::<Result<_, _>>()?,
+        )
     }
 }
 

@@ -88,9 +88,16 @@ impl Handle<op::DescribeNetwork> for Networks {
 
 /// Implements the handlers of edits that take no access away.
 macro_rules! edits {
-    ($($operation:ident: |$request:ident: $request_type:ident| -> $response:ident $edit:block)*) => {$(
+    (
+        $($operation:ident: |$request:ident: $request_type:ident|
+            -> $response:ident $edit:block)*
+    ) => {$(
         impl Handle<op::$operation> for Networks {
-            async fn handle(&self, call: &AdmittedCall, $request: &v1::$request_type) -> Result<v1::$response, CallError> {
+            async fn handle(
+                &self,
+                call: &AdmittedCall,
+                $request: &v1::$request_type,
+            ) -> Result<v1::$response, CallError> {
                 let edit = $edit;
                 let reached = self.edit(call, $request, edit).await?;
                 Ok(v1::$response { durability: durability(reached), state_index: reached.index })
@@ -107,14 +114,24 @@ edits! {
         if request.cidrs.is_empty() {
             return Err(Invalid::Missing { field: "cidrs", hint: "give at least one" }.into());
         }
-        NetworkEdit::CreateVpc(field::parse("vpc", &request.vpc)?, field::list("cidrs", &request.cidrs, CIDRS_MAX)?)
+        NetworkEdit::CreateVpc(
+            field::parse("vpc", &request.vpc)?,
+            field::list("cidrs", &request.cidrs, CIDRS_MAX)?,
+        )
     }
     DeleteVpc: |request: DeleteVpcRequest| -> DeleteVpcResponse {
         NetworkEdit::DeleteVpc(field::parse("vpc", &request.vpc)?)
     }
     CreateVswitch: |request: CreateVswitchRequest| -> CreateVswitchResponse {
-        let vswitch = Vswitch { zone: field::parse("zone", &request.zone)?, cidr: field::parse("cidr", &request.cidr)? };
-        NetworkEdit::CreateVswitch(field::parse("vpc", &request.vpc)?, field::parse("vswitch", &request.vswitch)?, vswitch)
+        let vswitch = Vswitch {
+            zone: field::parse("zone", &request.zone)?,
+            cidr: field::parse("cidr", &request.cidr)?,
+        };
+        NetworkEdit::CreateVswitch(
+            field::parse("vpc", &request.vpc)?,
+            field::parse("vswitch", &request.vswitch)?,
+            vswitch,
+        )
     }
 }
 

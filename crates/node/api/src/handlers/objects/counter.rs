@@ -65,7 +65,11 @@ impl EncryptionCounter {
                     // Another node was first; these go with the next report.
                     Ok(()) | Err(CallError::Refused(Refusal::Hsm(HsmRefusal::Recounted))) => {}
                     Err(error) => {
-                        tracing::warn!(key = %count.key, %error, "a key's encryptions were not reported")
+                        tracing::warn!(
+                            key = %count.key,
+                            %error,
+                            "a key's encryptions were not reported"
+                        )
                     }
                 }
                 self.used.lock().insert(count.key);

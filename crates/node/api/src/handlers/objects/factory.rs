@@ -156,7 +156,11 @@ impl Drop for Pending {
         let object = Object { key: self.reserved.key, id: self.reserved.version };
         runtime.spawn(async move {
             if let Err(error) = factory.discard(object).await {
-                tracing::debug!(object = %object.id, %error, "an object stays: a key has it, or the sweep will find it");
+                tracing::debug!(
+                    object = %object.id,
+                    %error,
+                    "an object stays: a key has it, or the sweep will find it"
+                );
             }
         });
     }

@@ -206,16 +206,31 @@ impl fmt::Debug for Operations {
 macro_rules! route {
     (
         { $list:ident to $handler:ident: $type:ty, $start:ident }
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
-        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+        unary {$(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )*}
+        batch {$(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident
+            $b_request:ident $b_response:ident $result:ident $module:ident;
+        )*}
+        stream {$(
+            $(#[$s_doc:meta])*
+            $s_call:ident $s_name:ident $s_method:ident
+            $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;
+        )*}
     ) => {
         const $list: ServiceRpcs = ServiceRpcs {
             unary: &[
                 $(EncodedRpc { method: method::$method, start: rpc::$start::<op::$name> },)*
                 $(EncodedRpc { method: method::$b_method, start: rpc::start::<v1::$b_request> },)*
             ],
-            streams: &[$(EncodedStreamRpc { method: method::$s_method, start: rpc::start_stream::<op::$s_name> },)*],
+            streams: &[$(EncodedStreamRpc {
+                method: method::$s_method,
+                start: rpc::start_stream::<op::$s_name>,
+            },)*],
         };
 
         $(impl Routed for op::$name {
@@ -245,9 +260,19 @@ macro_rules! route {
 
             // Inline, so that it is compiled only where it is used.
             #[inline]
-            fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$response>> + Send {
+            fn run(
+                self,
+                operations: &Operations,
+                context: RequestContext,
+            ) -> impl Future<Output = Outcome<v1::$response>> + Send {
                 let gate = &operations.gate;
-                gate.call::<op::$name, _>(op::$name::SPEC, op::$name::handler(operations), context, self).map(|(id, result)| match result {
+                gate.call::<op::$name, _>(
+                    op::$name::SPEC,
+                    op::$name::handler(operations),
+                    context,
+                    self,
+                )
+                .map(|(id, result)| match result {
                     Ok(response) => Ok((id, response)),
                     Err(error) => Err(gate.failure(&error, id, method::$method)),
                 })
@@ -263,7 +288,11 @@ macro_rules! route {
                 response.state_index
             }
 
-            fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$b_response>> + Send {
+            fn run(
+                self,
+                operations: &Operations,
+                context: RequestContext,
+            ) -> impl Future<Output = Outcome<v1::$b_response>> + Send {
                 operations.gate.batch::<op::$b_name, _>(&operations.$handler, context, self)
             }
         })*
@@ -279,14 +308,22 @@ twinkeep_proto::hsm_service_rpcs!(route { HSM to hsm: Hardware, start_erased });
 twinkeep_proto::instance_service_rpcs!(route { INSTANCE to instances: Instances, start_erased });
 twinkeep_proto::key_service_rpcs!(route { KEY to keys: Keys, start_erased });
 twinkeep_proto::network_service_rpcs!(route { NETWORK to networks: Networks, start_erased });
-twinkeep_proto::external_service_rpcs!(route { EXTERNAL to external: ExternalInstances, start_erased });
+twinkeep_proto::external_service_rpcs!(route {
+    EXTERNAL to external: ExternalInstances, start_erased
+});
 twinkeep_proto::secret_service_rpcs!(route { SECRET to secrets: Secrets, start_erased });
-twinkeep_proto::database_service_rpcs!(route { DATABASE to connections: Connections, start_erased });
+twinkeep_proto::database_service_rpcs!(route {
+    DATABASE to connections: Connections, start_erased
+});
 twinkeep_proto::policy_service_rpcs!(route { POLICY to policies: Policies, start_erased });
-twinkeep_proto::credential_service_rpcs!(route { CREDENTIAL to credentials: Credentials, start_erased });
+twinkeep_proto::credential_service_rpcs!(route {
+    CREDENTIAL to credentials: Credentials, start_erased
+});
 twinkeep_proto::login_service_rpcs!(route { LOGIN to logins: Logins, start_erased });
 twinkeep_proto::approval_service_rpcs!(route { APPROVAL to approvals: Approvals, start_erased });
-twinkeep_proto::access_point_service_rpcs!(route { ACCESS_POINT to access_points: AccessPoints, start_erased });
+twinkeep_proto::access_point_service_rpcs!(route {
+    ACCESS_POINT to access_points: AccessPoints, start_erased
+});
 
 const SERVICES: &[ServiceRpcs] = &[
     ACCESS,

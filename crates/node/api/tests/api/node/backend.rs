@@ -27,8 +27,15 @@ impl TestBackend {
 }
 
 macro_rules! forward {
-    ($lifetime:lifetime; $($method:ident($($name:ident: $type:ty),*) -> $output:ty;)*) => {$(
-        fn $method<$lifetime>(&$lifetime self, call: Call, $($name: $type),*) -> Reply<$lifetime, $output> {
+    (
+        $lifetime:lifetime;
+        $($method:ident($($name:ident: $type:ty),* $(,)?) -> $output:ty;)*
+    ) => {$(
+        fn $method<$lifetime>(
+            &$lifetime self,
+            call: Call,
+            $($name: $type),*
+        ) -> Reply<$lifetime, $output> {
             self.software.$method(call, $($name),*)
         }
     )*};
@@ -74,12 +81,31 @@ impl KeyBackend for TestBackend {
         'a;
         import(template: &'a KeyTemplate, material: SecretBytes) -> Generated;
         open(template: &'a KeyTemplate, material: Material) -> KeyHandle;
-        decrypt(key: &'a KeyHandle, algorithm: Algorithm, ciphertext: &'a [u8], context: &'a Context<'a>) -> Zeroizing<Vec<u8>>;
+        decrypt(
+            key: &'a KeyHandle,
+            algorithm: Algorithm,
+            ciphertext: &'a [u8],
+            context: &'a Context<'a>,
+        ) -> Zeroizing<Vec<u8>>;
         sign(key: &'a KeyHandle, algorithm: Algorithm, message: Message<'a>) -> Vec<u8>;
-        verify(key: &'a KeyHandle, algorithm: Algorithm, message: Message<'a>, signature: &'a [u8]) -> Verdict;
+        verify(
+            key: &'a KeyHandle,
+            algorithm: Algorithm,
+            message: Message<'a>,
+            signature: &'a [u8],
+        ) -> Verdict;
         mac(key: &'a KeyHandle, algorithm: Algorithm, message: &'a [u8]) -> Vec<u8>;
-        verify_mac(key: &'a KeyHandle, algorithm: Algorithm, message: &'a [u8], mac: &'a [u8]) -> Verdict;
-        derive_shared_secret(key: &'a KeyHandle, algorithm: Algorithm, peer: &'a Peer) -> SharedSecret;
+        verify_mac(
+            key: &'a KeyHandle,
+            algorithm: Algorithm,
+            message: &'a [u8],
+            mac: &'a [u8],
+        ) -> Verdict;
+        derive_shared_secret(
+            key: &'a KeyHandle,
+            algorithm: Algorithm,
+            peer: &'a Peer,
+        ) -> SharedSecret;
         encapsulate(key: &'a KeyHandle, algorithm: Algorithm) -> Encapsulated;
         decapsulate(key: &'a KeyHandle, algorithm: Algorithm, ciphertext: &'a [u8]) -> SharedSecret;
         public_key(key: &'a KeyHandle) -> PublicKey;

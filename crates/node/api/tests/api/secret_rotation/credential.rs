@@ -33,7 +33,8 @@ proptest! {
     ) {
         let new = json!({"username": account, "password": password}).to_string();
         let old = json!({"username": "a", "password": "b", "x": {"password": other}}).to_string();
-        let merged = Credential::parse(new.as_bytes()).unwrap().merged_into(old.as_bytes()).unwrap();
+        let merged =
+            Credential::parse(new.as_bytes()).unwrap().merged_into(old.as_bytes()).unwrap();
         let expected = json!({"username": account, "password": password, "x": {"password": other}});
         prop_assert_eq!(serde_json::from_slice::<Value>(&merged).unwrap(), expected);
     }
