@@ -8,7 +8,11 @@ use crate::error::Error;
 macro_rules! all_pages {
     ($($all:ident: $list:ident($request:ident) -> $field:ident: $entry:ident;)*) => {
         impl Client {$(
-            #[doc = concat!("Returns the entries of all pages of [`Self::", stringify!($list), "`].")]
+            #[doc = concat!(
+                "Returns the entries of all pages of [`Self::",
+                stringify!($list),
+                "`]."
+            )]
             ///
             /// # Errors
             /// Returns the [`Error`] of the first page that fails.

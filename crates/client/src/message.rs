@@ -81,7 +81,9 @@ pub(crate) fn generate_token(token: &mut bytes::Bytes) {
 }
 
 macro_rules! common {
-    ($($request:ident => $response:ident $([ $($response_items:tt)* ])? $({ $($extra:tt)* })?;)*) => {$(
+    ($(
+        $request:ident => $response:ident $([ $($response_items:tt)* ])? $({ $($extra:tt)* })?;
+    )*) => {$(
         impl ResponseMessage for v1::$response {
             fn state_index(&self) -> u64 {
                 self.state_index
@@ -123,9 +125,21 @@ macro_rules! by_retry {
 macro_rules! service {
     (
         {}
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
-        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident
+            $b_request:ident $b_response:ident $result:ident $module:ident;
+        )* }
+        stream { $(
+            $(#[$s_doc:meta])*
+            $s_call:ident $s_name:ident $s_method:ident
+            $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;
+        )* }
     ) => {
         $(by_retry!($retry $request $response);)*
         common! { $($s_request => $s_response;)* }

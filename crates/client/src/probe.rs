@@ -69,7 +69,10 @@ async fn run(shared: Weak<Shared>, is_probing: bool) {
                 let Some(shared) = shared.upgrade() else { return };
                 // The first incarnation seen makes no connection outdated.
                 if std::mem::replace(&mut incarnation, seen) != 0 {
-                    tracing::warn!(incarnation = seen, "the cluster was recovered; reopening all connections");
+                    tracing::warn!(
+                        incarnation = seen,
+                        "the cluster was recovered; reopening all connections"
+                    );
                     shared.pool.redial();
                 }
             }

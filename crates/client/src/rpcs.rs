@@ -101,10 +101,16 @@ macro_rules! safety {
 
 /// Starts a unary call.
 macro_rules! unary {
-    (control, $client:ident, $safety:expr, $request:ident, $stub:ident $call:ident $method:ident) => {
+    (
+        control, $client:ident, $safety:expr, $request:ident,
+        $stub:ident $call:ident $method:ident
+    ) => {
         $client.control($safety, $request, v1::method::$method.path)
     };
-    ($way:ident, $client:ident, $safety:expr, $request:ident, $stub:ident $call:ident $method:ident) => {
+    (
+        $way:ident, $client:ident, $safety:expr, $request:ident,
+        $stub:ident $call:ident $method:ident
+    ) => {
         $client.$way($safety, $request, |channel, request| async move {
             $stub::new(channel).$call(request).await
         })
@@ -115,9 +121,21 @@ macro_rules! unary {
 macro_rules! methods {
     (
         { $stub:ident by $way:ident }
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
-        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident
+            $b_request:ident $b_response:ident $result:ident $module:ident;
+        )* }
+        stream { $(
+            $(#[$s_doc:meta])*
+            $s_call:ident $s_name:ident $s_method:ident
+            $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;
+        )* }
     ) => {
         impl Client {
             $(
@@ -135,7 +153,10 @@ macro_rules! methods {
                 ///
                 /// # Errors
                 /// [`Error`] when the batch fails as a whole. Each item has a result of its own.
-                pub async fn $b_call(&self, request: v1::$b_request) -> Result<v1::$b_response, Error> {
+                pub async fn $b_call(
+                    &self,
+                    request: v1::$b_request,
+                ) -> Result<v1::$b_response, Error> {
                     self.exchange(|_| Safety::Batch, request, |channel, request| async move {
                         $stub::new(channel).$b_call(request).await
                     })
@@ -149,7 +170,10 @@ macro_rules! methods {
                 ///
                 /// # Errors
                 /// [`Error`] when no node opens the stream.
-                pub async fn $s_call(&self, request: v1::$s_request) -> Result<Answers<v1::$s_response>, Error> {
+                pub async fn $s_call(
+                    &self,
+                    request: v1::$s_request,
+                ) -> Result<Answers<v1::$s_response>, Error> {
                     self.stream(request, |channel, request| async move {
                         $stub::new(channel).$s_call(request).await
                     })

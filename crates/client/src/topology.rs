@@ -79,7 +79,9 @@ async fn read(shared: &Weak<Shared>, mut stream: Views, node: &Node) -> StopReas
         let view = tokio::select! {
             view = stream.message() => view,
             changed = events.changed() => match changed {
-                Ok(()) if node.status_at(Instant::now()) == HealthStatus::Ejected => return StopReason::Ejected,
+                Ok(()) if node.status_at(Instant::now()) == HealthStatus::Ejected => {
+                    return StopReason::Ejected;
+                }
                 Ok(()) => continue,
                 Err(_) => return StopReason::ClientDropped,
             },

@@ -182,7 +182,9 @@ trait Refuse<const CODE: CK_RV> {
 
 macro_rules! refuse {
     ($(($($type:ident)*))*) => {$(
-        impl<const CODE: CK_RV, $($type),*> Refuse<CODE> for unsafe extern "C" fn($($type),*) -> CK_RV {
+        impl<const CODE: CK_RV, $($type),*> Refuse<CODE>
+            for unsafe extern "C" fn($($type),*) -> CK_RV
+        {
             const FUNCTION: Self = {
                 extern "C" fn function<const CODE: CK_RV, $($type),*>($(_: $type),*) -> CK_RV {
                     CODE

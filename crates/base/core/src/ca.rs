@@ -31,7 +31,8 @@ pub struct CaSet {
     pub roots: Roots,
 }
 
-/// The trusted generations. Row of the cluster table: `cas`. Without it, there is only generation 0.
+/// The trusted generations. Row of the cluster table: `cas`. Without it, there is only
+/// generation 0.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct CaRecord {
     /// The generation that issues certificates.

@@ -164,7 +164,9 @@ mod tests {
         }
 
         #[test]
-        fn default_zone_changes_no_time_that_has_one(text in "2030-01-3[0-9é][T é]?(09:00)?[-+:.0-9Zé ]{0,7}") {
+        fn default_zone_changes_no_time_that_has_one(
+            text in "2030-01-3[0-9é][T é]?(09:00)?[-+:.0-9Zé ]{0,7}",
+        ) {
             prop_assert!(parse_time(&text).is_none_or(|ms| parse_time_or_utc(&text) == Some(ms)));
         }
     }

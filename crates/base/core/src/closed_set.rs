@@ -2,7 +2,10 @@
 
 /// Gives an enum its stored number, its written name and the checked ways back.
 macro_rules! closed_set {
-    ($(#[$doc:meta])* $name:ident, $what:literal, { $($(#[$vdoc:meta])* $variant:ident = $number:literal, $text:literal;)+ }) => {
+    (
+        $(#[$doc:meta])* $name:ident, $what:literal,
+        { $($(#[$vdoc:meta])* $variant:ident = $number:literal, $text:literal;)+ }
+    ) => {
         $(#[$doc])*
         #[derive(
             Clone,
@@ -46,7 +49,13 @@ macro_rules! closed_set {
                     .iter()
                     .copied()
                     .find(|member| member.as_str() == text)
-                    .ok_or_else(|| $crate::closed_set::UnknownName::new($what, text, Self::ALL.iter().map(|m| m.as_str())))
+                    .ok_or_else(|| {
+                        $crate::closed_set::UnknownName::new(
+                            $what,
+                            text,
+                            Self::ALL.iter().map(|m| m.as_str()),
+                        )
+                    })
             }
         }
     };

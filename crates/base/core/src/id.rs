@@ -257,7 +257,8 @@ macro_rules! counter {
     ($(#[$doc:meta])* $name:ident, $nonzero:ty, $raw:ty, $what:literal) => {
         $(#[$doc])*
         #[derive(
-            Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, minicbor::Encode, minicbor::Decode,
+            Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash,
+            minicbor::Encode, minicbor::Decode,
         )]
         #[cbor(transparent)]
         pub struct $name(#[n(0)] $nonzero);

@@ -89,7 +89,8 @@ pub enum Refusal {
     Unsigned,
     /// It was held back too long.
     #[error(
-        "the change expired before it was applied: it was valid until {}, and the cluster time is {}; retry, and check the clocks with `twinkeep doctor`",
+        "the change expired before it was applied: it was valid until {}, and the cluster time is \
+         {}; retry, and check the clocks with `twinkeep doctor`",
         Utc(*.not_after_ms),
         Utc(*.now_ms)
     )]
@@ -324,7 +325,8 @@ pub enum Refusal {
     },
     /// The members may not all understand it.
     #[error(
-        "this needs cluster version {}, and the cluster is at {}; upgrade all nodes, then run `twinkeep cluster raise-version`",
+        "this needs cluster version {}, and the cluster is at {}; upgrade all nodes, then run \
+         `twinkeep cluster raise-version`",
         .needed.0,
         .present.0
     )]

@@ -43,7 +43,10 @@ macro_rules! tag_text {
         // The alphabet is not checked here. It depends on the compiler's Unicode version, and nodes
         // must decode alike.
         impl<'b, C> minicbor::Decode<'b, C> for $name {
-            fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
+            fn decode(
+                d: &mut minicbor::Decoder<'b>,
+                _: &mut C,
+            ) -> Result<Self, minicbor::decode::Error> {
                 Ok(Self(d.str()?.to_owned()))
             }
         }
@@ -52,11 +55,13 @@ macro_rules! tag_text {
 
 tag_text! {
     /// The key of a tag. It has no `=`, so `KEY=VALUE` is unambiguous.
-    TagKey, 1..=128, " _.:/+-@", "a tag key has 1 to 128 letters, digits, spaces and `_ . : / + - @`"
+    TagKey, 1..=128, " _.:/+-@",
+    "a tag key has 1 to 128 letters, digits, spaces and `_ . : / + - @`"
 }
 tag_text! {
     /// The value of a tag.
-    TagValue, 0..=256, " _.:/+-@=", "a tag value has at most 256 letters, digits, spaces and `_ . : / + - @ =`"
+    TagValue, 0..=256, " _.:/+-@=",
+    "a tag value has at most 256 letters, digits, spaces and `_ . : / + - @ =`"
 }
 
 impl std::borrow::Borrow<str> for TagKey {

@@ -174,8 +174,17 @@ mod tests {
 
         #[test]
         fn fingerprints_are_read_in_every_usual_form(bytes in any::<[u8; 32]>()) {
-            let (plain, colons) = (Fingerprint(bytes).to_string(), bytes.map(|byte| format!("{byte:02X}")).join(":"));
-            for text in [&plain, &plain.to_uppercase(), &colons, &colons.to_lowercase(), &format!("sha256 Fingerprint={colons}\r\n")] {
+            let (plain, colons) = (
+                Fingerprint(bytes).to_string(),
+                bytes.map(|byte| format!("{byte:02X}")).join(":"),
+            );
+            for text in [
+                &plain,
+                &plain.to_uppercase(),
+                &colons,
+                &colons.to_lowercase(),
+                &format!("sha256 Fingerprint={colons}\r\n"),
+            ] {
                 prop_assert_eq!(text.parse(), Ok(Fingerprint(bytes)));
             }
             for text in [&plain[..40], &plain[..63], &format!("{plain}0")] {
@@ -184,7 +193,9 @@ mod tests {
         }
 
         #[test]
-        fn accepted_values_are_stable(text in "(https://)?[a-c0-2.:/\\[\\]é -]{0,12}(/kms/xks/v1)?") {
+        fn accepted_values_are_stable(
+            text in "(https://)?[a-c0-2.:/\\[\\]é -]{0,12}(/kms/xks/v1)?",
+        ) {
             if let Ok(endpoint) = text.parse::<Endpoint>() {
                 prop_assert_eq!(endpoint.as_str().parse(), Ok(endpoint.clone()));
             }

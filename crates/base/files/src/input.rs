@@ -203,7 +203,9 @@ mod tests {
         }
 
         #[test]
-        fn text_is_returned_unchanged_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..12)) {
+        fn text_is_returned_unchanged_or_refused(
+            bytes in proptest::collection::vec(any::<u8>(), 0..12),
+        ) {
             if let Ok(text) = text_from(&bytes[..]) {
                 prop_assert!(bytes.ends_with(text.as_bytes()) && bytes.len() - text.len() <= 3);
             }

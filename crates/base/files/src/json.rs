@@ -137,7 +137,11 @@ mod tests {
             depth in 0..4_usize,
         ) {
             let members: Vec<_> = keys.iter().map(|key| format!("\"{key}\":0")).collect();
-            let json = ["[{\"a\":".repeat(depth), format!("{{{}}}", members.join(",")), "}]".repeat(depth)];
+            let json = [
+                "[{\"a\":".repeat(depth),
+                format!("{{{}}}", members.join(",")),
+                "}]".repeat(depth),
+            ];
             let differ = keys.iter().collect::<BTreeSet<_>>().len() == keys.len();
             prop_assert_eq!(check(&json.concat()).is_ok(), differ);
         }

@@ -49,7 +49,8 @@ mod tests {
         ) {
             let quoted = serde_json::to_string(&string).unwrap();
             let json = format!(r#"{{"a": {number} , "b": {quoted}, "c": [ {quoted}, {number} ]}}"#);
-            let found: Vec<_> = parse(json.as_bytes()).unwrap().into_values().filter_map(text).collect();
+            let found: Vec<_> =
+                parse(json.as_bytes()).unwrap().into_values().filter_map(text).collect();
             let array = format!("[{quoted},{number}]");
             prop_assert_eq!(found, [number, string, array]);
         }

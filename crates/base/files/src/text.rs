@@ -39,7 +39,15 @@ pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
 #[must_use]
 pub fn is_unsafe(c: char) -> bool {
     c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+        || matches!(
+            c,
+            '\u{61c}'
+                | '\u{200e}'
+                | '\u{200f}'
+                | '\u{2028}'..='\u{202e}'
+                | '\u{2066}'..='\u{2069}'
+                | '\u{feff}'
+        )
 }
 
 /// Escapes [unsafe](is_unsafe) characters as `\n` or `\u{1b}`. Text that is already escaped does
@@ -111,7 +119,9 @@ mod tests {
         })]
 
         #[test]
-        fn only_depth_counts_towards_the_limit(parts in proptest::collection::vec(0..5_usize, 0..16)) {
+        fn only_depth_counts_towards_the_limit(
+            parts in proptest::collection::vec(0..5_usize, 0..16),
+        ) {
             // Each level is an array, or an inline table with a dotted key. It has a sibling too.
             let value = parts.iter().fold("1.5".to_owned(), |inner, &parts| match parts {
                 0 => format!("[2.5, # [[\n{inner}]"),

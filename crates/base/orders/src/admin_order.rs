@@ -179,7 +179,10 @@ mod tests {
         })]
 
         #[test]
-        fn order_round_trips(caller in "[a-z][a-z0-9._-]{0,60}[a-z]", expires_ms in 0..253_402_300_799_999_u64) {
+        fn order_round_trips(
+            caller in "[a-z][a-z0-9._-]{0,60}[a-z]",
+            expires_ms in 0..253_402_300_799_999_u64,
+        ) {
             let mut file = file();
             (file.order.caller, file.order.expires_ms) = (caller.parse().unwrap(), expires_ms);
             prop_assert_eq!(AdminOrderFile::parse(&file.to_text()).unwrap(), file);

@@ -130,7 +130,8 @@ mod tests {
             start in "\u{feff}?(# [a-z ä]{0,20}\r?\n)?",
             line_end in "\n|\r\n| \n\n| ",
         ) {
-            let pins: Vec<_> = nodes.iter().map(|(id, key)| (NodeId::new(*id).unwrap(), *key)).collect();
+            let pins: Vec<_> =
+                nodes.iter().map(|(id, key)| (NodeId::new(*id).unwrap(), *key)).collect();
             let saved = format!("{start}{}", share_file(&share, &pins).replace('\n', &line_end));
             prop_assert_eq!(as_share(&saved), Some(share.as_str()));
             let keys: Vec<_> = nodes.iter().map(|(_, key)| *key).collect();

@@ -275,9 +275,13 @@ mod tests {
         ) {
             let one = CertificateDer::from(der);
             let lines = certificates(std::slice::from_ref(&one));
-            let file: String = lines.lines().flat_map(|line| [indent.as_str(), line, end.as_str()]).collect();
+            let file: String =
+                lines.lines().flat_map(|line| [indent.as_str(), line, end.as_str()]).collect();
             let chain = format!("{mark}{file}{mark}{file}");
-            proptest::prop_assert_eq!(read_certificates(chain.as_bytes()), Ok(vec![one.clone(), one]));
+            proptest::prop_assert_eq!(
+                read_certificates(chain.as_bytes()),
+                Ok(vec![one.clone(), one])
+            );
         }
     }
 

@@ -6,9 +6,24 @@
 //! ```text
 //! callback! {
 //!     { arguments }
-//!     unary { /// Comment.  create_key CreateKey CREATE_KEY CreateKeyRequest CreateKeyResponse Synced WithToken; … }
-//!     batch { /// Comment.  sign_batch Sign SIGN_BATCH SignBatchRequest SignBatchResponse SignResult sign_result; … }
-//!     stream { /// Comment.  tail_audit TailAudit TAIL_AUDIT TailAuditRequest TailAuditResponse Queued TailAuditStream; … }
+//!     unary {
+//!         /// Comment.
+//!         create_key CreateKey CREATE_KEY CreateKeyRequest CreateKeyResponse
+//!             Synced WithToken;
+//!         …
+//!     }
+//!     batch {
+//!         /// Comment.
+//!         sign_batch Sign SIGN_BATCH SignBatchRequest SignBatchResponse
+//!             SignResult sign_result;
+//!         …
+//!     }
+//!     stream {
+//!         /// Comment.
+//!         tail_audit TailAudit TAIL_AUDIT TailAuditRequest TailAuditResponse
+//!             Queued TailAuditStream;
+//!         …
+//!     }
 //! }
 //! ```
 //!

@@ -682,7 +682,8 @@ fn behaviors(non_retryable_too: bool) -> impl Strategy<Value = Vec<Behavior>> {
         1 => (time.clone(), prop::sample::select(codes))
             .prop_map(|(time, code)| Behavior::Fails(time, code)),
         1 => time.clone().prop_map(|time| Behavior::FailsNotDone(time, Code::Unavailable)),
-        1 => (time, prop::sample::select(NAMES.to_vec())).prop_map(|(t, name)| Behavior::Hints(t, name)),
+        1 => (time, prop::sample::select(NAMES.to_vec()))
+            .prop_map(|(t, name)| Behavior::Hints(t, name)),
     ];
     prop::collection::vec(behavior, 1..6)
 }
@@ -761,7 +762,11 @@ proptest! {
         if !safety.writes() {
             prop_assert!(sent.count() <= 3, "{seen:?}");
         }
-        prop_assert!(seen.len() <= 12 + 3 * limit as usize / 10, "a storm: {} attempts", seen.len());
+        prop_assert!(
+            seen.len() <= 12 + 3 * limit as usize / 10,
+            "a storm: {} attempts",
+            seen.len()
+        );
         if safety == Safety::Once {
             let acted = seen.iter().position(|seen| may_have_acted(&seen.behavior));
             prop_assert!(acted.is_none_or(|acted| acted == seen.len() - 1), "{seen:?}");
@@ -786,7 +791,12 @@ proptest! {
 
     /// Whatever one zone does, short of non-retryable errors, the other zone responds promptly.
     #[test]
-    fn one_good_zone_is_enough(local in behaviors(false), remote in behaviors(false), good_is_local: bool, delay in 0u32..4) {
+    fn one_good_zone_is_enough(
+        local in behaviors(false),
+        remote in behaviors(false),
+        good_is_local: bool,
+        delay in 0u32..4,
+    ) {
         let runtime = runtime();
         let _guard = runtime.enter();
         let counts = Mutex::new(BTreeMap::<String, usize>::new());

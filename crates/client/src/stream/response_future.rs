@@ -80,7 +80,9 @@ where
         let event = tokio::select! {
             biased;
             event = &mut waiting => event,
-            response = async { unary_call.as_mut().expect("the unary call was started").await }, if unary_call.is_some() => {
+            response = async {
+                unary_call.as_mut().expect("the unary call was started").await
+            }, if unary_call.is_some() => {
                 if response.is_ok() {
                     waiting.pending.record_unary_success();
                 }

@@ -474,15 +474,32 @@ macro_rules! scripted {
 
 /// Generates one method: scripted if the tests use it, otherwise unimplemented.
 macro_rules! call {
-    (encrypt $request:ident $response:ident) => { scripted!(encrypt $request $response encrypted); };
-    (decrypt $request:ident $response:ident) => { scripted!(decrypt $request $response |request, _| decrypted(request)); };
-    (generate_data_key $request:ident $response:ident) => { scripted!(generate_data_key $request $response |_, _| data_key()); };
-    (create_key $request:ident $response:ident) => { scripted!(create_key $request $response |_, _| v1::CreateKeyResponse::default()); };
-    (describe_key $request:ident $response:ident) => { scripted!(describe_key $request $response |_, _| v1::DescribeKeyResponse::default()); };
-    (enable_key $request:ident $response:ident) => { scripted!(enable_key $request $response |_, _| v1::EnableKeyResponse::default()); };
-    (admit_node $request:ident $response:ident) => { scripted!(admit_node $request $response |_, _| v1::AdmitNodeResponse::default()); };
+    (encrypt $request:ident $response:ident) => {
+        scripted!(encrypt $request $response encrypted);
+    };
+    (decrypt $request:ident $response:ident) => {
+        scripted!(decrypt $request $response |request, _| decrypted(request));
+    };
+    (generate_data_key $request:ident $response:ident) => {
+        scripted!(generate_data_key $request $response |_, _| data_key());
+    };
+    (create_key $request:ident $response:ident) => {
+        scripted!(create_key $request $response |_, _| v1::CreateKeyResponse::default());
+    };
+    (describe_key $request:ident $response:ident) => {
+        scripted!(describe_key $request $response |_, _| v1::DescribeKeyResponse::default());
+    };
+    (enable_key $request:ident $response:ident) => {
+        scripted!(enable_key $request $response |_, _| v1::EnableKeyResponse::default());
+    };
+    (admit_node $request:ident $response:ident) => {
+        scripted!(admit_node $request $response |_, _| v1::AdmitNodeResponse::default());
+    };
     ($unused:ident $request:ident $response:ident) => {
-        fn $unused<'this, 'call>(&'this self, _: Request<v1::$request>) -> ResponseFuture<'call, v1::$response>
+        fn $unused<'this, 'call>(
+            &'this self,
+            _: Request<v1::$request>,
+        ) -> ResponseFuture<'call, v1::$response>
         where
             'this: 'call,
             Self: 'call,
@@ -496,8 +513,16 @@ macro_rules! call {
 macro_rules! service {
     (
         { $service:ident $($streams:tt)* }
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident
+            $b_request:ident $b_response:ident $result:ident $module:ident;
+        )* }
         stream $listed:tt
     ) => {
         impl $service for State {
@@ -538,7 +563,10 @@ pub(crate) fn encrypted(request: v1::EncryptRequest, behavior: Behavior) -> v1::
 twinkeep_proto::crypto_service_rpcs!(service { CryptoService
     type CryptoStreamStream = CallResponses;
 
-    fn crypto_stream<'this, 'call>(&'this self, request: Request<Streaming<v1::CryptoStreamRequest>>) -> ResponseFuture<'call, CallResponses>
+    fn crypto_stream<'this, 'call>(
+        &'this self,
+        request: Request<Streaming<v1::CryptoStreamRequest>>,
+    ) -> ResponseFuture<'call, CallResponses>
     where
         'this: 'call,
         Self: 'call,
@@ -587,7 +615,10 @@ twinkeep_proto::cluster_service_rpcs!(service { ClusterService
     type SaveSnapshotStream = tokio_stream::Empty<Result<v1::SaveSnapshotResponse, Status>>;
     type WatchTopologyStream = Topology;
 
-    fn save_snapshot<'this, 'call>(&'this self, _: Request<v1::SaveSnapshotRequest>) -> ResponseFuture<'call, Self::SaveSnapshotStream>
+    fn save_snapshot<'this, 'call>(
+        &'this self,
+        _: Request<v1::SaveSnapshotRequest>,
+    ) -> ResponseFuture<'call, Self::SaveSnapshotStream>
     where
         'this: 'call,
         Self: 'call,
@@ -595,13 +626,18 @@ twinkeep_proto::cluster_service_rpcs!(service { ClusterService
         Box::pin(async { Err(Status::unimplemented("not in these tests")) })
     }
 
-    fn watch_topology<'this, 'call>(&'this self, _: Request<v1::WatchTopologyRequest>) -> ResponseFuture<'call, Topology>
+    fn watch_topology<'this, 'call>(
+        &'this self,
+        _: Request<v1::WatchTopologyRequest>,
+    ) -> ResponseFuture<'call, Topology>
     where
         'this: 'call,
         Self: 'call,
     {
         let views = WatchStream::new(self.topology.subscribe());
-        Box::pin(async { Ok(Response::new(Box::pin(views.filter_map(|view| view.map(Ok))) as Topology)) })
+        Box::pin(async {
+            Ok(Response::new(Box::pin(views.filter_map(|view| view.map(Ok))) as Topology))
+        })
     }
 });
 

@@ -20,7 +20,8 @@
 //! # };
 //! let backend = SoftwareBackend::new()?;
 //! let call = Call::within(Duration::from_secs(1));
-//! let generated = backend.generate(call, &template).await?; // its material is to be sealed and stored
+//! // The generated material is to be sealed and stored.
+//! let generated = backend.generate(call, &template).await?;
 //! let key = backend.open(call, &template, generated.material).await?;
 //! let blob = backend
 //!     .encrypt(call, &key, Algorithm::SymmetricDefault, b"hello", &Context::NONE)

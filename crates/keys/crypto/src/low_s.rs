@@ -65,7 +65,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_s_is_refused_or_becomes_a_fixed_point(s in proptest::collection::vec(any::<u8>(), 0..40)) {
+        fn any_s_is_refused_or_becomes_a_fixed_point(
+            s in proptest::collection::vec(any::<u8>(), 0..40),
+        ) {
             if let Ok(low) = normalize(&signature(&hex::encode(s))) {
                 prop_assert_eq!(normalize(&low).unwrap(), low);
             }

@@ -91,7 +91,12 @@ pub(crate) async fn lock(
 /// Destroys a key that [`lock`] has just made and nobody has heard of: no sweep would list it.
 pub(crate) async fn take_back(link: &Link, id: KeyVersionId, label: String) {
     if let Err(fault) = link.submit(&Job::Destroy { id, label: label.clone() }).await {
-        tracing::warn!(object = %id, label, %fault, "an unused key may remain in the HSM; you can destroy it with the vendor's tool");
+        tracing::warn!(
+            object = %id,
+            label,
+            %fault,
+            "an unused key may remain in the HSM; you can destroy it with the vendor's tool"
+        );
     }
 }
 

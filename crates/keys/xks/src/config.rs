@@ -116,7 +116,8 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \"certificateFingerprint\": \
+    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \
+         \"certificateFingerprint\": \
          [\"ab\", \"cd\"],\r\n \"XksProxyAuthenticationCredential\": {\"AccessKeyId\": \"ID\", \
          \"RawSecretAccessKey\": \"canary-canary-canary-canary-canary-canary-canary\"}}\r\n";
 
@@ -177,7 +178,10 @@ mod tests {
         })]
 
         #[test]
-        fn damaged_file_never_shows_its_secret(at in 3..FILE.len(), text in "[\"{}\\[\\]:,0]{0,2}") {
+        fn damaged_file_never_shows_its_secret(
+            at in 3..FILE.len(),
+            text in "[\"{}\\[\\]:,0]{0,2}",
+        ) {
             let mut file = FILE.to_owned();
             file.replace_range(at..=at, &text);
             prop_assert!(!ConfigFile::parse(&file).err().unwrap_or_default().contains("canary"));

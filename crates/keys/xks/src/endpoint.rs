@@ -102,7 +102,11 @@ impl Endpoint {
                 state.check_at = now + state.backoff.after(Duration::ZERO);
             }
             (true, None) => {
-                tracing::info!(instance = %self.instance, endpoint = %self.address, "a key manager's proxy works again");
+                tracing::info!(
+                    instance = %self.instance,
+                    endpoint = %self.address,
+                    "a key manager's proxy works again"
+                );
                 (state.breaker, state.problem, state.closed_at) = (Breaker::closed(now), None, now);
             }
         }
@@ -110,7 +114,12 @@ impl Endpoint {
 
     fn count(&self, state: &mut State, failure: Option<&External>, now: Instant) {
         if state.breaker.opens(failure.is_some(), now) {
-            tracing::warn!(instance = %self.instance, endpoint = %self.address, error = failure.map(ToString::to_string), "a key manager's proxy is down");
+            tracing::warn!(
+                instance = %self.instance,
+                endpoint = %self.address,
+                error = failure.map(ToString::to_string),
+                "a key manager's proxy is down"
+            );
             state.problem = failure.cloned();
             state.check_at =
                 now + state.backoff.after(now.saturating_duration_since(state.closed_at));

@@ -54,7 +54,10 @@ pub fn bytes_of(field: Option<&Blob>) -> &[u8] {
 
 /// Declares messages with the wire's field names. Absent optional fields are left out.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty,)* $(; $($optional:ident: $inner:ty,)*)? })*) => {$(
+    ($(
+        $(#[$doc:meta])*
+        $name:ident { $($field:ident: $type:ty,)* $(; $($optional:ident: $inner:ty,)*)? }
+    )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Serialize, Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -229,7 +232,12 @@ mod tests {
 
     #[test]
     fn integrity_value_is_that_of_the_specification() {
-        let response: EncryptResponse = parse(br#"{"authenticationTag":"vBxN2ncH1oEkR8WVXpmyYQ==","ciphertext":"ghxkK1txeDNn3q8Y","ciphertextMetadata":"a2V5X3ZlcnNpb249MQ==","initializationVector":"HMrlRw85cAJUd5Ax"}"#).unwrap();
+        let json = concat!(
+            r#"{"authenticationTag":"vBxN2ncH1oEkR8WVXpmyYQ==","ciphertext":"ghxkK1txeDNn3q8Y","#,
+            r#""ciphertextMetadata":"a2V5X3ZlcnNpb249MQ==","#,
+            r#""initializationVector":"HMrlRw85cAJUd5Ax"}"#,
+        );
+        let response: EncryptResponse = parse(json.as_bytes()).unwrap();
         let value = response.integrity_value(b"project=nile,department=marketing");
         assert_eq!(STANDARD.encode(&*value.0), "qHA/ImC9h5HsLRXqCyPmWgYx7tzyoTplzILbP0fPXsc=");
     }

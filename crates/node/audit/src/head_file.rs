@@ -131,9 +131,13 @@ mod tests {
 
         #[test]
         fn head_reads_back_unless_a_bit_is_flipped(
-            segment in 1..1_u64 << 62, sequence in 0..1_u64 << 62, missing in any::<u64>(), bit in 0..BYTES * 8,
+            segment in 1..1_u64 << 62,
+            sequence in 0..1_u64 << 62,
+            missing in any::<u64>(),
+            bit in 0..BYTES * 8,
         ) {
-            let saved = Saved { segment, head: Head { sequence, ..saved().head }, missing, ..saved() };
+            let saved =
+                Saved { segment, head: Head { sequence, ..saved().head }, missing, ..saved() };
             let mut bytes = saved.to_bytes();
             prop_assert_eq!(Saved::from_bytes(&bytes), Some(saved));
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -257,7 +257,9 @@ mod tests {
         })]
 
         #[test]
-        fn any_text_reads_back_and_stays_on_one_line(text in "(\\PC|[\\x00-\\x1f\\x7f-\\x9f\u{2028}\u{2029}\"\\\\]){0,40}") {
+        fn any_text_reads_back_and_stays_on_one_line(
+            text in "(\\PC|[\\x00-\\x1f\\x7f-\\x9f\u{2028}\u{2029}\"\\\\]){0,40}",
+        ) {
             let mut out = Vec::new();
             quote(&mut out, &text);
             prop_assert_eq!(serde_json::from_slice::<String>(&out).unwrap(), text);

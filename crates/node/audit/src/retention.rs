@@ -93,7 +93,11 @@ impl Retainer {
                         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
                     ) =>
                 {
-                    tracing::error!(segment = number, %error, "an audit segment is not intact; run `twinkeep audit verify`");
+                    tracing::error!(
+                        segment = number,
+                        %error,
+                        "an audit segment is not intact; run `twinkeep audit verify`"
+                    );
                     self.damaged.insert(number);
                 }
                 Err(error) => return Err(error),

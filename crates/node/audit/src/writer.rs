@@ -328,7 +328,11 @@ impl Writer {
         {
             open.capacity = max.max(open.offset);
             if let Err(error) = open.file.set_len(open.capacity) {
-                warn!(segment = open.number, %error, "the open audit segment keeps its unused room");
+                warn!(
+                    segment = open.number,
+                    %error,
+                    "the open audit segment keeps its unused room"
+                );
             }
         }
     }

@@ -292,13 +292,18 @@ fn refusal(response: &http::Response<Bytes>) -> BucketError {
         ("RequestTimeTooSkewed", _) => "this machine's clock differs too much from the server's",
         ("FileImmutable", 409) => IMMUTABLE,
         ("PublicEndpointForbidden", _) => {
-            "OSS does not allow this account to use the public endpoint; in the bucket's region add &endpoint=https://s3.oss-REGION-internal.aliyuncs.com to the URL, and elsewhere &endpoint=https://CUSTOM_DOMAIN&addressing=cname"
+            "OSS does not allow this account to use the public endpoint; in the bucket's region \
+             add &endpoint=https://s3.oss-REGION-internal.aliyuncs.com to the URL, and elsewhere \
+             &endpoint=https://CUSTOM_DOMAIN&addressing=cname"
         }
         ("AuthorizationHeaderMalformed", _) | (_, 300..=399) => {
             "the bucket is in another region or at another endpoint; correct the URL"
         }
         (_, 401 | 403) => {
-            "the access key lacks permission; writing needs PutObject, reading needs ListBucket (ListObjects on OSS) and GetObject, snapshot retention needs ListBucket and DeleteObject, and a bucket with SSE-KMS also needs kms:GenerateDataKey and kms:Decrypt on its key"
+            "the access key lacks permission; writing needs PutObject, reading needs ListBucket \
+             (ListObjects on OSS) and GetObject, snapshot retention needs ListBucket and \
+             DeleteObject, and a bucket with SSE-KMS also needs kms:GenerateDataKey and \
+             kms:Decrypt on its key"
         }
         ("XMinioAdminBucketQuotaExceeded" | "QuotaExceeded", _) | (_, 507) => "the bucket is full",
         _ => "the server refused the request",

@@ -169,7 +169,10 @@ impl Delivery {
         while spooler.tick(true) || !spooler.has_ended() || !is_drained() {
             if began.elapsed() > LAST_DELIVERY_MAX {
                 let directory = self.directory.display();
-                return tracing::error!(%directory, "this node was removed with undelivered audit records; keep its data directory");
+                return tracing::error!(
+                    %directory,
+                    "this node was removed with undelivered audit records; keep its data directory"
+                );
             }
             thread::sleep(POLL);
         }

@@ -87,7 +87,11 @@ impl Uploader<'_> {
         let mut shared = self.slot.shared.lock();
         shared.failures += 1;
         if shared.upload_error != error.0 {
-            tracing::warn!(destination = %shared.destination.id, %error, "audit records cannot be delivered");
+            tracing::warn!(
+                destination = %shared.destination.id,
+                %error,
+                "audit records cannot be delivered"
+            );
             shared.upload_error.clone_from(&error.0);
         }
     }
@@ -171,7 +175,10 @@ impl Uploader<'_> {
         shared.closed_bytes -= closed.bytes;
         found.iter().for_each(|(manifest, _)| shared.delivered_until_ms = manifest.end_unix_ms);
         if !std::mem::take(&mut shared.upload_error).is_empty() {
-            tracing::info!(destination = %shared.destination.id, "audit records are delivered again");
+            tracing::info!(
+                destination = %shared.destination.id,
+                "audit records are delivered again"
+            );
         }
         Ok(())
     }

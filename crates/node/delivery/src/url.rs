@@ -41,7 +41,8 @@ pub struct Remote {
 pub struct InvalidUrl(&'static str);
 
 const FORMS: InvalidUrl = InvalidUrl(
-    "expected s3://BUCKET/PREFIX?region=REGION, oss://BUCKET/PREFIX?region=REGION or file:///DIRECTORY",
+    "expected s3://BUCKET/PREFIX?region=REGION, oss://BUCKET/PREFIX?region=REGION or \
+     file:///DIRECTORY",
 );
 
 impl BucketUrl {
@@ -78,7 +79,8 @@ impl Remote {
             && bucket.ends_with(is_end);
         if !(3..=63).contains(&bucket.len()) || !is_name || url.port().is_some() {
             return Err(InvalidUrl(
-                "a bucket's name has 3 to 63 characters from a-z, 0-9, `-` and `.`; give a server as ?endpoint=https://HOST:PORT",
+                "a bucket's name has 3 to 63 characters from a-z, 0-9, `-` and `.`; give a server \
+                 as ?endpoint=https://HOST:PORT",
             ));
         }
         let prefix = url.path().trim_matches('/').to_owned();
@@ -193,7 +195,8 @@ impl FromStr for BucketUrl {
             "s3" | "oss" => Self::Remote(Remote::parse(&url)?),
             "file" if url.query().is_none() => {
                 let relative = InvalidUrl(
-                    "a directory is written file:// and an absolute path, such as file:///mnt/audit",
+                    "a directory is written file:// and an absolute path, such as \
+                     file:///mnt/audit",
                 );
                 let path: PathBuf =
                     url.to_file_path().map_err(|()| relative)?.components().collect();
@@ -263,7 +266,8 @@ mod tests {
                 "https://logs.s3.oss-cn-hangzhou.aliyuncs.com",
             ),
             (
-                "oss://logs?region=cn-hangzhou&endpoint=https://oss-cn-hangzhou-internal.aliyuncs.com",
+                "oss://logs?region=cn-hangzhou\
+                 &endpoint=https://oss-cn-hangzhou-internal.aliyuncs.com",
                 "https://logs.oss-cn-hangzhou-internal.aliyuncs.com",
             ),
             ("s3://logs?endpoint=http://127.0.0.1:9000/", "http://127.0.0.1:9000"),
@@ -312,7 +316,9 @@ mod tests {
 
         #[test]
         fn canonical_form_parses_to_the_same_bucket(
-            text in "(file:///[a-c/. %2é#]{0,12}|(s3|oss)://lo[a.]s[a/.=]{0,6}\\?region=[ab-]{1,4}(&endpoint=https?://[ah1.:]{1,6})?(&addressing=(path|virtual|cname))?)"
+            text in "(file:///[a-c/. %2é#]{0,12}\
+                |(s3|oss)://lo[a.]s[a/.=]{0,6}\\?region=[ab-]{1,4}\
+                (&endpoint=https?://[ah1.:]{1,6})?(&addressing=(path|virtual|cname))?)"
         ) {
             if let Ok(url) = text.parse::<BucketUrl>() {
                 prop_assert_eq!(url.to_string().parse(), Ok(url));

@@ -51,7 +51,8 @@ pub enum RecoveryError {
     Unfit(#[from] InvalidOrder),
     /// The node's log does not end with the entry that the order names.
     #[error(
-        "the log of this node ends with entry {} of term {}, and the order is about entry {} of term {}: plan again",
+        "the log of this node ends with entry {} of term {}, and the order is about entry {} of \
+         term {}: plan again",
         .found.map_or(
             0,
             |last| last.index

@@ -56,7 +56,8 @@ pub enum StoresError {
     Snapshot(#[from] UnusableSnapshot),
     /// No snapshot covers all purged entries.
     #[error(
-        "the log was purged up to entry {purged}, the newest snapshot holds {}: join as a fresh node",
+        "the log was purged up to entry {purged}, the newest snapshot holds {}: join as a fresh \
+         node",
         Held(*.newest)
     )]
     NoSnapshot {

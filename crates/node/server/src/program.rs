@@ -162,7 +162,10 @@ fn run(config: &std::path::Path) -> anyhow::Result<()> {
     // them, so request a short time slice. All later threads inherit it, except request and worker
     // threads, which set their own. A failure affects fairness, not correctness.
     if let Err(error) = time_slice::shorten(time_slice::SHORTEST) {
-        tracing::warn!(%error, "cannot shorten the scheduler time slice; heartbeats may be delayed under load");
+        tracing::warn!(
+            %error,
+            "cannot shorten the scheduler time slice; heartbeats may be delayed under load"
+        );
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -42,7 +42,13 @@ replace! {
         })
     }
 
-    fn C_Encrypt(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: CK_ULONG_PTR) {
+    fn C_Encrypt(
+        session: CK_ULONG,
+        data: *mut u8,
+        len: CK_ULONG,
+        out: *mut u8,
+        out_len: CK_ULONG_PTR,
+    ) {
         // SAFETY: the agent passes the size of its buffer.
         let mut room = unsafe { *out_len };
         IV.with_borrow(|iv| {
@@ -60,11 +66,13 @@ replace! {
     }
 
     fn C_UnwrapKey(
-        session: CK_ULONG, mechanism: CK_MECHANISM_PTR, by: CK_ULONG, wrapped: *mut u8, len: CK_ULONG,
+        session: CK_ULONG, mechanism: CK_MECHANISM_PTR, by: CK_ULONG,
+        wrapped: *mut u8, len: CK_ULONG,
         template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR,
     ) {
         // SAFETY: the agent passes a mechanism and a template.
-        let (mut mechanism, mut template) = unsafe { (*mechanism, array(template, count).to_vec()) };
+        let (mut mechanism, mut template) =
+            unsafe { (*mechanism, array(template, count).to_vec()) };
         mechanism.mechanism = match mechanism.mechanism {
             AES_KW => {
                 let index = template.iter().position(|attribute| attribute.type_ == CKA_VALUE_LEN);
@@ -80,6 +88,15 @@ replace! {
             _ => return Err(CKR_MECHANISM_INVALID),
         };
         let count = template.len() as CK_ULONG;
-        call!(C_UnwrapKey(session, &raw mut mechanism, by, wrapped, len, template.as_mut_ptr(), count, key))
+        call!(C_UnwrapKey(
+            session,
+            &raw mut mechanism,
+            by,
+            wrapped,
+            len,
+            template.as_mut_ptr(),
+            count,
+            key
+        ))
     }
 }

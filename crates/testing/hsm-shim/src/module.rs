@@ -53,7 +53,9 @@ macro_rules! module {
     ) => {
         $(unsafe extern "C" fn $name(first: CK_ULONG, $($argument: $type),*) -> CK_RV {
             let due = Due::of(stringify!($name));
-            let code = meddle(&due, first, || due.number("fail").unwrap_or_else(|| target!($name(first $(, $argument)*))));
+            let code = meddle(&due, first, || {
+                due.number("fail").unwrap_or_else(|| target!($name(first $(, $argument)*)))
+            });
             let _arguments = ($($argument,)*);
             $(if code == CKR_OK {
                 $after(&due, _arguments);
@@ -63,7 +65,13 @@ macro_rules! module {
 
         // A failure of these ends the operation, so the target has to be called. Asking for the
         // length counts as no call.
-        $(unsafe extern "C" fn $ending(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: *mut CK_ULONG) -> CK_RV {
+        $(unsafe extern "C" fn $ending(
+            session: CK_ULONG,
+            data: *mut u8,
+            len: CK_ULONG,
+            out: *mut u8,
+            out_len: *mut CK_ULONG,
+        ) -> CK_RV {
             let call = || target!($ending(session, data, len, out, out_len));
             if out.is_null() {
                 return call();
@@ -78,24 +86,34 @@ macro_rules! module {
             code
         })+
 
-        static OURS: LazyLock<CK_FUNCTION_LIST> =
-            LazyLock::new(|| CK_FUNCTION_LIST { $($name: Some($name),)+ $($ending: Some($ending),)+ ..*TARGET });
+        static OURS: LazyLock<CK_FUNCTION_LIST> = LazyLock::new(|| CK_FUNCTION_LIST {
+            $($name: Some($name),)+
+            $($ending: Some($ending),)+
+            ..*TARGET
+        });
     };
 }
 
 module! {
     plain {
         C_GetTokenInfo(info: CK_TOKEN_INFO_PTR) then add_flags;
-        C_OpenSession(flags: CK_FLAGS, application: CK_VOID_PTR, notify: CK_NOTIFY, session: CK_ULONG_PTR);
+        C_OpenSession(
+            flags: CK_FLAGS, application: CK_VOID_PTR, notify: CK_NOTIFY, session: CK_ULONG_PTR
+        );
         C_GetSessionInfo(info: CK_SESSION_INFO_PTR);
         C_Login(user: CK_USER_TYPE, pin: CK_BYTE_PTR, len: CK_ULONG);
         C_FindObjectsInit(template: CK_ATTRIBUTE_PTR, count: CK_ULONG);
-        C_GetAttributeValue(object: CK_ULONG, template: CK_ATTRIBUTE_PTR, count: CK_ULONG) then deny;
+        C_GetAttributeValue(
+            object: CK_ULONG, template: CK_ATTRIBUTE_PTR, count: CK_ULONG
+        ) then deny;
         C_DestroyObject(object: CK_ULONG);
         C_EncryptInit(mechanism: CK_MECHANISM_PTR, key: CK_ULONG);
         C_DecryptInit(mechanism: CK_MECHANISM_PTR, key: CK_ULONG);
         C_SignInit(mechanism: CK_MECHANISM_PTR, key: CK_ULONG);
-        C_GenerateKey(mechanism: CK_MECHANISM_PTR, template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR);
+        C_GenerateKey(
+            mechanism: CK_MECHANISM_PTR,
+            template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR
+        );
         C_UnwrapKey(
             mechanism: CK_MECHANISM_PTR, by: CK_ULONG, wrapped: CK_BYTE_PTR, len: CK_ULONG,
             template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR

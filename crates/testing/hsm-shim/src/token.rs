@@ -22,7 +22,9 @@ macro_rules! call {
     ($name:ident($($argument:expr),*)) => {
         // SAFETY: each pointer is the agent's, valid as PKCS#11 demands, or points to a local of
         // the stated size.
-        match unsafe { $crate::token::FUNCTIONS.$name.expect("a module has every function")($($argument),*) } {
+        match unsafe {
+            $crate::token::FUNCTIONS.$name.expect("a module has every function")($($argument),*)
+        } {
             CKR_OK => Ok(()),
             code => Err(code),
         }

@@ -54,7 +54,11 @@ impl Kmip {
                 if let Err(error) = Box::pin(kmip.connection(stream, handshake, &stop)).await {
                     kmip.failed_connections.fetch_add(1, Relaxed);
                     if kmip.warnings.allows() {
-                        tracing::warn!(%peer, error = format!("{error:#}"), "a KMIP connection failed");
+                        tracing::warn!(
+                            %peer,
+                            error = format!("{error:#}"),
+                            "a KMIP connection failed"
+                        );
                     }
                 }
             });

@@ -145,7 +145,10 @@ mod tests {
     #[tokio::test]
     async fn file_has_a_fixed_format_and_others_are_refused() {
         const GOLDEN: &str = r#"{"format":1,"key":"a","versions":{"a":2},"state_index":7}"#;
-        const RETURNED: &str = r#"{"format":1,"key":"a","versions":{"a":2},"state_index":7,"returns":1,"returned_to":1}"#;
+        const RETURNED: &str = concat!(
+            r#"{"format":1,"key":"a","versions":{"a":2},"state_index":7,"#,
+            r#""returns":1,"returned_to":1}"#,
+        );
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
         for (version, text, id) in [(2, GOLDEN, "a/2"), (1, RETURNED, "a/1/1")] {

@@ -13,11 +13,12 @@ use http::request::Parts;
 const HEDGED_BATCH_BYTES_MAX: usize = 16 << 10;
 
 /// The actions of AWS and Alibaba Cloud that use a key or read a secret.
-const CRYPTO_ACTIONS: &str = "AsymmetricDecrypt AsymmetricEncrypt AsymmetricSign AsymmetricVerify BatchGetSecretValue \
-     Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt ExportDataKey \
-     GenerateAndExportDataKey GenerateDataKey GenerateDataKeyPair \
-     GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext GenerateMac \
-     GenerateRandom GetPublicKey GetRandomPassword GetSecretValue ReEncrypt Sign Verify VerifyMac";
+const CRYPTO_ACTIONS: &str = "\
+    AsymmetricDecrypt AsymmetricEncrypt AsymmetricSign AsymmetricVerify BatchGetSecretValue \
+    Decapsulate Decrypt DeriveSharedSecret Encapsulate Encrypt ExportDataKey \
+    GenerateAndExportDataKey GenerateDataKey GenerateDataKeyPair \
+    GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext GenerateMac GenerateRandom \
+    GetPublicKey GetRandomPassword GetSecretValue ReEncrypt Sign Verify VerifyMac";
 /// Their reads, besides `Describe…` and `List…`. `GetParametersForImport` is a write.
 const READ_ACTIONS: &str = "GetClientKey GetDefaultKmsInstance GetKeyLastUsage GetKeyPolicy \
                             GetKeyRotationStatus GetKmsInstance GetKmsInstanceQuotaInfos \
@@ -169,8 +170,15 @@ fn vault(head: &Parts, body: &[u8]) -> Option<Class> {
 macro_rules! add {
     (
         { $table:ident }
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $item:ident $b_method:ident $($b_rest:ident)*;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $item:ident $b_method:ident $($b_rest:ident)*;
+        )* }
         stream { $($stream:tt)* }
     ) => {
         $($table.insert(stringify!($name), by_retry(stringify!($retry)));)*

@@ -43,7 +43,11 @@ impl PendingSignal {
         if let Err(error) = fs::remove_file(&self.marker)
             && error.kind() != ErrorKind::NotFound
         {
-            tracing::warn!(path = ?self.marker, %error, "cannot remove the record of a sent signal");
+            tracing::warn!(
+                path = ?self.marker,
+                %error,
+                "cannot remove the record of a sent signal"
+            );
         }
         self.is_set.store(false, Relaxed);
     }

@@ -117,11 +117,18 @@ mod tests {
         })]
 
         #[test]
-        fn arn_names_its_key_and_a_truncated_one_is_refused(key: [u8; 16], instance: [u8; 16], cut in 4..75_usize) {
+        fn arn_names_its_key_and_a_truncated_one_is_refused(
+            key: [u8; 16],
+            instance: [u8; 16],
+            cut in 4..75_usize,
+        ) {
             let (key, instance) = (KeyId::from_bytes(key), InstanceId::from_bytes(instance));
             let account = Account::of(instance);
             for (arn, expected) in [
-                (account.key_arn("eu-west-1", key), KeyName::AwsKey(Some(account), KeyUuid::of(key))),
+                (
+                    account.key_arn("eu-west-1", key),
+                    KeyName::AwsKey(Some(account), KeyUuid::of(key)),
+                ),
                 (format!("acs:kms:eu:{instance}:key/{key}"), KeyName::Native(key.to_string())),
             ] {
                 prop_assert_eq!(KeyName::parse(&arn), Ok(expected));

@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 /// Bash fills `COMPREPLY`, as it does when somebody presses the tabulator.
-const BASH: &str = r#"
+const BASH: &str = concat!(
+    r#"
 source "$1"
-COMP_WORDS=(twinkeep cluster "$2"); COMP_CWORD=2; COMP_LINE="twinkeep cluster $2"; COMP_POINT=${#COMP_LINE}
+COMP_WORDS=(twinkeep cluster "$2"); COMP_CWORD=2; "#,
+    r#"COMP_LINE="twinkeep cluster $2"; COMP_POINT=${#COMP_LINE}
 _twinkeep twinkeep "$2" cluster
 printf '%s\n' "${COMPREPLY[@]}"
-"#;
+"#
+);
 
 /// Zsh completes on a terminal alone: one is made, and the tabulator pressed.
 const ZSH: &str = r#"

@@ -80,7 +80,8 @@ pub fn parse_rules(json: &str) -> Result<Vec<v1::JwtRule>, String> {
     let rules: Vec<Rule> = serde_json::from_str(json).map_err(|error| error.to_string())?;
     check_unique_keys(json.as_bytes(), str::to_owned).map_err(|error| {
         format!(
-            r#"{error}; to require both patterns, write {{"all": ["A", "B"]}}, and to accept either, write two rules"#
+            "{error}; to require both patterns, write {{\"all\": [\"A\", \"B\"]}}, and to accept \
+             either, write two rules"
         )
     })?;
     if rules.iter().flat_map(|rule| rule.claims.values()).any(|one| one.as_slice().is_empty()) {
@@ -117,7 +118,11 @@ mod tests {
             let mut claims: Vec<_> =
                 pairs.into_iter().map(|(name, pattern)| v1::JwtClaim { name, pattern }).collect();
             claims.sort_by(|one, other| one.name.cmp(&other.name));
-            let rule = v1::JwtRule { claims, caller: "ci".to_owned(), default_instance_id: "main".to_owned() };
+            let rule = v1::JwtRule {
+                claims,
+                caller: "ci".to_owned(),
+                default_instance_id: "main".to_owned(),
+            };
             let json = serde_json::to_string(&[Rule::of(rule.clone())]).unwrap();
             prop_assert_eq!(parse_rules(&json), Ok(vec![rule]));
         }

@@ -125,8 +125,15 @@ mod tests {
             (hex.as_bytes(), "xxd -r -p"),
             (b"q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=\r\n", "base64 -d"),
             (&[[0x9c; 32].as_slice(), b"\n"].concat(), "line break"),
-            (b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nAA==\n-----END ENCRYPTED PRIVATE KEY-----\n", "is encrypted"),
-            (b"-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n", "has `PUBLIC KEY` where `PRIVATE KEY` is expected"),
+            (
+                b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nAA==\n\
+                  -----END ENCRYPTED PRIVATE KEY-----\n",
+                "is encrypted",
+            ),
+            (
+                b"-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n",
+                "has `PUBLIC KEY` where `PRIVATE KEY` is expected",
+            ),
             (&[0x30, 0x81, 1, 0], "not a supported private key"),
         ];
         for (bytes, expected) in cases {
@@ -143,9 +150,13 @@ mod tests {
         })]
 
         #[test]
-        fn without_a_spec_only_32_random_bytes_are_a_key(first in prop_oneof![Just(0x30_u8), Just(0xff), any::<u8>()], rest in proptest::collection::vec(any::<u8>(), 28..36)) {
+        fn without_a_spec_only_32_random_bytes_are_a_key(
+            first in prop_oneof![Just(0x30_u8), Just(0xff), any::<u8>()],
+            rest in proptest::collection::vec(any::<u8>(), 28..36),
+        ) {
             let bytes = [&[first], &rest[..]].concat();
-            let spec = check(SecretBytes::copy_of(&bytes), None, "--spec").ok().map(|(spec, _)| spec);
+            let spec =
+                check(SecretBytes::copy_of(&bytes), None, "--spec").ok().map(|(spec, _)| spec);
             prop_assert_eq!(spec, (bytes.len() == 32).then_some(KeySpec::Aes256));
         }
     }

@@ -8,7 +8,10 @@ macro_rules! t {
         $crate::i18n::find($id).unwrap_or($id)
     };
     ($id:literal, $($name:ident = $value:expr),+ $(,)?) => {
-        $crate::i18n::format($id, &[$((stringify!($name), $crate::i18n::Argument::value(&$value))),+])
+        $crate::i18n::format(
+            $id,
+            &[$((stringify!($name), $crate::i18n::Argument::value(&$value))),+],
+        )
     };
 }
 

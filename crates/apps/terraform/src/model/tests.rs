@@ -49,7 +49,11 @@ fn write_only_value_is_refused_where_terraform_would_store_it() {
 
 #[test]
 fn private_data_keeps_its_format_and_hides_only_the_recorded_spelling() {
-    const GOLDEN: &[u8] = br#"{"cluster":["clu-1",2],"state_index":3,"spellings":{"/audit/url":{"configured":"S3://b/","stored":"s3://b"}}}"#;
+    const GOLDEN: &[u8] = concat!(
+        r#"{"cluster":["clu-1",2],"state_index":3,"#,
+        r#""spellings":{"/audit/url":{"configured":"S3://b/","stored":"s3://b"}}}"#,
+    )
+    .as_bytes();
     let state = |url: &str, days: i32| object! { days: days, audit: object! { url: url } };
     let (old, new) = (&state("S3://b/", 7), &state("S3://b/", 8));
     let mut private = Private::default();

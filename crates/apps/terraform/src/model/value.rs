@@ -184,7 +184,14 @@ macro_rules! conversions {
         }
     )*};
 }
-conversions!(bool => Bool, i32 => Number, u32 => Number, i64 => Number, &str => String, String => String);
+conversions!(
+    bool => Bool,
+    i32 => Number,
+    u32 => Number,
+    i64 => Number,
+    &str => String,
+    String => String
+);
 
 impl<T: Into<Self>> From<Option<T>> for Value {
     fn from(value: Option<T>) -> Self {

@@ -73,7 +73,9 @@ pub async fn serve() -> anyhow::Result<()> {
             () = shutdown.notified() => break,
             () = tokio::time::sleep(PARENT_CHECK_INTERVAL) => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(tokio::spawn(handle(stream, acceptor.clone(), routes.clone()))),
+                Ok((stream, _)) => {
+                    drop(tokio::spawn(handle(stream, acceptor.clone(), routes.clone())));
+                }
                 Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
             },
         }

@@ -77,7 +77,10 @@ macro_rules! name {
 
         // A stored or forwarded name goes through the same door as one from a caller.
         impl<'b, C> minicbor::Decode<'b, C> for $name {
-            fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
+            fn decode(
+                d: &mut minicbor::Decoder<'b>,
+                _: &mut C,
+            ) -> Result<Self, minicbor::decode::Error> {
                 Self::parse(d.str()?).map_err(minicbor::decode::Error::message)
             }
         }

@@ -33,7 +33,9 @@ impl EndpointService {
         instances: impl IntoIterator<Item = &'a InstanceRecord>,
     ) -> impl Iterator<Item = &'a InstanceRecord> {
         instances.into_iter().filter(move |instance| {
-            instance.connected_proxy().is_some_and(|proxy| matches!(&proxy.connectivity, Connectivity::Service(used, _) if used == name))
+            instance.connected_proxy().is_some_and(|proxy| {
+                matches!(&proxy.connectivity, Connectivity::Service(used, _) if used == name)
+            })
         })
     }
 }

@@ -277,7 +277,11 @@ fn changed_bytes_never_read_as_the_same_statement() {
     let message = statement.message();
     assert_eq!(Statement::parse(&message).as_ref(), Some(&statement));
     let config = ProptestConfig { rng_seed: RngSeed::Fixed(98), ..ProptestConfig::default() };
-    proptest::proptest!(config, |(at in 0..message.len(), flip in 1..=255_u8, extra in any::<u8>())| {
+    proptest::proptest!(config, |(
+        at in 0..message.len(),
+        flip in 1..=255_u8,
+        extra in any::<u8>(),
+    )| {
         let mut changed = message.clone();
         changed[at] ^= flip;
         assert_ne!(Statement::parse(&changed).as_ref(), Some(&statement));

@@ -303,13 +303,15 @@ proptest! {
         plaintext in any::<Vec<u8>>(),
     ) {
         let mut by_ring = plaintext.clone();
-        ring::aead::LessSafeKey::new(ring::aead::UnboundKey::new(&ring::aead::AES_256_GCM, &key).unwrap())
-            .seal_in_place_append_tag(
-                ring::aead::Nonce::assume_unique_for_key(nonce),
-                ring::aead::Aad::from(&aad),
-                &mut by_ring,
-            )
-            .unwrap();
+        ring::aead::LessSafeKey::new(
+            ring::aead::UnboundKey::new(&ring::aead::AES_256_GCM, &key).unwrap(),
+        )
+        .seal_in_place_append_tag(
+            ring::aead::Nonce::assume_unique_for_key(nonce),
+            ring::aead::Aad::from(&aad),
+            &mut by_ring,
+        )
+        .unwrap();
         use aws_lc_rs::aead as lc;
         let mut opened = by_ring.clone();
         let lc_key = lc::LessSafeKey::new(lc::UnboundKey::new(&lc::AES_256_GCM, &key).unwrap());

@@ -65,7 +65,8 @@ fn wrapped_root_key_needs_its_credential_its_holder_and_every_byte() {
 #[test]
 fn format_1_is_stable() {
     const WRAPPED: &str = "010303030303030303030303030303030303030303030303030303030303030303\
-        5f3a970e10242c5a3f15d3ce5f4466ee01bf31995bf867facc1aee68afac4a593ea8053dacfda92d18749b39f9caa9d8";
+        5f3a970e10242c5a3f15d3ce5f4466ee01bf31995bf867facc1aee68afac4a593ea8053\
+        dacfda92d18749b39f9caa9d8";
     const PROOF: &str = "7034aa3bf4fdee73d1726a489f04a16ffe231ce3ebd4fedf8d6fe26ee0f34cb8";
     let root = credential(7).unwrap_root(holder(), &hex::decode(WRAPPED).unwrap()).unwrap();
     assert_eq!(root.danger_expose(), &[5; 32]);

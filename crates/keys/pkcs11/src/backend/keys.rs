@@ -102,7 +102,10 @@ impl Pkcs11Backend {
         {
             return Ok(key);
         }
-        tracing::debug!(version = %template.version_id, "the HSM's key with this id does not match its check value");
+        tracing::debug!(
+            version = %template.version_id,
+            "the HSM's key with this id does not match its check value"
+        );
         metrics::fault(Kind::NotFound);
         Err(Error::Unavailable(Unavailable::KeyNotFound))
     }

@@ -114,7 +114,10 @@ impl Pkcs11Backend {
     /// Tells whether a call might wait for an endpoint's first agent.
     #[must_use]
     pub fn is_starting(&self) -> bool {
-        matches!(&self.route, Route::Supervised(endpoints) if endpoints.iter().any(Endpoint::is_starting))
+        matches!(
+            &self.route,
+            Route::Supervised(endpoints) if endpoints.iter().any(Endpoint::is_starting)
+        )
     }
 
     /// Ends the agents, whoever still holds the backend.

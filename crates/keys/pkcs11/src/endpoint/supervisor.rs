@@ -85,12 +85,21 @@ impl Supervisor {
         loop {
             let (agent, serving) = next;
             self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
-            tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint is available");
+            tracing::info!(
+                instance = %self.target.instance,
+                endpoint = %self.name,
+                agent = serving.agent_pid,
+                "an HSM endpoint is available"
+            );
             self.agents.retain(|agent| agent.strong_count() > 0);
             self.agents.push(Arc::downgrade(&agent));
             next = tokio::select! {
-                () = self.credential.between_logins(self.until_failed(&agent)) => return began.elapsed(),
-                replacement = self.credential.between_logins(self.replacement(&agent)) => replacement,
+                () = self.credential.between_logins(self.until_failed(&agent)) => {
+                    return began.elapsed();
+                }
+                replacement = self.credential.between_logins(self.replacement(&agent)) => {
+                    replacement
+                }
             };
             agent.replaced.cancel();
         }
@@ -116,7 +125,12 @@ impl Supervisor {
                 Ok(Some(replacement)) => return replacement,
                 Ok(None) => {}
                 Err(fault) => {
-                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "no second agent could look for a missing key");
+                    tracing::warn!(
+                        instance = %self.target.instance,
+                        endpoint = %self.name,
+                        %fault,
+                        "no second agent could look for a missing key"
+                    );
                     self.credential.note(&fault);
                 }
             }
@@ -134,11 +148,21 @@ impl Supervisor {
         for version in versions {
             match agent.find(version).await {
                 Ok(()) => {
-                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %version, "the HSM's library overlooked a key and is being reloaded");
+                    tracing::warn!(
+                        instance = %self.target.instance,
+                        endpoint = %self.name,
+                        %version,
+                        "the HSM's library overlooked a key and is being reloaded"
+                    );
                     return Ok(Some((agent, serving)));
                 }
                 Err(fault) if fault.kind.is_miss() => {
-                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "a second agent does not find a key either");
+                    tracing::warn!(
+                        instance = %self.target.instance,
+                        endpoint = %self.name,
+                        %fault,
+                        "a second agent does not find a key either"
+                    );
                 }
                 Err(fault) => return Err(fault),
             }
@@ -173,7 +197,12 @@ impl Supervisor {
     }
 
     fn fail(&self, fault: Fault) {
-        tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "an HSM endpoint is unavailable");
+        tracing::warn!(
+            instance = %self.target.instance,
+            endpoint = %self.name,
+            %fault,
+            "an HSM endpoint is unavailable"
+        );
         self.credential.note(&fault);
         self.go_down(if fault.kind == Kind::Credential {
             fault

@@ -67,14 +67,20 @@ fn canonical_bytes_stay_as_they_are() {
 fn json_shows_every_field_of_a_call() {
     let record = Record { stamp: stamp(7), entry: Entry::Call(call(CALL)) };
     let golden = concat!(
-        r#"{"algorithm":"AES_256","backend":"software","cluster":"clu-10101010101010101010101010101010","#,
-        r#""decision":"allow","encryption_context":{"tenant":"acme"},"event":"evt-018bcfe5687b00000000000000000005","#,
-        r#""input_bytes":14,"instance":"kst-33333333333333333333333333333333","kind":"call","latency_us":31,"#,
+        r#"{"algorithm":"AES_256","backend":"software","#,
+        r#""cluster":"clu-10101010101010101010101010101010","#,
+        r#""decision":"allow","encryption_context":{"tenant":"acme"},"#,
+        r#""event":"evt-018bcfe5687b00000000000000000005","#,
+        r#""input_bytes":14,"instance":"kst-33333333333333333333333333333333","#,
+        r#""kind":"call","latency_us":31,"#,
         r#""node":3,"operation":"Encrypt","outcome":"OK","output_bytes":114,"#,
-        r#""principal":{"credential":"sha256:abababababababababababababababababababababababababababababababab","#,
+        r#""principal":{"credential":"#,
+        r#""sha256:abababababababababababababababababababababababababababababababab","#,
         r#""kind":"caller","name":"billing"},"request":"req-00000000000000000000000000000022","#,
-        r#""resources":[{"key":"key-44444444444444444444444444444444","version":1}],"retries":0,"sequence":7,"#,
-        r#""source":"127.0.1.9:40000","surface":"grpc","time":"2023-11-14T22:13:20.123456789Z","version":1,"zone":"zone-a"}"#
+        r#""resources":[{"key":"key-44444444444444444444444444444444","version":1}],"#,
+        r#""retries":0,"sequence":7,"#,
+        r#""source":"127.0.1.9:40000","surface":"grpc","#,
+        r#""time":"2023-11-14T22:13:20.123456789Z","version":1,"zone":"zone-a"}"#,
     );
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
     assert_eq!(json(&record.to_json()), json(golden));
@@ -167,12 +173,20 @@ fn record_of_a_later_version_or_with_a_tail_is_refused() {
 
 proptest! {
     #[test]
-    fn bytes_that_are_no_record_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+    fn bytes_that_are_no_record_never_panic(
+        bytes in proptest::collection::vec(any::<u8>(), 0..256),
+    ) {
         let _ = Record::from_bytes(&bytes);
     }
 
     #[test]
-    fn records_read_back_as_written(sequence in 1..u64::MAX, ns: u64, name in ".{0,200}", value in ".{0,200}", bytes_in: u64) {
+    fn records_read_back_as_written(
+        sequence in 1..u64::MAX,
+        ns: u64,
+        name in ".{0,200}",
+        value in ".{0,200}",
+        bytes_in: u64,
+    ) {
         let mut call = call(CALL);
         call.time_unix_ns = ns;
         call.principal.name = Text::new(name);

@@ -125,7 +125,12 @@ fn pruning_verifies_and_deleting_does_not() {
 
     let oldest = report.pruned.unwrap().last_segment + 1;
     std::fs::remove_file(directory.path().join(segment::compressed_name(oldest))).unwrap();
-    let is_reported = || matches!(findings(directory.path())[..], [Finding::MissingSegments { from, to }] if (from, to) == (oldest, oldest));
+    let is_reported = || {
+        matches!(
+            findings(directory.path())[..],
+            [Finding::MissingSegments { from, to }] if (from, to) == (oldest, oldest)
+        )
+    };
     assert!(is_reported());
     fill(&log, 100..200);
     settle(&log, SMALL, 0);

@@ -100,9 +100,10 @@ fn removed_record_is_found() {
         bytes.drain(starts[3]..starts[4]);
     });
     let findings = closed.findings();
-    assert!(
-        matches!(findings[0], Finding::Sequence { segment: 2, expected, found } if found == expected + 1)
-    );
+    assert!(matches!(
+        findings[0],
+        Finding::Sequence { segment: 2, expected, found } if found == expected + 1
+    ));
     assert!(matches!(findings[1], Finding::Chain { segment: 2, .. }));
 }
 
@@ -231,7 +232,10 @@ fn missing_segments_are_found() {
                 "{findings:?}"
             ),
             _ => assert!(
-                matches!(findings[..], [Finding::MissingSegments { from, to }] if (from, to) == (missing, missing)),
+                matches!(
+                    findings[..],
+                    [Finding::MissingSegments { from, to }] if (from, to) == (missing, missing)
+                ),
                 "{findings:?}"
             ),
         }
@@ -296,7 +300,7 @@ fn runs_follow_one_table() {
     let entries = [Entry::Call(call(1)), mark(Opened), mark(Closed), mark(loss)];
     let matrix = |run: Run| entries.each_ref().map(|entry| run.after(entry));
     use Run::{Lost, Open, Unknown};
-    //                                                call         opened      closed             loss
+    //                                call        opened      closed             loss
     assert_eq!(matrix(Run::Unknown), [Some(Open), Some(Open), Some(Run::Closed), Some(Lost)]);
     assert_eq!(matrix(Run::Closed), [None, Some(Open), None, None]);
     assert_eq!(matrix(Run::Lost), [None, Some(Open), None, Some(Lost)]);

@@ -39,7 +39,10 @@ fn number(record: &Record) -> Option<u64> {
 }
 
 fn is_loss(record: &Record) -> bool {
-    matches!(record.entry, Entry::Mark(mark) if matches!(mark.event, MarkEvent::LossPossible { .. }))
+    matches!(
+        record.entry,
+        Entry::Mark(mark) if matches!(mark.event, MarkEvent::LossPossible { .. })
+    )
 }
 
 /// Not a test by itself: the process that the test below kills.

@@ -153,8 +153,13 @@ mod tests {
         }
 
         #[test]
-        fn only_the_last_clause_is_a_lifetime(user in "(`| PASSWORD EXPIRE |NEVER|INTERVAL 1 DAY){1,4}", days: u32) {
-            let with = |clause: &str| lifetime_days(&format!("CREATE USER {}{clause}", account(&user, "%")));
+        fn only_the_last_clause_is_a_lifetime(
+            user in "(`| PASSWORD EXPIRE |NEVER|INTERVAL 1 DAY){1,4}",
+            days: u32,
+        ) {
+            let with = |clause: &str| {
+                lifetime_days(&format!("CREATE USER {}{clause}", account(&user, "%")))
+            };
             prop_assert_eq!(with(""), None);
             prop_assert_eq!(with(" PASSWORD EXPIRE NEVER"), Some(0));
             prop_assert_eq!(with(&format!(" PASSWORD EXPIRE INTERVAL {days} DAY")), Some(days));

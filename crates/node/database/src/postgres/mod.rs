@@ -141,8 +141,11 @@ impl Session {
 
     /// Rewrites a stored list, such as `a, "b,c"`, as literals: `'a', 'b,c'`.
     async fn list_literals(&self, list: &str) -> Result<String, Error> {
-        let query = r#"SELECT string_agg(quote_literal(coalesce(replace(m[1], '""', '"'), btrim(m[2]))), ', ')
-            FROM regexp_matches($1, '"((?:[^"]|"")*)"|([^", ][^",]*)', 'g') m"#;
+        let query = concat!(
+            "SELECT string_agg(",
+            r#"quote_literal(coalesce(replace(m[1], '""', '"'), btrim(m[2]))), ', ')
+            FROM regexp_matches($1, '"((?:[^"]|"")*)"|([^", ][^",]*)', 'g') m"#,
+        );
         Ok(self.client.query_one(query, &[&list]).await?.try_get(0)?)
     }
 

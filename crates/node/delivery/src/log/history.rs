@@ -238,7 +238,13 @@ impl<'a> History<'a> {
             let listed = Listing::new(self.bucket, folder, 0).await?.objects;
             // By hash alone: a restore knows the last entry that it applied, not the object's last.
             let hashes: BTreeSet<_> = listed.iter().map(|(name, _)| name.hash).collect();
-            self.wanted.retain(|object, _| !matches!(object, Reference::Log { hash, .. } if object.belongs_to(folder) && hashes.contains(hash)));
+            self.wanted.retain(|object, _| {
+                !matches!(
+                    object,
+                    Reference::Log { hash, .. }
+                        if object.belongs_to(folder) && hashes.contains(hash)
+                )
+            });
         }
         self.read_receipts().await?;
         for (object, named_by) in self.wanted.iter().filter(|(object, _)| !self.has_expired(object))

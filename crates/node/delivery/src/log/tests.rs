@@ -377,7 +377,8 @@ proptest! {
         flip in 1..=255_u8,
     ) {
         let signed = header(1, 2, Link::Follows([3; 32]));
-        let mut bytes = sign(&signed, None, &payload, &Key(1), Key(1).public()).unwrap().bytes.to_vec();
+        let mut bytes =
+            sign(&signed, None, &payload, &Key(1), Key(1).public()).unwrap().bytes.to_vec();
         prop_assert_eq!(open(&bytes), Ok((signed, Key(1).public(), &payload[..])));
         let at = at.index(bytes.len());
         prop_assert!(open(&bytes[..at]).is_err());
@@ -388,16 +389,23 @@ proptest! {
     /// Each of two leaders continues from its own last object, or takes over at any earlier one.
     #[test]
     fn objects_of_two_leaders_give_the_longest_chain_and_no_finding(
-        steps in prop::collection::vec((0..2_usize, 1..9_u64, any::<Option<prop::sample::Index>>()), 1..16),
+        steps in prop::collection::vec(
+            (0..2_usize, 1..9_u64, any::<Option<prop::sample::Index>>()),
+            1..16,
+        ),
         snapshot in any::<prop::sample::Index>(),
     ) {
-        let (mut objects, mut heads, mut lasts) = (linked(Cause::Enabled, 0, &[]), [0_usize; 2], vec![0_u64]);
+        let (mut objects, mut heads, mut lasts) =
+            (linked(Cause::Enabled, 0, &[]), [0_usize; 2], vec![0_u64]);
         for (leader, entries, takeover) in steps {
             let parent = takeover.map_or(heads[leader], |at| at.index(objects.len()));
             let (after, link) = (lasts[parent], Link::Follows(objects[parent].sha256));
             heads[leader] = objects.len();
             lasts.push(after + entries);
-            objects.push(Key(1).object(Header { node: leader as u64, ..header(after, after + entries, link) }));
+            objects.push(Key(1).object(Header {
+                node: leader as u64,
+                ..header(after, after + entries, link)
+            }));
         }
         let (end, keys) = (lasts.into_iter().max().unwrap(), [Key(1).public()]);
         let from = snapshot.index(end as usize + 1) as u64;

@@ -136,7 +136,11 @@ proptest! {
     })]
 
     #[test]
-    fn names_round_trip_and_edited_names_differ(name in names(), at in 0..90_usize, extra in "[0-9/_+é-]") {
+    fn names_round_trip_and_edited_names_differ(
+        name in names(),
+        at in 0..90_usize,
+        extra in "[0-9/_+é-]",
+    ) {
         let mut path = name.path();
         prop_assert_eq!(Name::parse(&path), Some(name));
         path.insert_str(at, &extra);
@@ -147,12 +151,15 @@ proptest! {
     fn retention_deletes_only_the_oldest_own_snapshots(
         others in prop::collection::btree_set(names(), 0..60), newest in names(), keep in 0..6_u32,
     ) {
-        let listed: Vec<_> = others.iter().rev().chain([&newest]).map(|&name| Stored { name, bytes: 1 }).collect();
+        let listed: Vec<_> =
+            others.iter().rev().chain([&newest]).map(|&name| Stored { name, bytes: 1 }).collect();
         let deleted = expired(&listed, newest, keep);
         let own = Name { index: 0, saved_s: 0, ..newest }..newest;
         prop_assert!(!deleted.contains(&newest));
         for name in &others {
-            let is_surplus = keep > 0 && own.contains(name) && others.range(*name..newest).count() >= keep as usize;
+            let is_surplus = keep > 0
+                && own.contains(name)
+                && others.range(*name..newest).count() >= keep as usize;
             prop_assert_eq!(deleted.contains(name), is_surplus);
         }
     }

@@ -371,7 +371,10 @@ async fn finish(mut upload: Box<dyn MultipartUpload>, is_whole: bool) -> Result<
     if (!is_whole || completed.is_err())
         && let Err(error) = upload.abort().await
     {
-        tracing::warn!(error = %explain(error), "parts of an unfinished snapshot may remain in the bucket");
+        tracing::warn!(
+            error = %explain(error),
+            "parts of an unfinished snapshot may remain in the bucket"
+        );
     }
     completed.map_err(explain)
 }

@@ -146,7 +146,11 @@ impl Spooler {
     fn fail(&mut self, id: DestinationId, error: &io::Error) {
         let earlier = self.failed.get(&id).map(|(_, saved)| *saved);
         if earlier.is_none() {
-            tracing::error!(destination = %id, %error, "the spool of an audit destination cannot be used");
+            tracing::error!(
+                destination = %id,
+                %error,
+                "the spool of an audit destination cannot be used"
+            );
         }
         let saved = self.trails.remove(&id).map(|trail| trail.spool.saved).or(earlier).unwrap_or(0);
         self.failed.insert(id, (self.delivery.clock.elapsed() + SLOW_TICK, saved));
@@ -307,7 +311,10 @@ impl Spooler {
                 Ok(records) if records.is_empty() => return false,
                 Ok(records) => self.distribute(&records, context),
                 Err(error) => {
-                    let is_damage = !matches!(error, TailError::Io { ref source, .. } if source.kind() != io::ErrorKind::NotFound);
+                    let is_damage = !matches!(
+                        error,
+                        TailError::Io { ref source, .. } if source.kind() != io::ErrorKind::NotFound
+                    );
                     if !is_damage || !matches!(self.tail.skip_segment(), Ok(true)) {
                         if std::mem::replace(&mut self.stuck_at, next) != next {
                             tracing::error!(%error, "audit delivery cannot read the log");

@@ -99,7 +99,12 @@ fn acknowledgement_and_restore_have_their_golden_bytes() {
     let document = String::from_utf8(signed::sign(&body, &*World::new(&[])).unwrap()).unwrap();
     assert_eq!(
         document.lines().next().unwrap(),
-        r#"{"type":"twinkeep-audit-acknowledgement-v1","lost":{"scope":"s","destination":"d","restore":null,"node":1,"last_number":2,"last_sha256":"h","last_end_unix_ms":3},"by":"b","at_unix_ms":4,"reason":"r"}"#
+        concat!(
+            r#"{"type":"twinkeep-audit-acknowledgement-v1","#,
+            r#""lost":{"scope":"s","destination":"d","restore":null,"node":1,"#,
+            r#""last_number":2,"last_sha256":"h","last_end_unix_ms":3},"#,
+            r#""by":"b","at_unix_ms":4,"reason":"r"}"#,
+        )
     );
     assert_eq!(body.name("0123456789abcdef"), "s/acknowledgements/node-1_0123456789ab.json");
 
@@ -115,7 +120,10 @@ fn acknowledgement_and_restore_have_their_golden_bytes() {
     };
     assert_eq!(
         serde_json::to_string(&Restored::new(&record, 4)).unwrap(),
-        r#"{"id":"abababababababababababababababab","at_unix_ms":5,"previous":null,"former_nodes":[1]}"#
+        concat!(
+            r#"{"id":"abababababababababababababababab","at_unix_ms":5,"#,
+            r#""previous":null,"former_nodes":[1]}"#,
+        )
     );
     assert!(Restored::new(&record, 6).former_nodes.is_empty(), "enabled after the restore");
 }

@@ -66,7 +66,12 @@ impl Scheduler {
                         | CallError::ConcurrentChange,
                     ) => {}
                     Err(error) => {
-                        tracing::warn!(instance = %id, task, %error, "scheduled work failed and will be retried");
+                        tracing::warn!(
+                            instance = %id,
+                            task,
+                            %error,
+                            "scheduled work failed and will be retried"
+                        );
                         count(task, "failed").increment(1);
                     }
                 }
@@ -137,7 +142,10 @@ impl Scheduler {
                 if instance.hsm.is_some()
                     && instance.status == twinkeep_core::record::InstanceStatus::Disconnected
                 {
-                    tracing::warn!(instance = %id, "the instance is released while disconnected, so its keys stay in the HSM");
+                    tracing::warn!(
+                        instance = %id,
+                        "the instance is released while disconnected, so its keys stay in the HSM"
+                    );
                 }
                 // First, because this node may fail before it learns the outcome.
                 record(ATTEMPTED).await?;

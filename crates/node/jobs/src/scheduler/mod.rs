@@ -148,7 +148,13 @@ impl Scheduler {
 
     pub(crate) async fn work_on(&self, task: Task) {
         // Registered at zero, so that an alert sees the first failure as an increase.
-        let count = |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => task.as_str(), "outcome" => outcome);
+        let count = |outcome| {
+            counter!(
+                SCHEDULED_TASKS_TOTAL,
+                "task" => task.as_str(),
+                "outcome" => outcome
+            )
+        };
         let (done, failed) = (count("done"), count("failed"));
         let mut retry_at: HashMap<KeyId, Instant> = HashMap::new();
         loop {
@@ -178,7 +184,12 @@ impl Scheduler {
                             | CallError::ConcurrentChange,
                         ) => {}
                         Err(error) => {
-                            tracing::warn!(%key, %task, %error, "scheduled work failed and will be retried");
+                            tracing::warn!(
+                                %key,
+                                %task,
+                                %error,
+                                "scheduled work failed and will be retried"
+                            );
                             failed.increment(1);
                             retry_at.insert(key, Instant::now() + RETRY_AFTER);
                         }

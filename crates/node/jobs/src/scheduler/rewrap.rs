@@ -159,7 +159,13 @@ impl Scheduler {
                         let record = row.sealed();
                         let key: String =
                             record.record_key.iter().map(|byte| format!("{byte:02x}")).collect();
-                        tracing::warn!(kind = ?record.kind, instance = %record.instance, key, %error, "cannot re-wrap a record");
+                        tracing::warn!(
+                            kind = ?record.kind,
+                            instance = %record.instance,
+                            key,
+                            %error,
+                            "cannot re-wrap a record"
+                        );
                     }
                 }
             }
@@ -172,7 +178,10 @@ impl Scheduler {
         // First, because this node may fail before it learns the outcome.
         actor.record_retirement(&self.ports, epoch, ATTEMPTED).await?;
         self.propose_root(epoch, RootChange::Retire).await?;
-        tracing::info!(%epoch, "all records are re-wrapped, and the keys of earlier epochs are retired");
+        tracing::info!(
+            %epoch,
+            "all records are re-wrapped, and the keys of earlier epochs are retired"
+        );
         actor.record_retirement(&self.ports, epoch, "OK").await
     }
 

@@ -17,7 +17,13 @@ use super::{CONCURRENCY, INTERVAL, Scheduler};
 
 impl Scheduler {
     pub(crate) async fn delete_secrets(&self) {
-        let count = |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => "delete-secret", "outcome" => outcome);
+        let count = |outcome| {
+            counter!(
+                SCHEDULED_TASKS_TOTAL,
+                "task" => "delete-secret",
+                "outcome" => outcome
+            )
+        };
         let (done, failed) = (count("done"), count("failed"));
         loop {
             let results = join_all(
@@ -36,7 +42,10 @@ impl Scheduler {
                         CallError::Refused(_) | CallError::Control(_) | CallError::ConcurrentChange,
                     ) => {}
                     Err(error) => {
-                        tracing::warn!(%error, "the deletion of a secret failed and will be retried");
+                        tracing::warn!(
+                            %error,
+                            "the deletion of a secret failed and will be retried"
+                        );
                         failed.increment(1);
                     }
                 }

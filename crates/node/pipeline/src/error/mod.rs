@@ -58,7 +58,8 @@ pub enum CallError {
     Denied(Permission),
     /// A role or policy allows the call, and a statement denies it.
     #[error(
-        "a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`",
+        "a policy denies kms:{} for this call; an admin can find the statement with `twinkeep \
+         access explain`",
         .0.action()
     )]
     DeniedByPolicy(Permission),
@@ -191,8 +192,8 @@ pub enum CallError {
     InstanceExpired(InstanceId),
     /// The call comes from outside the instance's VPCs.
     #[error(
-        "the source address {} is in no VPC that is associated with instance {instance}; an admin can run `twinkeep instance \
-         associate-vpc`, or add the address to a VPC",
+        "the source address {} is in no VPC that is associated with instance {instance}; an admin \
+         can run `twinkeep instance associate-vpc`, or add the address to a VPC",
         address.map_or_else(|| "of this call".to_owned(), |address| address.to_string())
     )]
     OutsideVpc {

@@ -133,7 +133,8 @@ mod tests {
     fn the_format_is_stable() {
         assert_eq!(
             key().issue(&claims(0)),
-            "tks_hoJQAAAAAAAAAAAAAAAAAAAAAAFhYYICglAAAAAAAAAAAAAAAAAAAAAAUAAAAAAAAAAAAAAAAAAAAAAB9oBvg6lYXukZrbc7a6KbzBh7kfnozajA5GPRteqAoXsNeg"
+            "tks_hoJQAAAAAAAAAAAAAAAAAAAAAAFhYYICglAAAAAAAAAAAAAAAAAAAAAAUAAAAAAAAAA\
+             AAAAAAAAAAAAB9oBvg6lYXukZrbc7a6KbzBh7kfnozajA5GPRteqAoXsNeg"
         );
         assert_eq!(
             key().accessor(TokenId::from_bytes([0; 16]), "secret\r\n").to_string(),

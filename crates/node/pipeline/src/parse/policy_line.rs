@@ -78,12 +78,19 @@ mod tests {
         })]
 
         #[test]
-        fn line_is_in_the_document_and_moves_with_the_text(at in 0..POLICY.len(), text in "[a-z\"`,é\\[{]{0,2}") {
+        fn line_is_in_the_document_and_moves_with_the_text(
+            at in 0..POLICY.len(),
+            text in "[a-z\"`,é\\[{]{0,2}",
+        ) {
             let mut document = POLICY.to_owned();
             document.replace_range(at..=at, &text);
-            let line = |text: &str| parse(text, Kind::Key).err().map(|problem| locate(text, &problem).1);
+            let line =
+                |text: &str| parse(text, Kind::Key).err().map(|problem| locate(text, &problem).1);
             prop_assert!(line(&document).is_none_or(|line| (1..=6).contains(&line)));
-            prop_assert_eq!(line(&format!("\u{feff}\r\n{document}")), line(&document).map(|line| line + 1));
+            prop_assert_eq!(
+                line(&format!("\u{feff}\r\n{document}")),
+                line(&document).map(|line| line + 1)
+            );
         }
     }
 }

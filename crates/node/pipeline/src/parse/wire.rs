@@ -133,7 +133,11 @@ twins!(core_access::Role, v1::Role, {
     Unsealer = Unsealer,
 });
 
-twins!(InstanceKind, v1::InstanceType, { Software = Software, Hardware = Hardware, External = External, });
+twins!(InstanceKind, v1::InstanceType, {
+    Software = Software,
+    Hardware = Hardware,
+    External = External,
+});
 twins!(InstanceStatus, v1::InstanceStatus, {
     Connected = Connected,
     Uninitialized = Uninitialized,

@@ -219,7 +219,15 @@ impl Jwts {
                     return;
                 }
                 let keys = load(guard, &issuer).await;
-                let keys = keys.inspect_err(|error| tracing::warn!(issuer = %name, error, "cannot load the keys of a JWT issuer")).ok();
+                let keys = keys
+                    .inspect_err(|error| {
+                        tracing::warn!(
+                            issuer = %name,
+                            error,
+                            "cannot load the keys of a JWT issuer"
+                        )
+                    })
+                    .ok();
                 let (mut loaded, now_ms) = (slot.loaded.lock(), clock.unix_ms());
                 (loaded.tried_ms, loaded.failed) = (Some(now_ms), keys.is_none());
                 loaded.keys = keys.map(|keys| (Arc::new(keys), now_ms)).or(loaded.keys.take());

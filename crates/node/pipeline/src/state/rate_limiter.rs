@@ -121,7 +121,10 @@ mod tests {
             admitted(&buckets, 0, per_s, Duration::ZERO);
             let refused = buckets.take(&0, per_s, Duration::ZERO);
             assert!(
-                matches!(refused, Err(CallError::RateLimited { retry_after, .. }) if retry_after == delay),
+                matches!(
+                    refused,
+                    Err(CallError::RateLimited { retry_after, .. }) if retry_after == delay
+                ),
                 "{refused:?}"
             );
             assert!(buckets.take(&0, per_s, delay).is_ok());

@@ -107,7 +107,12 @@ pub(super) fn assume(
     record: &PendingRecord,
     records: &Records,
 ) -> Result<(LoginRole, Via), CallError> {
-    let trusts = |role: &LoginRole| matches!(&role.settings.method, Method::Callers(all) if all.contains(&signed.caller));
+    let trusts = |role: &LoginRole| {
+        matches!(
+            &role.settings.method,
+            Method::Callers(all) if all.contains(&signed.caller)
+        )
+    };
     let role = role.filter(trusts).ok_or_else(|| match records.control().freshness() {
         Freshness::Fresh => CallError::NeedsMoreAccess(NOT_TRUSTED),
         _ => unless_stale(Unauthenticated::Signature(NOT_TRUSTED), records),

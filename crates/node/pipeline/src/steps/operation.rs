@@ -87,7 +87,8 @@ macro_rules! operations {
         pub enum $name {}
 
         impl Declared for $name {
-            const SPEC: &'static OperationSpec = &OperationSpec::new(method::$method, AuditClass::$audit);
+            const SPEC: &'static OperationSpec =
+                &OperationSpec::new(method::$method, AuditClass::$audit);
         }
 
         impl Operation for $name {
@@ -98,7 +99,9 @@ macro_rules! operations {
 }
 
 macro_rules! batched {
-    ($($name:ident, $method:ident, $batch:ident => $results:ident, $result:ident, $module:ident;)*) => {$(
+    ($(
+        $name:ident, $method:ident, $batch:ident => $results:ident, $result:ident, $module:ident;
+    )*) => {$(
         impl Batched for $name {
             const BATCH: Method = method::$method;
             type Batch = v1::$batch;
@@ -129,9 +132,21 @@ macro_rules! batched {
 macro_rules! service {
     (
         {}
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
-        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident
+            $request:ident $response:ident $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident
+            $b_request:ident $b_response:ident $result:ident $module:ident;
+        )* }
+        stream { $(
+            $(#[$s_doc:meta])*
+            $s_call:ident $s_name:ident $s_method:ident
+            $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;
+        )* }
     ) => {
         operations! {
             $($name, $method, $request => $response, $audit;)*

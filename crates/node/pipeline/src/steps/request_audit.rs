@@ -197,7 +197,12 @@ impl Gate {
         self.refusals.count(&mut records, Some(&Attribution { holder, foreign: Vec::new() }));
         for record in records {
             if let Err(error) = self.audit().append(record) {
-                tracing::error!(request = %id, operation, error = &error as &dyn Error, "a request leaves no audit record");
+                tracing::error!(
+                    request = %id,
+                    operation,
+                    error = &error as &dyn Error,
+                    "a request leaves no audit record"
+                );
             }
         }
     }

@@ -167,7 +167,10 @@ impl Shared {
             match self.raft.append_membership(next.clone(), Payload::Blank, unchanged).await {
                 Ok(done) => current = StoredMembership::new(Some(done.log_id), next),
                 Err(error) => {
-                    return tracing::warn!(%error, "the membership change failed and will be retried");
+                    return tracing::warn!(
+                        %error,
+                        "the membership change failed and will be retried"
+                    );
                 }
             }
         }

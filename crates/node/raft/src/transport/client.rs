@@ -171,12 +171,15 @@ impl Client {
         }))
     }
 
-    async fn open_session(
+    async fn open_session<S>(
         &self,
         vote: Vote,
-        input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+        input: S,
         limit: Duration,
-    ) -> Result<OpenSession, Error> {
+    ) -> Result<OpenSession, Error>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
         self.peer.check_may_send(&vote)?;
         let (mut client, _) = self.peer.client(Purpose::Entries)?;
         let sent = Arc::new(AtomicU64::new(0));

@@ -222,7 +222,11 @@ impl RootRotation {
         }
         let error = self.possession.check_staged(node, next).await.err()?;
         let error = format!("{error:#}");
-        tracing::warn!(node = %node.id, error, "a node is not ready for the switch of the root key");
+        tracing::warn!(
+            node = %node.id,
+            error,
+            "a node is not ready for the switch of the root key"
+        );
         Some(node.id)
     }
 

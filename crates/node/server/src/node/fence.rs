@@ -103,7 +103,10 @@ impl FenceHandler {
         if fenced {
             let ended = RecoveryMarker::new(RecoveryProgress::Lost, &order);
             ended.save(&self.data).map_err(|error| not_written(&error))?;
-            tracing::error!(by = %order.ends, "the cluster was recovered without this node; stopping");
+            tracing::error!(
+                by = %order.ends,
+                "the cluster was recovered without this node; stopping"
+            );
             self.fenced.cancel();
         } else {
             tracing::warn!(

@@ -88,7 +88,9 @@ pub(crate) async fn wait_and_initialize(
     // Keeps running after initialization, to report that the cluster already exists.
     tokio::spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
     tokio::select! {
-        initialized = assemblies.recv() => initialized.context("this node no longer accepts initialization requests")?.map(Some),
+        initialized = assemblies.recv() => {
+            initialized.context("this node no longer accepts initialization requests")?.map(Some)
+        }
         () = host.shutdown_signal() => Ok(None),
     }
 }

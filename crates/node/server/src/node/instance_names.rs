@@ -102,7 +102,11 @@ impl InstanceCertificates for Certificates {
             match self.issue(instance, now_unix) {
                 Ok(credential) => drop(issued.insert(instance, Arc::new(credential))),
                 Err(error) => {
-                    tracing::debug!(%instance, error = format!("{error:#}"), "no certificate was issued for an instance")
+                    tracing::debug!(
+                        %instance,
+                        error = format!("{error:#}"),
+                        "no certificate was issued for an instance"
+                    )
                 }
             }
         }

@@ -137,7 +137,10 @@ fn tidy(assembly: &Assembly) -> anyhow::Result<()> {
         && !cluster.command_keys.contains(&held)
     {
         vault.drop_staged(&held);
-        tracing::info!(label = %RootLabel::of(&held), "dropped a root key that is no longer staged");
+        tracing::info!(
+            label = %RootLabel::of(&held),
+            "dropped a root key that is no longer staged"
+        );
     }
     // On stale state, the files may be for a switch that this node has yet to apply.
     if staged.is_none() && is_fresh {

@@ -101,11 +101,17 @@ pub(crate) async fn serve(
             incarnations::check(data, None)?;
             bail!("this node was excluded by a recovery");
         }
-        damage = damage::detected(&assembly.state, &assembly.snapshots) => return Err(remember(data, damage)),
+        damage = damage::detected(&assembly.state, &assembly.snapshots) => {
+            return Err(remember(data, damage));
+        }
         Some(Err(damage)) = OptionFuture::from(verifying) => return Err(remember(data, damage)),
         fatal = node.fatal() => {
             let error = damage::fatal_error(&fatal, &assembly.state);
-            return Err(if assembly.state.damage().is_some() { remember(data, error) } else { error });
+            return Err(if assembly.state.damage().is_some() {
+                remember(data, error)
+            } else {
+                error
+            });
         }
         () = data_dir_missing(data) => bail!(
             "the data folder {} is gone, so new writes would be lost when the process exits: \
@@ -113,7 +119,9 @@ pub(crate) async fn serve(
             config.node.data_dir.display()
         ),
         ended = &mut work => return ended.context("the endpoint has closed"),
-        () = assembly.host.shutdown_signal() => tracing::info!("shutting down; transferring leadership"),
+        () = assembly.host.shutdown_signal() => {
+            tracing::info!("shutting down; transferring leadership");
+        }
         () = removed(&assembly) => tracing::info!("this node was removed; finishing its calls"),
     }
     // Report unhealthy first, so that callers move to other nodes while this node still serves

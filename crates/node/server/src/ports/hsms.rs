@@ -205,7 +205,11 @@ impl NodeHsms {
         };
         let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
         if self.control.propose(proposal, Instant::now() + REPORT_TIMEOUT).await.is_ok() {
-            tracing::error!(instance = %instance.id, %response, "the HSM refused the credential; see `twinkeep instance hsm status`");
+            tracing::error!(
+                instance = %instance.id,
+                %response,
+                "the HSM refused the credential; see `twinkeep instance hsm status`"
+            );
         }
     }
 

@@ -178,7 +178,11 @@ impl Drop for Snapshot {
         let removed = fs::rename(&self.folder, &removal_path)
             .and_then(|()| fs::remove_dir_all(&removal_path));
         if let Err(error) = removed {
-            tracing::warn!(%error, folder = %self.folder.display(), "cannot delete an old snapshot");
+            tracing::warn!(
+                %error,
+                folder = %self.folder.display(),
+                "cannot delete an old snapshot"
+            );
         }
     }
 }

@@ -199,7 +199,11 @@ impl Drop for WorkDir {
         if self.0.exists()
             && let Err(error) = fs::remove_dir_all(&self.0)
         {
-            tracing::warn!(%error, folder = %self.0.display(), "cannot delete an unfinished snapshot");
+            tracing::warn!(
+                %error,
+                folder = %self.0.display(),
+                "cannot delete an unfinished snapshot"
+            );
         }
     }
 }

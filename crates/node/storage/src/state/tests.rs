@@ -235,7 +235,8 @@ proptest! {
             }
             state.commit(transaction, &applied(index as u64 + 1)).unwrap();
             for (prefix, from, limit) in &scans {
-                let found = state.view(|view| view.scan(Table::Keys, prefix, from, *limit)).unwrap();
+                let found =
+                    state.view(|view| view.scan(Table::Keys, prefix, from, *limit)).unwrap();
                 prop_assert_eq!(found, scan_model(&model, prefix, from, *limit));
             }
         }

@@ -26,18 +26,31 @@ thread_local! {
 }
 
 replace! {
-    fn C_OpenSession(slot: CK_ULONG, flags: CK_FLAGS, application: CK_VOID_PTR, notify: CK_NOTIFY, session: CK_ULONG_PTR) {
+    fn C_OpenSession(
+        slot: CK_ULONG,
+        flags: CK_FLAGS,
+        application: CK_VOID_PTR,
+        notify: CK_NOTIFY,
+        session: CK_ULONG_PTR,
+    ) {
         require(flags & CKF_RW_SESSION != 0, CKR_FUNCTION_FAILED)?;
         call!(C_OpenSession(slot, flags, application, notify, session))
     }
 
     fn C_Login(session: CK_ULONG, user: CK_USER_TYPE, pin: *mut u8, len: CK_ULONG) {
         // SAFETY: the agent passes a PIN of this length.
-        let password = unsafe { array(pin, len) }.strip_prefix(PIN_PREFIX).ok_or(CKR_PIN_INCORRECT)?;
+        let password =
+            unsafe { array(pin, len) }.strip_prefix(PIN_PREFIX).ok_or(CKR_PIN_INCORRECT)?;
         call!(C_Login(session, user, password.as_ptr().cast_mut(), password.len() as CK_ULONG))
     }
 
-    fn C_GenerateKey(session: CK_ULONG, mechanism: CK_MECHANISM_PTR, template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR) {
+    fn C_GenerateKey(
+        session: CK_ULONG,
+        mechanism: CK_MECHANISM_PTR,
+        template: CK_ATTRIBUTE_PTR,
+        count: CK_ULONG,
+        key: CK_ULONG_PTR,
+    ) {
         // SAFETY: the agent passes a mechanism and a template.
         let (name, attributes) = unsafe { ((*mechanism).mechanism, read(template, count)) };
         match name {
@@ -50,11 +63,15 @@ replace! {
     }
 
     fn C_GenerateKeyPair(
-        session: CK_ULONG, mechanism: CK_MECHANISM_PTR, public: CK_ATTRIBUTE_PTR, public_count: CK_ULONG,
-        private: CK_ATTRIBUTE_PTR, private_count: CK_ULONG, public_key: CK_ULONG_PTR, private_key: CK_ULONG_PTR,
+        session: CK_ULONG, mechanism: CK_MECHANISM_PTR,
+        public: CK_ATTRIBUTE_PTR, public_count: CK_ULONG,
+        private: CK_ATTRIBUTE_PTR, private_count: CK_ULONG,
+        public_key: CK_ULONG_PTR, private_key: CK_ULONG_PTR,
     ) {
         // SAFETY: the agent passes a mechanism and two templates.
-        let (name, templates) = unsafe { ((*mechanism).mechanism, [read(public, public_count), read(private, private_count)]) };
+        let (name, templates) = unsafe {
+            ((*mechanism).mechanism, [read(public, public_count), read(private, private_count)])
+        };
         let columns = match name {
             CKM_EC_KEY_PAIR_GEN => [Key::EcPublic, Key::EcPrivate],
             CKM_RSA_PKCS_KEY_PAIR_GEN => [Key::RsaPublic, Key::RsaPrivate],
@@ -65,11 +82,21 @@ replace! {
         }
         // A search that waited for an RSA key would count as hung.
         let _objects = (name == CKM_EC_KEY_PAIR_GEN).then(lock_objects);
-        call!(C_GenerateKeyPair(session, mechanism, public, public_count, private, private_count, public_key, private_key))
+        call!(C_GenerateKeyPair(
+            session,
+            mechanism,
+            public,
+            public_count,
+            private,
+            private_count,
+            public_key,
+            private_key
+        ))
     }
 
     fn C_UnwrapKey(
-        session: CK_ULONG, mechanism: CK_MECHANISM_PTR, by: CK_ULONG, wrapped: *mut u8, len: CK_ULONG,
+        session: CK_ULONG, mechanism: CK_MECHANISM_PTR, by: CK_ULONG,
+        wrapped: *mut u8, len: CK_ULONG,
         template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR,
     ) {
         // SAFETY: the agent passes a mechanism and a template.
@@ -85,8 +112,14 @@ replace! {
         call!(C_UnwrapKey(session, &raw mut mechanism, by, wrapped, len, template, count, key))
     }
 
-    fn C_GetAttributeValue(session: CK_ULONG, object: CK_ULONG, template: CK_ATTRIBUTE_PTR, count: CK_ULONG) {
-        let column = Key::of(number(session, object, CKA_CLASS)?, number(session, object, CKA_KEY_TYPE)?)?;
+    fn C_GetAttributeValue(
+        session: CK_ULONG,
+        object: CK_ULONG,
+        template: CK_ATTRIBUTE_PTR,
+        count: CK_ULONG,
+    ) {
+        let column =
+            Key::of(number(session, object, CKA_CLASS)?, number(session, object, CKA_KEY_TYPE)?)?;
         let mut outcome = call!(C_GetAttributeValue(session, object, template, count));
         // SAFETY: the agent passes so many attributes to be filled.
         for attribute in unsafe { std::slice::from_raw_parts_mut(template, count as usize) } {
@@ -112,7 +145,10 @@ replace! {
         // SAFETY: the agent passes a mechanism with its parameters.
         if let Some(gcm) = unsafe { begin(mechanism) }? {
             // SAFETY: and an IV of this length.
-            require(unsafe { array(gcm.pIv, gcm.ulIvLen) } == [0; 12], CKR_MECHANISM_PARAM_INVALID)?;
+            require(
+                unsafe { array(gcm.pIv, gcm.ulIvLen) } == [0; 12],
+                CKR_MECHANISM_PARAM_INVALID,
+            )?;
             call!(C_GenerateRandom(session, gcm.pIv, gcm.ulIvLen))?;
         }
         call!(C_EncryptInit(session, mechanism, key))
@@ -130,19 +166,37 @@ replace! {
         call!(C_SignInit(session, mechanism, key))
     }
 
-    fn C_Encrypt(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: CK_ULONG_PTR) {
+    fn C_Encrypt(
+        session: CK_ULONG,
+        data: *mut u8,
+        len: CK_ULONG,
+        out: *mut u8,
+        out_len: CK_ULONG_PTR,
+    ) {
         call!(C_Encrypt(session, data, len, out, out_len))?;
         check_limit(len, out)
     }
 
-    fn C_Decrypt(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: CK_ULONG_PTR) {
+    fn C_Decrypt(
+        session: CK_ULONG,
+        data: *mut u8,
+        len: CK_ULONG,
+        out: *mut u8,
+        out_len: CK_ULONG_PTR,
+    ) {
         match call!(C_Decrypt(session, data, len, out, out_len)) {
             Err(CKR_GENERAL_ERROR | CKR_ENCRYPTED_DATA_INVALID) => Err(CKR_FUNCTION_FAILED),
             outcome => outcome.and(check_limit(len, out)),
         }
     }
 
-    fn C_Sign(session: CK_ULONG, data: *mut u8, len: CK_ULONG, out: *mut u8, out_len: CK_ULONG_PTR) {
+    fn C_Sign(
+        session: CK_ULONG,
+        data: *mut u8,
+        len: CK_ULONG,
+        out: *mut u8,
+        out_len: CK_ULONG_PTR,
+    ) {
         call!(C_Sign(session, data, len, out, out_len))?;
         check_limit(len, out)
     }

@@ -65,11 +65,12 @@ pub(crate) struct Search {
 
 /// Takes `generate-data-key` for `GenerateDataKey`. A mistyped name would find nothing.
 fn operation(text: &str) -> Result<String, &'static str> {
-    const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation \
-         ScheduledDeletion ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion \
-         ExposedKeyRotation RetireRoot SecretRotation SecretLoginCheck ExpireKeyMaterial \
-         ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
-         ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
+    const INTERNAL: &str = "\
+        HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation \
+        ScheduledDeletion ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion \
+        ExposedKeyRotation RetireRoot SecretRotation SecretLoginCheck ExpireKeyMaterial \
+        ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
+        ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =
         twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));

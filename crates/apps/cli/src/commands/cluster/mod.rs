@@ -209,11 +209,12 @@ fn warn_of_zones_with_half_the_votes(members: &[v1::Member]) {
 
 /// Returns the next steps after a removal, which depend on whether the node held keys.
 fn removal_advice(node_id: u64, members: &[v1::Member]) -> String {
-    const DATA_NODE_ADVICE: &str = "If the node may still be running, stop it: while partitioned, it uses keys based on its \
-         last known state. The cluster cannot confirm that it has stopped, so disables stay \
-         pending until the key's grace period ends. The node had the plaintext keys of software \
-         instances: wipe its disk, and if it may have been compromised, see `twinkeep cluster \
-         rotate-root --compromised`.";
+    const DATA_NODE_ADVICE: &str = "\
+        If the node may still be running, stop it: while partitioned, it uses keys based on its \
+        last known state. The cluster cannot confirm that it has stopped, so disables stay pending \
+        until the key's grace period ends. The node had the plaintext keys of software instances: \
+        wipe its disk, and if it may have been compromised, see `twinkeep cluster rotate-root \
+        --compromised`.";
     match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
         // The first response, with its advice, may have been lost. The node's role is no longer
         // known.

@@ -61,7 +61,9 @@ fn check_count<A>(responses: Vec<A>, count: usize) -> Result<Vec<A>, Error> {
 }
 
 macro_rules! items {
-    ($($ask:ident $one:ident, $batch_ask:ident $batch:ident, $result:ident -> $response:ident;)*) => {$(
+    ($(
+        $ask:ident $one:ident, $batch_ask:ident $batch:ident, $result:ident -> $response:ident;
+    )*) => {$(
         impl Batchable for v1::$ask {
             type Response = v1::$response;
 

@@ -123,7 +123,8 @@ impl Manage {
         // Returns the response, and the instance's description after it.
         macro_rules! change {
             ($call:ident, $request:ident { $($fields:tt)* }) => {{
-                let response = client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
+                let response =
+                    client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
                 let id = response.instance.as_ref().context(NO_INSTANCE)?.instance_id.clone();
                 (Described::fetch(client, id).await?.changed(response.durability), response)
             }};

@@ -24,7 +24,8 @@ use crate::ui::parse::expiry_ms;
 /// HSM.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {
-    /// The file: raw bytes for AES and HMAC; a private key in PEM or DER, as PKCS#8, PKCS#1 or SEC 1.
+    /// The file: raw bytes for AES and HMAC; a private key in PEM or DER, as PKCS#8, PKCS#1 or
+    /// SEC 1.
     material: PathBuf,
     /// The kind of key. By default that of the private key in the file, otherwise AES_256.
     #[arg(long, value_parser = v1::KeySpec::parse)]

@@ -135,7 +135,8 @@ impl Lifecycle {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<Described> {
         macro_rules! change {
             ($call:ident, $request:ident { $($fields:tt)* }) => {{
-                let response = client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
+                let response =
+                    client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
                 Described::changed(response.key, response.durability)
             }};
         }

@@ -49,7 +49,9 @@ mod tests {
         #[test]
         fn only_vaults_escapes_are_removed(text in r#"(u003c|[\\"<>&é\n\u2028\u2029]){0,12}"#) {
             let json = serde_json::to_string(&text).unwrap();
-            let escaped = ESCAPES.iter().fold(json.clone(), |json, (escape, plain)| json.replace(plain, escape));
+            let escaped = ESCAPES
+                .iter()
+                .fold(json.clone(), |json, (escape, plain)| json.replace(plain, escape));
             prop_assert_eq!(unescaped(escaped.as_bytes()), Bytes::from(json));
             prop_assert!(unescaped(text.as_bytes()).len() <= text.len());
         }

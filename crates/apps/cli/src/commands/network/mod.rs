@@ -87,11 +87,22 @@ impl Network {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, format) = (context.client()?, context.format());
         macro_rules! change {
-            ($call:ident, $request:ident { $($fields:tt)* }, $message:literal $(, $revokes:ident)?) => {{
+            (
+                $call:ident, $request:ident { $($fields:tt)* },
+                $message:literal $(, $revokes:ident)?
+            ) => {{
                 let message = format!($message);
-                let response = client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
-                let effect = None$(.or(Some(Effect::$revokes(response.effective_everywhere, response.pending_in))))?;
-                show(format, &Changed { message, effect, durability: v1::Durability::name(response.durability) })
+                let response =
+                    client.$call(v1::$request { $($fields)*, ..Default::default() }).await?;
+                let effect = None$(.or(Some(Effect::$revokes(
+                    response.effective_everywhere,
+                    response.pending_in,
+                ))))?;
+                show(format, &Changed {
+                    message,
+                    effect,
+                    durability: v1::Durability::name(response.durability),
+                })
             }};
         }
         match self {

@@ -3,7 +3,12 @@
 /// Builds a request about one secret.
 macro_rules! about {
     ($which:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        v1::$request { name: $which.name, instance_id: $which.instance.unwrap_or_default(), $($field $(: $value)?,)* ..Default::default() }
+        v1::$request {
+            name: $which.name,
+            instance_id: $which.instance.unwrap_or_default(),
+            $($field $(: $value)?,)*
+            ..Default::default()
+        }
     };
 }
 

@@ -99,7 +99,10 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
         Field::new(Kind::Area, "rules", t!("operations-rules"))
             .hint(t!(
                 "operations-rules-hint",
-                example = r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}", "default_instance": "main"}]"#
+                example = concat!(
+                    r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}", "#,
+                    r#""default_instance": "main"}]"#,
+                )
             ))
             .values((!old.name.is_empty()).then(|| rules_json(old)))
             .required(),

@@ -26,7 +26,12 @@ macro_rules! compared {
                 let Self { $($($field),+),* } = self;
                 $(
                     let label: &[&str] = &[$($label)?];
-                    $($rule(found, label.first().unwrap_or(&stringify!($field)), $field, &other.$field);)+
+                    $($rule(
+                        found,
+                        label.first().unwrap_or(&stringify!($field)),
+                        $field,
+                        &other.$field,
+                    );)+
                 )*
             }
         }

@@ -27,12 +27,13 @@ const COMPARED: &str = "key-certificate/ record root cas network rate-limits sna
                         access-point-policy/ network-rule/ secret/ database/ login-role/ \
                         login-secret/ approval-rule/";
 /// Indexes, counts and parts of records that are compared.
-const DERIVED: &str = "index/ count/ list/ shared/ alias/ aliases/ due/ empty/ fingerprint/ external-key/ \
-     key-count/ secret-value/ secret-name/ secret-count/ secret-key/ secret-due/ database-admin/ \
-     rotation-due/ policy/ label-policy/ access-usage/ unused-binding/ no-default-instance/ \
-     credential-of/ deleted-client-keys access-point-count/ access-point-deleted/ root-rotation/ \
-     stamp/ destroyed/ credential-by/ credential-live/ credential-count/ secret-journal/ \
-     login-name/ login-usage/ login-count/ login-due/ approval-rules";
+const DERIVED: &str = "\
+    index/ count/ list/ shared/ alias/ aliases/ due/ empty/ fingerprint/ external-key/ key-count/ \
+    secret-value/ secret-name/ secret-count/ secret-key/ secret-due/ database-admin/ rotation-due/ \
+    policy/ label-policy/ access-usage/ unused-binding/ no-default-instance/ credential-of/ \
+    deleted-client-keys access-point-count/ access-point-deleted/ root-rotation/ stamp/ destroyed/ \
+    credential-by/ credential-live/ credential-count/ secret-journal/ login-name/ login-usage/ \
+    login-count/ login-due/ approval-rules";
 /// A restore writes or deletes these, or removes the nodes that they describe.
 const RESET: &str = "node-id replication leadership zone-durable deletion-hold recovery* \
                      last-restore restore-history root-staged log-backup node-names";

@@ -343,14 +343,23 @@ impl<'a> Attempt<'a> {
     async fn finish(&mut self) -> Result<(), CallError> {
         self.step(RotationStep::Finish).await?;
         tasks("done").increment(1);
-        tracing::info!(instance = %self.secret.instance, secret = %self.secret.name, "a secret was rotated");
+        tracing::info!(
+            instance = %self.secret.instance,
+            secret = %self.secret.name,
+            "a secret was rotated"
+        );
         // The rotation is complete even if this fails. The audit log reports its own outage.
         self.audit("OK", None).await.map_err(|_| DEFERRED)
     }
 
     async fn fail(&mut self, error: &CallError) -> Result<(), CallError> {
         let Secret { instance, name, .. } = &self.secret;
-        tracing::warn!(%instance, secret = %name, %error, "the rotation of a secret failed and will be retried");
+        tracing::warn!(
+            %instance,
+            secret = %name,
+            %error,
+            "the rotation of a secret failed and will be retried"
+        );
         tasks("failed").increment(1);
         let mut message = match error.code() {
             Code::Internal => "internal error; see the leader's logs".to_owned(),

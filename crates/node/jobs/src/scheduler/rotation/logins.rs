@@ -149,7 +149,12 @@ impl Attempt<'_> {
         let Some(LoginFailure { message, .. }) = failure else {
             return self.audit("OK", None).await;
         };
-        tracing::warn!(instance = %self.secret.instance, secret = %self.secret.name, error = %message, "the login check of a secret failed");
+        tracing::warn!(
+            instance = %self.secret.instance,
+            secret = %self.secret.name,
+            error = %message,
+            "the login check of a secret failed"
+        );
         self.audit("FAILED_PRECONDITION", Some(&message)).await
     }
 }

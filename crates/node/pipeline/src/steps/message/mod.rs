@@ -291,7 +291,9 @@ impl AuditFields {
 }
 
 macro_rules! request {
-    ($name:ident, |$message:ident, $fields:ident| $annotate:expr $(, wiping $($secret:ident),+)?) => {
+    (
+        $name:ident, |$message:ident, $fields:ident| $annotate:expr $(, wiping $($secret:ident),+)?
+    ) => {
         impl super::RequestMessage for twinkeep_proto::v1::$name {
             fn min_state_index(&self) -> u64 {
                 self.min_state_index

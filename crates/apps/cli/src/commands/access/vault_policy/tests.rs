@@ -73,7 +73,10 @@ proptest! {
     })]
 
     #[test]
-    fn damaged_policy_is_translated_or_refused_with_a_line(at in 0..POLICY.len(), text in "[a\"\\\\,é\\[{}*+/#]{0,3}") {
+    fn damaged_policy_is_translated_or_refused_with_a_line(
+        at in 0..POLICY.len(),
+        text in "[a\"\\\\,é\\[{}*+/#]{0,3}",
+    ) {
         let mut policy = POLICY.to_owned();
         policy.replace_range(at..=at, &text);
         match parsed(&policy) {
@@ -88,7 +91,9 @@ proptest! {
         value in "a|b|a/b",
     ) {
         let with = |value: &str| {
-            let rule = |(path, name): &(String, String)| format!("path {path:?} {{ capabilities = [{name:?}] }}");
+            let rule = |(path, name): &(String, String)| {
+                format!("path {path:?} {{ capabilities = [{name:?}] }}")
+            };
             parsed(&written.iter().map(rule).collect::<String>().replace('T', value)).unwrap()
         };
         let (templated, expanded) = (with("{{x}}"), with(&value));

@@ -169,7 +169,10 @@ proptest! {
     }
 
     #[test]
-    fn edited_file_is_refused_or_yields_valid_toml(at in 0..guide_with_hosts().len(), edit in "[ -~\n]{0,2}") {
+    fn edited_file_is_refused_or_yields_valid_toml(
+        at in 0..guide_with_hosts().len(),
+        edit in "[ -~\n]{0,2}",
+    ) {
         let mut text = guide_with_hosts();
         text.replace_range(at..=at, &edit);
         if let Ok(cluster) = ClusterFile::parse(&text) {

@@ -166,7 +166,13 @@ impl Role {
             });
         }
         if self.bound_claims.as_ref().is_some_and(|bound| !bound.is_empty()) {
-            findings.notes.push(r#"unlike in Vault, bound_claims are compared as text: true also accepts "true", and "22" also accepts 22"#.to_owned());
+            findings.notes.push(
+                concat!(
+                    "unlike in Vault, bound_claims are compared as text: ",
+                    r#"true also accepts "true", and "22" also accepts 22"#,
+                )
+                .to_owned(),
+            );
         }
         let groups = &self.groups_claim;
         if !groups.is_empty() && claims.iter().all(|claim| claim.name != *groups) {
