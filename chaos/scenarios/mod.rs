@@ -62,7 +62,12 @@ pub(crate) enum Class {
 
 macro_rules! scenarios {
     ($($file:ident, $class:ident, $label:literal;)*) => {
-        &[$(Scenario { name: stringify!($file), class: Class::$class, label: $label, run_scenario: $file::run_scenario }),*]
+        &[$(Scenario {
+            name: stringify!($file),
+            class: Class::$class,
+            label: $label,
+            run_scenario: $file::run_scenario,
+        }),*]
     };
 }
 

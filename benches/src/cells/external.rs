@@ -49,7 +49,10 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
 
     let cluster = bench.nodes.cluster().start_beside()?;
     let fingerprint = twinkeep_xks::fingerprints(&identity.cert.pem())[0];
-    cluster.succeeds(&format!(r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml; twinkeep --as admin instance create ext --type EXTERNAL"#))?;
+    cluster.succeeds(&format!(
+        r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml
+           twinkeep --as admin instance create ext --type EXTERNAL"#
+    ))?;
     ["a", "b"].into_iter().try_for_each(|zone| cluster.signal(zone, Signal::HUP))?;
     let connect = format!(
         "echo {0}{0} | twinkeep --as admin instance external connect ext --domain {address} \

@@ -66,11 +66,16 @@ cells! {
     "follower" "Encrypt at a follower, beside the leader" unary::follower;
     "front-ends" "Encrypt by alias and as JSON, beside gRPC by key id" front_ends::run;
     "http1" "Encrypt over HTTP/1.1 through each front end, beside unary gRPC" front_ends::http1;
-    "instance-api" "Encrypt over Alibaba Cloud's instance API, beside RSA verification and an empty HTTPS call" instance_api::run;
+    "instance-api"
+        "Encrypt over Alibaba Cloud's instance API, beside RSA verification and an empty HTTPS call"
+        instance_api::run;
     "openapi" "Encrypt over Alibaba's OpenAPI, beside unary gRPC" alibaba_openapi::run;
     "compat-aws" "Encrypt over the AWS KMS API, beside unary gRPC" aws::run;
-    "compat-vault" "transit encrypt and KV read over the Vault API, beside Vault with file audit" vault::same_api;
-    "logins" "AppRole logins beside Vault with file audit, and calls with short-lived and stored tokens" vault::logins;
+    "compat-vault" "transit encrypt and KV read over the Vault API, beside Vault with file audit"
+        vault::same_api;
+    "logins"
+        "AppRole logins beside Vault with file audit, and calls with short-lived and stored tokens"
+        vault::logins;
     "stream" "one bidirectional stream" stream::run;
     "batch" "batches of 100 × 32 B beside the bare envelope" batch::run;
     "sign" "signatures and data keys, beside the bare library" sign::run;
@@ -81,16 +86,23 @@ cells! {
     "createkey" "CreateKey on five nodes beside etcd's put on three" control::run;
     "overload" "three times the capacity, in an open loop" overload::run;
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
-    "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster" instances::run;
+    "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster"
+        instances::run;
     "audit" "Encrypt with and without delivery, bytes of a stored record, search" audit::run;
-    "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster" external::run;
-    "secrets" "reading one of 100,000 secrets, and the cost of policies and JWTs, on a second cluster" secrets::run;
-    "console" "the console's key list with 100,000 keys beside 1,000, on a second cluster" console::run;
-    "agent" "Encrypt through the agent, beside a node and with a silent zone, on a second cluster" agent::run;
+    "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster"
+        external::run;
+    "secrets"
+        "reading one of 100,000 secrets, and the cost of policies and JWTs, on a second cluster"
+        secrets::run;
+    "console" "the console's key list with 100,000 keys beside 1,000, on a second cluster"
+        console::run;
+    "agent" "Encrypt through the agent, beside a node and with a silent zone, on a second cluster"
+        agent::run;
     "key-count" "Encrypt over 100,000 keys beside 1,000, on a second cluster" key_count::spread;
     "hotpath" "system calls and context switches of one Encrypt" hotpath::run;
     "against" "the main calls, beside the build that --against names" builds::against;
-    "instructions" "instructions and allocations per call under callgrind, also of that build" builds::instructions;
+    "instructions" "instructions and allocations per call under callgrind, also of that build"
+        builds::instructions;
     "footprint" "start, memory, memory of a connection" footprint::run;
     "million" "memory and restart with 1,000,000 keys, on a second cluster" key_count::million;
 }

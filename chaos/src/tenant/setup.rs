@@ -23,10 +23,12 @@ pub(super) fn configure(experiment: &Experiment, runtime: &Handle) -> anyhow::Re
              twinkeep instance create {RELEASED} --keys 1
              twinkeep access issue-certificate {TENANT} --out {TENANT}
              mv {TENANT}/{TENANT}.* {CALLERS}
-             twinkeep access grant {TENANT} --role ADMIN --role KEY_ADMIN --role KEY_USER --role AUDITOR"
+             twinkeep access grant {TENANT} \
+                 --role ADMIN --role KEY_ADMIN --role KEY_USER --role AUDITOR"
         ),
         format!(
-            "twinkeep access put-policy --caller {TENANT} --instance {TENANT} --template secret-admin
+            "twinkeep access put-policy --caller {TENANT} --instance {TENANT} \
+                 --template secret-admin
              twinkeep access grant {ROLE} --role KEY_USER --instance {TENANT}
              twinkeep instance audit enable {TENANT} --bucket file://{} --interval 5s",
             audit::bucket().display()

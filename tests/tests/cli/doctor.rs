@@ -103,7 +103,8 @@ async fn nodes_with_different_configurations_are_reported() -> anyhow::Result<()
     };
     ensure!(!until_printed("findings")?.contains("config-differs"));
     cluster.succeeds(
-        r#"sed -i '/^\[outbound\]/a allow = ["127.0.0.1:9"]' a1/twinkeepd.toml; kill -HUP "$(cat a1/pid)""#,
+        r#"sed -i '/^\[outbound\]/a allow = ["127.0.0.1:9"]' a1/twinkeepd.toml
+           kill -HUP "$(cat a1/pid)""#,
     )?;
     until_printed("outbound.allow (127.0.0.1:9 on node 1 but not on node 2)")?;
     cluster.restart_after(cluster.node("b1")?, r"sed -i '/^\[https\]/,+1d' b1/twinkeepd.toml")?;

@@ -28,7 +28,8 @@ const STORY: [(&str, &str); 5] = [
 const FILES: &str = r#"
 mkdir photos; echo cat >photos/cat.jpg; echo report >report.pdf; printf hunter2 >password.txt
 echo '{"username": "shop"}' >login.json
-echo '{"Version": "1", "Statement": [{"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"}]}' >policy.json
+echo '{"Version": "1",' \
+    '"Statement": [{"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"}]}' >policy.json
 echo 'path "secret/data/web/*" { capabilities = ["read"] }' >web.hcl
 printf '#!/bin/sh\necho "$DB_PASSWORD" >seen\n' >server; chmod +x server
 "#;
@@ -45,7 +46,10 @@ async fn main_examples_of_the_help_run_as_printed() -> anyhow::Result<()> {
     cluster.succeeds("twinkeep context set dev --instance payments")?;
     for (caller, commands) in STORY {
         let as_caller = format!(
-            r#"twinkeep() {{ [ "$1" = --config ] || set -- --as {caller} "$@"; command twinkeep "$@"; }}"#
+            r#"twinkeep() {{
+                   [ "$1" = --config ] || set -- --as {caller} "$@"
+                   command twinkeep "$@"
+               }}"#
         );
         for command in commands.split(", ") {
             let help = cluster.succeeds(&format!("twinkeep {command} --help"))?;

@@ -207,7 +207,8 @@ set -e
 folder="$CLUSTER/$NODE"
 # An unreaped process stays a zombie, and holds its ports while it has other threads.
 is_there() {
-  [ -d "/proc/$1" ] && { ! grep -q ') Z ' "/proc/$1/stat" || [ "$(ls "/proc/$1/task" | wc -l)" -gt 1 ]; } 2>/dev/null
+  [ -d "/proc/$1" ] &&
+    { ! grep -q ') Z ' "/proc/$1/stat" || [ "$(ls "/proc/$1/task" | wc -l)" -gt 1 ]; } 2>/dev/null
 }
 stop() {
   pid=$(cat "$folder/pid")

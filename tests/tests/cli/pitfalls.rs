@@ -179,7 +179,10 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
         cluster.fails(command, 1, "over the limit")?;
     }
 
-    cluster.succeeds(&format!(r#"twinkeep seal https://{a1}; printf '\xef\xbb\xbf%s\r\n' "$(<passphrase)" | twinkeep unseal {a1}"#))?;
+    cluster.succeeds(&format!(
+        r#"twinkeep seal https://{a1}
+           printf '\xef\xbb\xbf%s\r\n' "$(<passphrase)" | twinkeep unseal {a1}"#
+    ))?;
     cluster.fails("iconv -t UTF-16 passphrase | twinkeep unseal", 1, "UTF-16")?;
     Ok(())
 }

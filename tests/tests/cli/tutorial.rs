@@ -19,7 +19,8 @@ set -euo pipefail
 exec 2>&1
 mkdir -p .cache/twinkeep/target checkout
 ln -s "$PROGRAMS" .cache/twinkeep/target/debug
-(cd "$REPOSITORY" && cp -rL --parents clients/python/{LICENSE,README.md,pyproject.toml,.gitignore,codegen,src} proto ~/checkout)
+(cd "$REPOSITORY" && cp -rL --parents \
+    clients/python/{LICENSE,README.md,pyproject.toml,.gitignore,codegen,src} proto ~/checkout)
 cd checkout
 make() {
     [ . -ef ~/checkout ]

@@ -154,10 +154,14 @@ async fn slow_all_nodes_move_at_once_and_an_earlier_pass_still_joins() -> anyhow
     }
     let cluster = named_cluster().await?;
     cluster.succeeds(&format!(
-        "mkdir a3; touch a3/messages.log; sed 's,/a2/,/a3/,; s/a2.kms/a3.kms/' a2/twinkeepd.toml >a3/twinkeepd.toml
+        "mkdir a3; touch a3/messages.log
+         sed 's,/a2/,/a3/,; s/a2.kms/a3.kms/' a2/twinkeepd.toml >a3/twinkeepd.toml
          twinkeepd identity --config a3/twinkeepd.toml >a3.csr
          {ADMIN} cluster order --csr a3.csr --zone a -o a3.order
-         for n in 1 2; do twinkeep operator approve --key operator-$n.age --name operator-$n a3.order >$n.approval; done
+         for n in 1 2; do
+             twinkeep operator approve --key operator-$n.age --name operator-$n a3.order \
+                 >$n.approval
+         done
          {ADMIN} cluster admit a3.order --approval 1.approval --approval 2.approval -o a3/pass.toml"
     ))?;
     cluster.kill(cluster.nodes())?;
@@ -215,7 +219,10 @@ async fn slow_node_that_listens_on_all_interfaces_follows_its_name_while_running
         return Ok(());
     }
     let cluster = named_cluster().await?;
-    let listen = r#"s/^(client|peer)-address = "(.*):71(..)"/\1-address = "\2:72\3"\n\1-listen-address = "0.0.0.0:72\3"/"#;
+    let listen = concat!(
+        r#"s/^(client|peer)-address = "(.*):71(..)"/"#,
+        r#"\1-address = "\2:72\3"\n\1-listen-address = "0.0.0.0:72\3"/"#,
+    );
     configure(&cluster, "b2", listen)?;
     restart(&cluster, "b2")?;
     for ip in ["127.0.2.2", "127.0.2.52"] {

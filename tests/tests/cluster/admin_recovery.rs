@@ -91,7 +91,8 @@ async fn restored_cluster_without_any_caller_certificate_decrypts_an_old_ciphert
     cluster.fails(&recover("ann", &["ann/1", "ann/2"]), 1, "sealed")?;
     // Shares as an editor or a mail program may leave them.
     cluster.succeeds(&format!(
-        r"(printf '\xef\xbb\xbf  '; tr a-z A-Z <shares/share-1.txt; printf '\r\n') | twinkeep unseal {SOCKET}
+        r"(printf '\xef\xbb\xbf  '; tr a-z A-Z <shares/share-1.txt; printf '\r\n') |
+              twinkeep unseal {SOCKET}
           twinkeep unseal {SOCKET} --from shares/share-3.txt"
     ))?;
     eventually(|| cluster.succeeds(&recover("ann", &["ann/1", "ann/2"])))?;

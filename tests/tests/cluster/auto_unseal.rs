@@ -32,7 +32,8 @@ async fn start(topology: &str, settings: &str) -> anyhow::Result<Cluster> {
     for node in cluster.data_nodes() {
         // Mode 0440 as under systemd, and text as a Windows editor saves it.
         cluster.succeeds(&format!(
-            r"cd {}; printf '\xef\xbb\xbf%s\r\n' $(openssl rand -hex 32) >twinkeep-unseal; chmod 440 twinkeep-unseal",
+            r"cd {}; printf '\xef\xbb\xbf%s\r\n' $(openssl rand -hex 32) >twinkeep-unseal
+              chmod 440 twinkeep-unseal",
             node.name
         ))?;
         configure(&cluster, node, settings)?;

@@ -33,10 +33,12 @@ impl Clients {
         let arn =
             cluster.succeeds("ln -s . .dev; twinkeep key describe $KEY | grep -o 'arn:aws:.*'")?;
         let profile = format!(
-            r#"unset ${{!AWS_*}} ${{!SOPS_*}} ${{!TF_*}} ${{!VAULT_*}} ${{!XDG_*}} {{http,https,all}}_proxy {{HTTP,HTTPS,ALL}}_PROXY
+            r#"unset ${{!AWS_*}} ${{!SOPS_*}} ${{!TF_*}} ${{!VAULT_*}} ${{!XDG_*}} \
+                {{http,https,all}}_proxy {{HTTP,HTTPS,ALL}}_PROXY
             . aws/env
             export HOME="$PWD" PATH='{tools}/aws/bin:{tools}/bin':"$PATH" KEY_ARN={arn}
-            export CHECKPOINT_DISABLE=1 SOPS_DISABLE_VERSION_CHECK=1 VAULT_ADDR=http://127.0.0.1:8200"#
+            export CHECKPOINT_DISABLE=1 SOPS_DISABLE_VERSION_CHECK=1 \
+                VAULT_ADDR=http://127.0.0.1:8200"#
         );
         std::fs::write(cluster.path("profile"), profile)?;
         Ok(Some(Self { cluster }))
@@ -119,7 +121,10 @@ async fn slow_boto3_keeps_its_role_through_a_zone_loss() -> anyhow::Result<()> {
     let (cluster, (name, port)) = (&clients.cluster, clients.instance_endpoint()?);
     let (a, b) = (&cluster.node("a1")?.client_address, &cluster.node("b1")?.client_address);
     let config = format!(
-        r#"cluster.endpoints = [{{ zone = "a", address = "{a}" }}, {{ zone = "b", address = "{b}" }}]
+        r#"cluster.endpoints = [
+            {{ zone = "a", address = "{a}" }},
+            {{ zone = "b", address = "{b}" }},
+        ]
         cluster.zone = "a"
         cluster.root = "callers/endpoint-root.pem"
         proxy = {{ listen = "127.0.0.1:0", node-port = {port} }}"#

@@ -230,11 +230,13 @@ fn encrypt_signed(
     let id = created["access_key"]["access_key_id"].as_str().context("no AccessKey id")?;
     let address = node.https_address.context("no HTTPS address")?;
     let response = cluster.succeeds(&format!(
-        r#"query="AccessKeyId={id}&Action=Encrypt&KeyId=$KEY&Plaintext=text&SignatureMethod=HMAC-SHA1"
+        r#"query="AccessKeyId={id}&Action=Encrypt&KeyId=$KEY&Plaintext=text"
+           query+="&SignatureMethod=HMAC-SHA1"
            query+="&SignatureNonce=$(openssl rand -hex 16)&SignatureVersion=1.0"
            query+="&Timestamp=$(date -u +%FT%H%%3A%M%%3A%SZ)&Version=2016-01-20"
            encoded=$(sed 's/%/%25/g; s/=/%3D/g; s/&/%26/g' <<<"$query")
-           mac=$(printf %s "GET&%2F&$encoded" | openssl dgst -sha1 -hmac "$(<{name}.secret)&" -binary | base64)
+           mac=$(printf %s "GET&%2F&$encoded" |
+               openssl dgst -sha1 -hmac "$(<{name}.secret)&" -binary | base64)
            cat */endpoint-root.pem >roots.pem
            curl -sS --noproxy '*' --cacert roots.pem --get --data "$query" \
                --data-urlencode "Signature=$mac" https://{address}/"#

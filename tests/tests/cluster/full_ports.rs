@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
 use tonic::transport::Endpoint;
 use twinkeep_client::v1;
 use twinkeep_net::Connector;
@@ -15,8 +15,7 @@ const CURL: &str = "curl -sS -m 30 --noproxy '*' --cacert callers/endpoint-root.
 const IDLE: usize = 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() -> anyhow::Result<()>
-{
+async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() -> Result<()> {
     if !in_private_network(&["curl"])? {
         return Ok(());
     }

@@ -148,7 +148,11 @@ async fn nodes_survive_sighup_read_edited_passphrase_files_and_report_freshness(
     }
 
     let a2 = cluster.node("a2")?;
-    cluster.restart_after(a2, r#"printf '\xef\xbb\xbf%s\r\n' "$(cat passphrase)" >edited; chmod 440 edited; mv edited passphrase"#)?;
+    cluster.restart_after(
+        a2,
+        r#"printf '\xef\xbb\xbf%s\r\n' "$(cat passphrase)" >edited
+           chmod 440 edited; mv edited passphrase"#,
+    )?;
     until_serving(&cluster, a2)?;
 
     let mut health = HealthClient::new(cluster.channel(a2).await?);

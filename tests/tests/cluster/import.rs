@@ -14,7 +14,8 @@ async fn openssl_verifies_signatures_of_keys_imported_in_every_form() -> anyhow:
         openssl genrsa -traditional -out pkcs1.pem 2048
         openssl ecparam -genkey -name prime256v1 | sed 's/$/\r/' >sec1.pem
         openssl ecparam -genkey -name secp256k1 -noout -outform DER -out sec1.der
-        openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 | openssl pkcs8 -topk8 -nocrypt -outform DER -out pkcs8.der
+        openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 |
+            openssl pkcs8 -topk8 -nocrypt -outform DER -out pkcs8.der
         for file in pkcs1.pem sec1.pem sec1.der pkcs8.der; do
             key=$(import $file --usage SIGN_VERIFY)
             algorithm=ECDSA_SHA_256

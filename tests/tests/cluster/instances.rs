@@ -291,9 +291,10 @@ async fn enabled_instance_serves_after_a_restore_into_another_vpc() -> anyhow::R
     let site = format!("127.0.0.9:{}", cluster.node("a1")?.client_address.port());
     cluster.succeeds(
         r#"rm -r */data
-           sed -i 's/vpc-dev/vpc-dr/; s/vsw-a/vsw-dr/; s/^zone = .*/zone = "dr"/; s/127.0.1.0/127.0.0.0/; s/127.0.1.1:/127.0.0.9:/' a1/twinkeepd.toml
-           twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity operator-1.age \
-               --identity operator-2.age --config a1/twinkeepd.toml"#,
+           sed -i 's/vpc-dev/vpc-dr/; s/vsw-a/vsw-dr/; s/^zone = .*/zone = "dr"/
+               s/127.0.1.0/127.0.0.0/; s/127.0.1.1:/127.0.0.9:/' a1/twinkeepd.toml
+           twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle \
+               --identity operator-1.age --identity operator-2.age --config a1/twinkeepd.toml"#,
     )?;
     cluster.restart_after(cluster.node("a1")?, "")?;
     let decrypt = format!("twinkeep --endpoint {site} crypto decrypt old");

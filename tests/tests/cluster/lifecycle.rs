@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
 use twinkeep_client::v1::ReplicationMode;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::record::{Record as _, RecordKind, SealedRecord};
@@ -13,12 +13,12 @@ use twinkeep_tests::prometheus::get;
 use twinkeep_tests::{Cluster, Node, eventually};
 
 /// Returns a field of `key describe`.
-fn field(cluster: &Cluster, key: &str, path: &str) -> anyhow::Result<String> {
+fn field(cluster: &Cluster, key: &str, path: &str) -> Result<String> {
     let script = format!("twinkeep key describe {key} --output json | jq -r '{path}'");
     Ok(cluster.succeeds(&script)?.trim().to_owned())
 }
 
-fn until_field(cluster: &Cluster, key: &str, path: &str, expected: &str) -> anyhow::Result<()> {
+fn until_field(cluster: &Cluster, key: &str, path: &str, expected: &str) -> Result<()> {
     eventually(|| {
         let found = field(cluster, key, path)?;
         ensure!(found == expected, "{path} of {key} is {found}, not {expected}");
@@ -27,7 +27,7 @@ fn until_field(cluster: &Cluster, key: &str, path: &str, expected: &str) -> anyh
 }
 
 /// Waits for a hold with this cause and an overdue key. Returns its id.
-fn overdue_hold(cluster: &Cluster, cause: &str) -> anyhow::Result<String> {
+fn overdue_hold(cluster: &Cluster, cause: &str) -> Result<String> {
     let filter = format!(r#".hold | select(.cause == "{cause}" and .keys[0].overdue) | .id"#);
     eventually(|| {
         cluster.succeeds(&format!(
@@ -38,7 +38,7 @@ fn overdue_hold(cluster: &Cluster, cause: &str) -> anyhow::Result<String> {
 
 /// Creates `alias/doomed` with two versions, the ciphertext `old`, and schedules the key's
 /// deletion. Returns its id.
-fn doomed_key(cluster: &Cluster) -> anyhow::Result<String> {
+fn doomed_key(cluster: &Cluster) -> Result<String> {
     cluster.succeeds(
         "twinkeep alias create alias/doomed --key $(twinkeep key create --output json | jq -r \
          .key.key_id)
@@ -61,7 +61,7 @@ fn doomed_key(cluster: &Cluster) -> anyhow::Result<String> {
 }
 
 /// Reads the sealed material of a key from a stopped node.
-fn sealed_material(cluster: &Cluster, node: &Node, key: &str) -> anyhow::Result<Vec<Vec<u8>>> {
+fn sealed_material(cluster: &Cluster, node: &Node, key: &str) -> Result<Vec<Vec<u8>>> {
     let own: toml::Table =
         std::fs::read_to_string(cluster.data(node).join("identity.toml"))?.parse()?;
     let own = twinkeep_storage::Identity {
@@ -94,7 +94,7 @@ fn files_with(path: &Path, needles: &[Vec<u8>]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_material_leaves_every_file_of_every_node_including_those_that_were_down()
--> anyhow::Result<()> {
+-> Result<()> {
     let Some(cluster) = start_with_clocks(&["--snapshot-every", "20"]).await? else {
         return Ok(());
     };
@@ -152,7 +152,7 @@ async fn deleted_material_leaves_every_file_of_every_node_including_those_that_w
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_hardware_key_is_rotated_on_schedule_and_destroyed_in_the_hsm_with_a_zone_down()
--> anyhow::Result<()> {
+-> Result<()> {
     let Some(cluster) = start_with_clocks(&["--backend", "hsm"]).await? else { return Ok(()) };
     let secret_keys = || {
         let listed = Command::new("pkcs11-tool")
@@ -194,8 +194,7 @@ async fn slow_hardware_key_is_rotated_on_schedule_and_destroyed_in_the_hsm_with_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_idle_cluster_rotates_once_for_each_period_across_leader_changes() -> anyhow::Result<()>
-{
+async fn slow_idle_cluster_rotates_once_for_each_period_across_leader_changes() -> Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     cluster.succeeds("twinkeep key set-rotation $KEY --days 1")?;
     for period in 1..=3_u64 {
@@ -212,7 +211,7 @@ async fn slow_idle_cluster_rotates_once_for_each_period_across_leader_changes() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_clock_jump_of_a_year_destroys_no_key() -> anyhow::Result<()> {
+async fn slow_clock_jump_of_a_year_destroys_no_key() -> Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     doomed_key(&cluster)?;
     // The callers' certificates are expired at that time, so only the metrics tell.
@@ -235,7 +234,7 @@ async fn slow_clock_jump_of_a_year_destroys_no_key() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restoring_a_snapshot_from_before_a_cancellation_destroys_no_key() -> anyhow::Result<()> {
+async fn restoring_a_snapshot_from_before_a_cancellation_destroys_no_key() -> Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     doomed_key(&cluster)?;
     cluster.succeeds(

@@ -55,7 +55,8 @@ impl Drop for Minio {
 
 pub(crate) fn request(cluster: &Cluster, options: &str, path: &str) -> anyhow::Result<String> {
     cluster.succeeds(&format!(
-        "curl -sS --fail-with-body --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 --user testkey:{SECRET} \
+        "curl -sS --fail-with-body --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 \
+             --user testkey:{SECRET} \
              -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {options} http://{ADDRESS}/{path}"
     ))
 }

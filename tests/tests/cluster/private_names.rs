@@ -84,9 +84,12 @@ async fn name_resolves_to_serving_nodes_and_a_client_needs_nothing_else() -> any
                     callers/app.key";
     let round_trip = format!(
         "unset TWINKEEP_HOME; export HOME=$PWD/elsewhere
-         echo kept | twinkeep {identity} --endpoint {name}:7100 crypto encrypt --key $KEY | twinkeep {identity} --endpoint {name}:7100 crypto decrypt
-         curl -sS --fail --noproxy '*' --cacert callers/endpoint-root.pem --cert callers/app.pem --key callers/app.key \
-             --json '{{\"keyId\": \"'$KEY'\", \"plaintext\": \"aGk=\"}}' https://{name}:7103/v1/Encrypt | jq -r .keyId"
+         echo kept | twinkeep {identity} --endpoint {name}:7100 crypto encrypt --key $KEY |
+             twinkeep {identity} --endpoint {name}:7100 crypto decrypt
+         curl -sS --fail --noproxy '*' --cacert callers/endpoint-root.pem \
+             --cert callers/app.pem --key callers/app.key \
+             --json '{{\"keyId\": \"'$KEY'\", \"plaintext\": \"aGk=\"}}' \
+             https://{name}:7103/v1/Encrypt | jq -r .keyId"
     );
     let expected = format!("kept\n{}\n", cluster.first_key()?);
     ensure!(cluster.succeeds(&round_trip)? == expected);
@@ -115,8 +118,10 @@ async fn name_reaches_one_instance_and_only_from_its_vpcs() -> anyhow::Result<()
     let name = prepare(&cluster).await?;
     let call = |host: &str, source: &str, rpc: &str, body: &str| {
         let printed = cluster.succeeds(&format!(
-            "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --cert callers/app.pem --key callers/app.key \
-                 --interface {source} --connect-to ::127.0.1.1: --json '{body}' https://{host}:7103/v1/{rpc} | jq -j '.reason // \"OK\"'"
+            "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem \
+                 --cert callers/app.pem --key callers/app.key \
+                 --interface {source} --connect-to ::127.0.1.1: --json '{body}' \
+                 https://{host}:7103/v1/{rpc} | jq -j '.reason // \"OK\"'"
         ))?;
         anyhow::Ok(printed)
     };

@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use aho_corasick::AhoCorasick;
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use rocksdb::{DB, Options};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -40,7 +40,7 @@ struct Stopped<'a> {
 }
 
 impl<'a> Stopped<'a> {
-    fn of(cluster: &'a Cluster, name: &str) -> anyhow::Result<Self> {
+    fn of(cluster: &'a Cluster, name: &str) -> Result<Self> {
         let node = cluster.node(name)?;
         cluster.kill([node])?;
         let config = fs::read_to_string(cluster.path(name).join("twinkeepd.toml"))?;
@@ -51,14 +51,14 @@ impl<'a> Stopped<'a> {
     }
 
     /// Copies the node's data directory, for modification.
-    fn copy(&self, name: &str) -> anyhow::Result<PathBuf> {
+    fn copy(&self, name: &str) -> Result<PathBuf> {
         let to = self.places.path().join(name);
         copy_folder(&self.data, &to)?;
         Ok(to)
     }
 
     /// Creates an empty directory.
-    fn empty(&self, name: &str) -> anyhow::Result<PathBuf> {
+    fn empty(&self, name: &str) -> Result<PathBuf> {
         let to = self.places.path().join(name);
         fs::DirBuilder::new().mode(0o700).create(&to)?;
         Ok(to)
@@ -66,14 +66,14 @@ impl<'a> Stopped<'a> {
 
     /// Starts the node on a data directory, and expects it to exit with a one-line error that
     /// contains the text.
-    fn expect_refused(&self, data: &Path, part: &str) -> anyhow::Result<()> {
+    fn expect_refused(&self, data: &Path, part: &str) -> Result<()> {
         let (own, other) = (self.data.display().to_string(), data.display().to_string());
         self.expect_refused_with(&self.config.replace(&own, &other), part)
     }
 
     /// Starts the node with a configuration, and expects it to exit with a one-line error that
     /// contains the text.
-    fn expect_refused_with(&self, config: &str, part: &str) -> anyhow::Result<()> {
+    fn expect_refused_with(&self, config: &str, part: &str) -> Result<()> {
         let path = self.places.path().join("twinkeepd.toml");
         fs::write(&path, config)?;
         let printed = refused_start(&path, REFUSAL_MAX).with_context(|| format!("`{part}`"))?;
@@ -88,7 +88,7 @@ impl<'a> Stopped<'a> {
     }
 
     /// As [`Self::expect_refused`] for a damaged log, which the node must leave unchanged.
-    fn expect_log_refused(&self, data: &Path, part: &str) -> anyhow::Result<()> {
+    fn expect_log_refused(&self, data: &Path, part: &str) -> Result<()> {
         let before = contents(&data.join("log"))?;
         self.expect_refused(data, part)?;
         ensure!(before == contents(&data.join("log"))?, "the refused log was changed");
@@ -96,7 +96,7 @@ impl<'a> Stopped<'a> {
     }
 
     /// Starts the original node, and checks that it has the key at this state index.
-    async fn expect_intact(&self, name: &str, key_id: &str, index: u64) -> anyhow::Result<()> {
+    async fn expect_intact(&self, name: &str, key_id: &str, index: u64) -> Result<()> {
         self.cluster.start_all()?;
         let client = self.cluster.client_at("app", self.cluster.node(name)?)?;
         client.require_state_index(index);
@@ -115,7 +115,7 @@ struct Stranger {
 }
 
 impl Stranger {
-    async fn take(name: &str) -> anyhow::Result<Self> {
+    async fn take(name: &str) -> Result<Self> {
         let cluster = Cluster::start().await?;
         let node = cluster.node(name)?;
         cluster.kill([node])?;
@@ -135,7 +135,7 @@ impl Stranger {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()> {
+async fn foreign_certificates_folders_and_ids_are_refused() -> Result<()> {
     let stranger = Stranger::take("a2").await?;
     let cluster = Cluster::start().await?;
     let created = cluster.client("app")?.create_key(cluster.new_key()?).await?;
@@ -210,7 +210,7 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_logs_are_refused_and_left_as_they_are() -> anyhow::Result<()> {
+async fn damaged_logs_are_refused_and_left_as_they_are() -> Result<()> {
     let cluster = Cluster::start().await?;
     let app = cluster.client("app")?;
     let mut key_id = String::new();
@@ -248,14 +248,14 @@ fn with_end(line: &str) -> String {
     format!("{line}\n")
 }
 
-fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
+fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status()?;
     ensure!(status.success(), "cp failed");
     Ok(())
 }
 
 /// Returns the write-ahead log of a database that was just started.
-fn only_wal(db: &Path) -> anyhow::Result<PathBuf> {
+fn only_wal(db: &Path) -> Result<PathBuf> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(db)? {
         let path = entry?.path();
@@ -267,7 +267,7 @@ fn only_wal(db: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Returns the contents of a directory's files.
-fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
+fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -283,7 +283,7 @@ fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
 /// A build for negative controls (`twinkeep_core::control`) contains the name of the variable that
 /// it reads, which `make chaos-negative` checks.
 #[test]
-fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
+fn programs_hold_no_switch_for_guarantees() -> Result<()> {
     for name in ["twinkeepd", "twinkeep"] {
         let bytes = fs::read(program(name)?)?;
         let holds = |text: &str| AhoCorasick::new([text]).map(|search| search.is_match(&bytes));
@@ -294,11 +294,11 @@ fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
 }
 
 /// Returns the directories of a node's snapshots, once no more are being built.
-async fn settled_snapshots(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+async fn settled_snapshots(data: &Path) -> Result<Vec<PathBuf>> {
     let (began, mut before) = (Instant::now(), Vec::new());
     loop {
         let folders = fs::read_dir(data.join("snapshots"))?.map(|entry| Ok(entry?.path()));
-        let now = folders.collect::<anyhow::Result<Vec<_>>>()?;
+        let now = folders.collect::<Result<Vec<_>>>()?;
         let are_finished = now.iter().all(|folder| folder.join("manifest").exists());
         if !now.is_empty() && now == before && are_finished {
             return Ok(now);
@@ -310,7 +310,7 @@ async fn settled_snapshots(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Flips a bit in each snapshot. A second call undoes that.
-fn corrupt(snapshots: &[PathBuf]) -> anyhow::Result<()> {
+fn corrupt(snapshots: &[PathBuf]) -> Result<()> {
     for snapshot in snapshots {
         // Not a table file, which the state shares by a hard link.
         let file = snapshot.join("CURRENT");
@@ -324,8 +324,7 @@ fn corrupt(snapshots: &[PathBuf]) -> anyhow::Result<()> {
 /// A leader that kept offering a torn snapshot would leave its peer behind until the next snapshot
 /// is due.
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() -> anyhow::Result<()>
-{
+async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() -> Result<()> {
     let cluster = Cluster::start_with(&["--snapshot-every", "50"]).await?;
     let (app, behind) = (cluster.client("app")?, cluster.node("b2")?);
     cluster.until_caught_up().await?;
@@ -351,7 +350,7 @@ async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> anyhow::Result<()> {
+async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> Result<()> {
     let cluster = Cluster::small_with(&["--snapshot-every", "200"]).await?.without_rate_limits()?;
     let (app, node) = (cluster.client("app")?, cluster.node("b1")?);
     // 50 MiB, of which a node verifies 32 before it starts.

@@ -29,12 +29,15 @@ async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyh
     let cluster = Cluster::small().await?;
     cluster.succeeds(example(include_str!("../../../docs/guides/secrets.md"))?)?;
     cluster.succeeds(
-        r#"head -c 65535 /dev/urandom | cat - <(printf '\0') >binary; printf '\xef\xbb\xbf two\r\nlines \n' >text
-           twinkeep secret create t/binary --key $KEY <binary; twinkeep secret create t/text --file text
+        r#"head -c 65535 /dev/urandom | cat - <(printf '\0') >binary
+           printf '\xef\xbb\xbf two\r\nlines \n' >text
+           twinkeep secret create t/binary --key $KEY <binary
+           twinkeep secret create t/text --file text
            twinkeep secret get t/binary | cmp - binary
            twinkeep secret get t/text -o copy; cmp copy text; test $(stat -c %a copy) = 600
            twinkeep secret put t/text --random --length 20 --stage next
-           twinkeep secret exec --env A=t/text --env B=t/text:next -- bash -c 'printf %s "$A" | cmp - text; test ${#B} = 20'"#,
+           twinkeep secret exec --env A=t/text --env B=t/text:next -- \
+               bash -c 'printf %s "$A" | cmp - text; test ${#B} = 20'"#,
     )?;
     cluster.fails("twinkeep secret exec --env A=t/text -- sh -c 'exit 42'", 42, "")?;
     cluster.fails("twinkeep secret exec --env A=t/text -- nosuch", 127, "cannot run nosuch")?;
@@ -64,7 +67,8 @@ async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyh
     ensure!(scheduled.out.contains("t/binary"), "{scheduled:?}");
     cluster.succeeds(
         r#"twinkeep key cancel-deletion $KEY
-           test "$(twinkeep secret list --key $KEY --output json | jq -r '.secrets[].name')" = t/binary
+           test "$(twinkeep secret list --key $KEY --output json | jq -r '.secrets[].name')" \
+               = t/binary
            twinkeep secret re-encrypt t/binary
            script -qec 'twinkeep key schedule-deletion $KEY' /dev/null </dev/null
            twinkeep secret get t/binary | cmp - binary"#,

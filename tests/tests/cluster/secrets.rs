@@ -300,13 +300,19 @@ async fn no_secret_value_or_token_is_in_any_file_or_on_the_witness() -> anyhow::
     let (value, marker) = ("canary-value-5d1c8e7a90b3f246", "marker-4b8e02d96f7a1c53");
     let https = cluster.node("b1")?.https_address.context("no HTTPS address")?;
     cluster.succeeds(&format!(
-        r#"twinkeep --as admin access create-token app -o token >output; export TWINKEEP_TOKEN_FILE=token TWINKEEP_LOG=trace; exec >>output 2>&1
+        r#"twinkeep --as admin access create-token app -o token >output
+           export TWINKEEP_TOKEN_FILE=token TWINKEEP_LOG=trace; exec >>output 2>&1
            printf {value} | twinkeep secret create db --description {marker}
-           for _ in $(seq 12); do printf {value} | twinkeep secret put db; twinkeep secret get db >/dev/null; done
+           for _ in $(seq 12); do
+               printf {value} | twinkeep secret put db; twinkeep secret get db >/dev/null
+           done
            printf {value} | twinkeep secret put db --if-version v1 || true
-           twinkeep secret describe db; twinkeep secret list; twinkeep access list-tokens; twinkeep access whoami
+           twinkeep secret describe db; twinkeep secret list
+           twinkeep access list-tokens; twinkeep access whoami
            for token in $(cat token) $(cat token)0; do
-               echo "Authorization: Bearer $token" | curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue >/dev/null
+               echo "Authorization: Bearer $token" |
+                   curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- \
+                   --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue >/dev/null
            done"#
     ))?;
     cluster.until_caught_up().await?;

@@ -15,9 +15,12 @@ fn as_caller(folder: &str, name: &str) -> String {
 
 fn repeated_claim_is_shown_and_read_back(cluster: &Cluster) -> anyhow::Result<()> {
     let printed = cluster.succeeds(
-        r#"printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json
-           put='twinkeep --as admin access put-jwt-issuer corp --issuer corp --audience twinkeep --jwks-file jwks.json'
-           $put --claim groups=kms-admins --claim groups=staff --caller ops --default-instance main --output json | jq .rules >rules.json
+        r#"printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' \
+               $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json
+           put='twinkeep --as admin access put-jwt-issuer corp --issuer corp --audience twinkeep
+               --jwks-file jwks.json'
+           $put --claim groups=kms-admins --claim groups=staff --caller ops \
+               --default-instance main --output json | jq .rules >rules.json
            $put --rules-file rules.json"#,
     )?;
     ensure!(printed.contains("ops if groups=kms-admins and groups=staff"), "{printed}");
@@ -87,9 +90,13 @@ async fn token_works_with_the_command_line_curl_and_a_client_that_follows_its_fi
            twinkeep --as admin access create-token job -o token >/dev/null
            printf '\xef\xbb\xbf%s\r\n' $(cat token) >windows
            TWINKEEP_TOKEN_FILE=windows twinkeep secret get db
-           twinkeep --config job.toml context set job --endpoint {grpc} --root callers/endpoint-root.pem --token-file token >/dev/null
+           twinkeep --config job.toml context set job --endpoint {grpc} \
+               --root callers/endpoint-root.pem --token-file token >/dev/null
            twinkeep --config job.toml secret get db
-           sed 's/^/Authorization: Bearer /' token | curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue | jq -j '.value | @base64d'"#
+           sed 's/^/Authorization: Bearer /' token |
+               curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- \
+               --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue |
+               jq -j '.value | @base64d'"#
     ))?;
     ensure!(printed == "hellohellohello", "{printed}");
     cluster.fails("twinkeep --token-file token secret put db --random", 3, "PERMISSION_DENIED")?;
@@ -98,13 +105,21 @@ async fn token_works_with_the_command_line_curl_and_a_client_that_follows_its_fi
     let printed = cluster.succeeds(&format!(
         r#"url() {{ basenc --base64url -w0 | tr -d =; }}
            openssl genpkey -algorithm ed25519 -out jwt.key
-           printf '{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"%s"}}]}}' $(openssl pkey -in jwt.key -pubout -outform DER | tail -c32 | url) >jwks.json
-           twinkeep --as admin access put-jwt-issuer corp --issuer corp --audience twinkeep --jwks-file jwks.json --claim sub=ci --caller job >/dev/null
-           printf %s.%s $(printf '{{"alg":"EdDSA"}}' | url) $(printf %-12207s '{{"iss":"corp","aud":"twinkeep","sub":"ci","exp":9999999999}}' | url) >signed
-           printf %s.%s $(cat signed) $(openssl pkeyutl -sign -rawin -inkey jwt.key -in signed | url) >long.jwt
+           printf '{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"%s"}}]}}' \
+               $(openssl pkey -in jwt.key -pubout -outform DER | tail -c32 | url) >jwks.json
+           twinkeep --as admin access put-jwt-issuer corp --issuer corp --audience twinkeep \
+               --jwks-file jwks.json --claim sub=ci --caller job >/dev/null
+           printf %s.%s $(printf '{{"alg":"EdDSA"}}' | url) \
+               $(printf %-12207s '{{"iss":"corp","aud":"twinkeep","sub":"ci","exp":9999999999}}' |
+                   url) >signed
+           printf %s.%s $(cat signed) \
+               $(openssl pkeyutl -sign -rawin -inkey jwt.key -in signed | url) >long.jwt
            test $(wc -c <long.jwt) = 16384
            twinkeep --token-file long.jwt secret get db
-           sed 's/^/Authorization: Bearer /' long.jwt | curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue | jq -j '.value | @base64d'"#
+           sed 's/^/Authorization: Bearer /' long.jwt |
+               curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- \
+               --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue |
+               jq -j '.value | @base64d'"#
     ))?;
     ensure!(printed == "hellohello", "{printed}");
 
@@ -179,31 +194,48 @@ async fn slow_kubernetes_service_account_signs_in() -> anyhow::Result<()> {
     };
     let _etcd = start(
         &etcd,
-        "--data-dir etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380",
+        "--data-dir etcd --listen-client-urls http://127.0.0.1:2379 \
+         --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380",
     )?;
     let _apiserver = start(
         &apiserver,
-        "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none
-         --tls-cert-file=api.pem --tls-private-key-file=api.key --token-auth-file=tokens.csv --authorization-mode=RBAC
-         --service-account-issuer=https://127.0.0.1:6443 --service-account-jwks-uri=https://127.0.0.1:6443/openid/v1/jwks
+        "--etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1
+         --advertise-address=127.0.0.1 --endpoint-reconciler-type=none
+         --tls-cert-file=api.pem --tls-private-key-file=api.key
+         --token-auth-file=tokens.csv --authorization-mode=RBAC
+         --service-account-issuer=https://127.0.0.1:6443
+         --service-account-jwks-uri=https://127.0.0.1:6443/openid/v1/jwks
          --service-account-key-file=sa.pub --service-account-signing-key-file=sa.key",
     )?;
-    let kube = "kube() { curl -sSf --noproxy '*' --cacert ca.pem -H 'Authorization: Bearer test' https://127.0.0.1:6443\"$@\"; }";
+    let kube = "kube() { curl -sSf --noproxy '*' --cacert ca.pem -H 'Authorization: Bearer test' \
+                https://127.0.0.1:6443\"$@\"; }";
     eventually(|| {
         cluster.succeeds(&format!("{kube}; kube /readyz; kube /api/v1/namespaces/default"))
     })?;
     cluster.succeeds(&format!(
         r#"{kube}; accounts=/api/v1/namespaces/default/serviceaccounts
            kube $accounts --json '{{"metadata":{{"name":"web"}}}}'
-           for audience in twinkeep other; do kube $accounts/web/token --json '{{"spec":{{"audiences":["'$audience'"],"expirationSeconds":600}}}}' | jq -j .status.token >$audience.jwt; done
+           for audience in twinkeep other; do
+               kube $accounts/web/token \
+                   --json '{{"spec":{{"audiences":["'$audience'"],"expirationSeconds":600}}}}' |
+                   jq -j .status.token >$audience.jwt
+           done
            kube /openid/v1/jwks >jwks.json
-           kube /apis/rbac.authorization.k8s.io/v1/clusterrolebindings --json '{{"metadata":{{"name":"open"}},"roleRef":{{"kind":"ClusterRole","name":"system:service-account-issuer-discovery"}},"subjects":[{{"kind":"Group","name":"system:unauthenticated"}}]}}'
+           kube /apis/rbac.authorization.k8s.io/v1/clusterrolebindings --json '{{
+               "metadata":{{"name":"open"}},
+               "roleRef":{{"kind":"ClusterRole","name":"system:service-account-issuer-discovery"}},
+               "subjects":[{{"kind":"Group","name":"system:unauthenticated"}}]
+           }}'
            url() {{ basenc --base64url -w0 | tr -d =; }}
            printf %s.%s. $(printf '{{"alg":"none"}}' | url) $(cut -d. -f2 twinkeep.jwt) >none.jwt
            signed=$(printf '{{"alg":"HS256"}}' | url).$(cut -d. -f2 twinkeep.jwt)
-           printf %s.%s $signed $(printf %s $signed | openssl dgst -sha256 -binary -mac HMAC -macopt hexkey:$(od -An -v -tx1 sa.pub | tr -d ' \n') | url) >hmac.jwt
-           signed=$(cut -d. -f1 twinkeep.jwt).$(cut -d. -f2 twinkeep.jwt | jq -Rcj 'gsub("-";"+") | gsub("_";"/") | @base64d | fromjson | .exp = .iat - 1' | url)
-           printf %s.%s $signed $(printf %s $signed | openssl dgst -sha256 -sign sa.key | url) >expired.jwt
+           printf %s.%s $signed $(printf %s $signed | openssl dgst -sha256 -binary -mac HMAC \
+               -macopt hexkey:$(od -An -v -tx1 sa.pub | tr -d ' \n') | url) >hmac.jwt
+           signed=$(cut -d. -f1 twinkeep.jwt).$(cut -d. -f2 twinkeep.jwt |
+               jq -Rcj 'gsub("-";"+") | gsub("_";"/") | @base64d | fromjson | .exp = .iat - 1' |
+               url)
+           printf %s.%s $signed \
+               $(printf %s $signed | openssl dgst -sha256 -sign sa.key | url) >expired.jwt
            printf hello | twinkeep secret create db
            twinkeep --as admin access put-policy --caller k8s.default.web --template secret-reader"#
     ))?;

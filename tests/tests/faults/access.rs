@@ -66,10 +66,13 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
             r#"twinkeep secret create db --random --key {key_id}; admin='twinkeep --as admin access'
                for caller in by-certificate by-token by-deny; do
                    $admin issue-certificate $caller --out callers
-                   for template in encrypt-only secret-reader; do $admin put-policy --caller $caller --template $template; done
+                   for template in encrypt-only secret-reader; do
+                       $admin put-policy --caller $caller --template $template
+                   done
                done
                $admin create-token by-token -o token
-               echo '{{"Statement": [{{"Effect": "Deny", "Action": "*", "Resource": "*"}}]}}' >deny.json"#
+               echo '{{"Statement": [{{"Effect": "Deny", "Action": "*", "Resource": "*"}}]}}' \
+                   >deny.json"#
         ))?;
         let mut clients = Vec::new();
         for node in cluster.data_nodes() {

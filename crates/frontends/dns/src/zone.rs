@@ -245,14 +245,19 @@ mod tests {
         })]
 
         #[test]
-        fn damaged_query_gets_a_small_response_that_is_itself_ignored(changes in proptest::collection::vec(any::<(usize, u8)>(), 0..4)) {
+        fn damaged_query_gets_a_small_response_that_is_itself_ignored(
+            changes in proptest::collection::vec(any::<(usize, u8)>(), 0..4),
+        ) {
             let mut bytes = query(&name(2), RecordType::A);
             for (at, byte) in changes {
                 let at = at % bytes.len();
                 bytes[at] = byte;
             }
             if let Some(response) = zone().respond(&bytes, CLIENT_IP, Transport::Udp) {
-                prop_assert!(response.len() <= 512 && zone().respond(&response, CLIENT_IP, Transport::Udp).is_none());
+                prop_assert!(
+                    response.len() <= 512
+                        && zone().respond(&response, CLIENT_IP, Transport::Udp).is_none()
+                );
             }
         }
     }

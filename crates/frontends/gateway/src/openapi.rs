@@ -22,7 +22,10 @@ pub fn document() -> Value {
         let post = json!({
             "operationId": method.name(),
             "tags": [rpc.method.service],
-            "description": format!("{} Needs the permission {permission}.", comment(&method.parent_file(), method.path())),
+            "description": format!(
+                "{} Needs the permission {permission}.",
+                comment(&method.parent_file(), method.path())
+            ),
             "parameters": [{ "$ref": "#/components/parameters/Timeout" }],
             "requestBody": { "required": true, "content": body(method.input()) },
             "responses": {
@@ -38,7 +41,12 @@ pub fn document() -> Value {
     let ok = json!({ "description": "Yes." });
     let check = |id, text, responses| {
         json!({
-            "get": { "operationId": id, "description": text, "security": [], "responses": responses },
+            "get": {
+                "operationId": id,
+                "description": text,
+                "security": [],
+                "responses": responses,
+            },
         })
     };
     paths.insert(
@@ -63,7 +71,8 @@ pub fn document() -> Value {
             "parameters": { "Timeout": {
                 "name": TIMEOUT_HEADER,
                 "in": "header",
-                "description": "The call's timeout in milliseconds: 10000 by default, at most 60000.",
+                "description":
+                    "The call's timeout in milliseconds: 10000 by default, at most 60000.",
                 "schema": { "type": "integer", "minimum": 1 },
             } },
             "schemas": schemas,

@@ -75,7 +75,8 @@ fn grpc_service_config_is_current() {
         json!({
             "name": [{ "service": crypto }],
             "waitForReady": true,
-            "retryPolicy": policy(5, quick, Some("0.5s"), &["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED"]),
+            "retryPolicy":
+                policy(5, quick, Some("0.5s"), &["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED"]),
         }),
         json!({ "name": [{ "service": crypto, "method": "CryptoStream" }], "waitForReady": true }),
     ];

@@ -42,8 +42,16 @@ enum Handler {
 macro_rules! forward {
     (
         {}
-        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        unary { $(
+            $(#[$doc:meta])*
+            $call:ident $name:ident $method:ident $request:ident $response:ident
+            $audit:ident $retry:ident;
+        )* }
+        batch { $(
+            $(#[$b_doc:meta])*
+            $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident
+            $result:ident $module:ident;
+        )* }
         stream {}
     ) => {
         fn crypto_handlers() -> Vec<(Method, Handler)> {

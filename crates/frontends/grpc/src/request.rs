@@ -158,7 +158,9 @@ mod tests {
             messages in vec(vec(any::<u8>(), 0..12), 0..5),
             damage in vec((0..60_usize, any::<u8>()), 0..3),
             chunk_len in 1..40_usize,
-            error in prop::sample::select(vec![None, Some(Code::Cancelled), Some(Code::Unavailable)]),
+            error in prop::sample::select(
+                vec![None, Some(Code::Cancelled), Some(Code::Unavailable)],
+            ),
         ) {
             let mut wire = Vec::new();
             messages.iter().for_each(|message| message.append_to(&mut wire));

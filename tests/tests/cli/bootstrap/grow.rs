@@ -18,7 +18,8 @@ const APPLY: &str = "twinkeep cluster bootstrap prod.toml --apply-changes";
 fn one_node(edits: &str) -> anyhow::Result<Hosts> {
     let hosts = Hosts::new()?;
     hosts.0.succeeds(&format!(
-        r#"sed -i '/^b1 =/d; /^w =/d; s/service stop/service term/; /^logs/a reload = "node-service reload {{node}}"' prod.toml
+        r#"sed -i '/^b1 =/d; /^w =/d; s/service stop/service term/
+            /^logs/a reload = "node-service reload {{node}}"' prod.toml
         {edits}"#
     ))?;
     let printed = hosts.0.exits(BOOTSTRAP, 0, &["is ready"])?;
@@ -31,7 +32,8 @@ fn add(shell: &Workstation, nodes: &[(&str, &str)]) -> anyhow::Result<()> {
     for (name, address) in nodes {
         let (zone, role) = (&name[..1], if *name == "w" { "witness" } else { "data" });
         shell.succeeds(&format!(
-            r#"echo '{name} = {{ zone = "{zone}", address = "{address}", role = "{role}" }}' >>prod.toml"#
+            r#"echo '{name} = {{ zone = "{zone}", address = "{address}", role = "{role}" }}' \
+                   >>prod.toml"#
         ))?;
     }
     shell.exits(BOOTSTRAP, 7, &["0 of 2"])?;
@@ -184,7 +186,8 @@ fn slow_node_that_cannot_back_up_is_not_promoted() -> anyhow::Result<()> {
     }
     let allow = |node: &str| {
         format!(
-            r#"sed -i "s|^{node} = {{|& config.outbound.directories = ['$HOME/backups'],|" prod.toml"#
+            r#"sed -i "s|^{node} = {{|& config.outbound.directories = ['$HOME/backups'],|" \
+                   prod.toml"#
         )
     };
     let hosts = one_node(&format!("mkdir backups; {}", allow("a1")))?;

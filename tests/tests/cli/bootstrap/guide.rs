@@ -24,13 +24,17 @@ const START_HOSTS: &str = r#"
 for program in $(command -v twinkeep twinkeepd) "$PWD"/{systemctl,journalctl}; do
     mounts+=(-v "$program:/usr/bin/${program##*/}:ro")
 done
-for library in $(ldd "$(command -v twinkeepd)" | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'); do
+for library in $(
+    ldd "$(command -v twinkeepd)" | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'
+); do
     mounts+=(-v "$library:/opt/lib/${library##*/}:ro")
 done
 for host in $hosts; do
-    docker run -d --rm --pull never --name "twinkeep-install-$host" --network "$(cat network)" --ip "$host" --dns 127.0.0.1 \
+    docker run -d --rm --pull never --name "twinkeep-install-$host" \
+        --network "$(cat network)" --ip "$host" --dns 127.0.0.1 \
         -e LD_LIBRARY_PATH=/opt/lib "${mounts[@]}" "$image" sleep 900 >>containers
-    ssh -l root "$host" 'useradd --system twinkeep && install -d -m 0700 -o twinkeep /var/lib/twinkeep && mkdir /etc/twinkeep'
+    ssh -l root "$host" 'useradd --system twinkeep &&
+        install -d -m 0700 -o twinkeep /var/lib/twinkeep && mkdir /etc/twinkeep'
 done"#;
 
 /// Returns the info string and text of each block that is run.

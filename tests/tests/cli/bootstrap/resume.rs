@@ -30,7 +30,11 @@ const NODE: &str = r#"
 cd "$HOME/Ann's hosts/$2" || exit
 exec 9>running
 case $1 in
-start) if flock -n 9; then setsid twinkeepd run --config twinkeepd.toml </dev/null >>log 2>&1 & echo $! >pid; fi ;;
+start)
+    if flock -n 9; then
+        setsid twinkeepd run --config twinkeepd.toml </dev/null >>log 2>&1 &
+        echo $! >pid
+    fi ;;
 stop) flock -n 9 || { kill -KILL "$(cat pid)"; flock 9; } ;;
 term) flock -n 9 || { kill -TERM "$(cat pid)"; flock 9; } ;;
 reload) kill -HUP "$(cat pid)" ;;
@@ -155,7 +159,10 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     }
     let hosts = Hosts::new()?;
     let shell = &hosts.0;
-    shell.succeeds(r"sed -i '/^timing/d' prod.toml; sed -i '1s/^/\xef\xbb\xbf/; s/$/\r/' prod.toml; touch down-w")?;
+    shell.succeeds(
+        r"sed -i '/^timing/d' prod.toml; sed -i '1s/^/\xef\xbb\xbf/; s/$/\r/' prod.toml
+          touch down-w",
+    )?;
     shell.exits(&format!("{BOOTSTRAP} --check"), 0, &["valid: 3 nodes"])?;
     hosts.refuses("127.0.3.11", "127.0.4.11", &["nodes.w: address 127.0.4.11 is outside"])?;
     shell.exits(BOOTSTRAP, 1, &["node w (127.0.3.11)", "connection refused"])?;
@@ -213,7 +220,10 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     shell.exits(BOOTSTRAP, 0, &["is ready"])?;
 
     // A node is added later, without the administrator.
-    shell.succeeds(r#"rm -r prod/admin; echo 'a2 = { zone = "a", address = "127.0.1.12", learner = true }' >>prod.toml"#)?;
+    shell.succeeds(
+        r#"rm -r prod/admin
+           echo 'a2 = { zone = "a", address = "127.0.1.12", learner = true }' >>prod.toml"#,
+    )?;
     shell.exits(BOOTSTRAP, 7, &["have changed", "0 of 2"])?;
     shell.succeeds("approve bob; approve cai")?;
     shell.exits(BOOTSTRAP, 0, &["learner", "is ready"])?;

@@ -7,7 +7,9 @@ use super::Workstation;
 
 const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
 const KILL: &str = r#"for v in my*; do
-    test -d "$v/data"; flock -n "$v/data" true || kill -KILL $(cat "$v/twinkeepd.pid"); flock -w 60 "$v/data" true
+    test -d "$v/data"
+    flock -n "$v/data" true || kill -KILL $(cat "$v/twinkeepd.pid")
+    flock -w 60 "$v/data" true
 done"#;
 
 struct Nodes<'a>(&'a Workstation);
@@ -131,7 +133,8 @@ fn slow_setup_promotes_a_node_only_if_it_can_write_the_new_backup() -> anyhow::R
         done >>cluster.toml
         twinkeep cluster bootstrap cluster.toml || [ $? = 7 ]
         for name in operator-1 operator-2; do
-            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order >cluster/approvals/$name
+            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order \
+                >cluster/approvals/$name
         done"#;
     shell.succeeds(grow)?;
     for flags in ["--backup $PWD/unshared", ""] {
@@ -152,10 +155,12 @@ fn slow_setup_refuses_its_cluster_file_after_growth_from_a_copy() -> anyhow::Res
     let grow = r#"cp -a my-a1/setup copy; cd copy
         sed -i -e '/^\[hosts\]/,$s/my-a1/my-{node}/g' \
             -e 's/^outbound.allow = .*/outbound.allow = ["127.0.9.9:443"]/' cluster.toml
-        printf '[nodes.a2]\nzone = "a"\naddress = "127.0.1.2"\nlocal = true\nlearner = true\n' >>cluster.toml
+        printf '[nodes.a2]\nzone = "a"\naddress = "127.0.1.2"\nlocal = true\nlearner = true\n' \
+            >>cluster.toml
         twinkeep cluster bootstrap cluster.toml || [ $? = 7 ]
         for name in operator-1 operator-2; do
-            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order >cluster/approvals/$name
+            twinkeep operator approve --key recovery/$name.age --name $name cluster/nodes.order \
+                >cluster/approvals/$name
         done
         twinkeep cluster bootstrap cluster.toml"#;
     shell.succeeds(grow)?;

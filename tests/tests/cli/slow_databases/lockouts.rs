@@ -303,7 +303,8 @@ async fn vault_client_cannot_delete_a_rotating_secret() -> Result<()> {
     let Some(rig) = Rig::start(Kind::Postgres, &["curl"]).await? else { return Ok(()) };
     rig.add_secret("shop", "shop", "").await?;
     let delete = r#". vault/env; echo "X-Vault-Token: $VAULT_TOKEN" | curl -sS --noproxy '*' -H @- \
-        --cacert "$VAULT_CACERT" -w '%{http_code}' -X DELETE "$VAULT_ADDR/v1/secret/metadata/shop""#;
+        --cacert "$VAULT_CACERT" -w '%{http_code}' \
+        -X DELETE "$VAULT_ADDR/v1/secret/metadata/shop""#;
     let response = rig.cluster.succeeds(delete)?;
     ensure!(response.contains("remove its rotation first"), "{response}");
     rig.use_secret("shop", "SELECT 1")?;

@@ -50,7 +50,8 @@ impl Rig {
         cluster.succeeds(&format!(
             r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml
             twinkeep --as admin access put-policy --caller admin --template secret-admin
-            printf '{{"username": "{ADMIN}", "password": "{ADMIN_PASSWORD}"}}' | twinkeep secret create db/admin"#
+            printf '{{"username": "{ADMIN}", "password": "{ADMIN_PASSWORD}"}}' |
+                twinkeep secret create db/admin"#
         ))?;
         ["a", "b"].into_iter().try_for_each(|zone| cluster.signal(zone, Signal::HUP))?;
         cluster.until_caught_up().await?;

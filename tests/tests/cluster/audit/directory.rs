@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, eventually};
 
@@ -14,7 +14,7 @@ const PAGES: &str = concat!(
 );
 
 /// Runs the shell block that follows a heading of the manual.
-fn documented(cluster: &Cluster, heading: &str) -> anyhow::Result<String> {
+fn documented(cluster: &Cluster, heading: &str) -> Result<String> {
     let block = PAGES
         .split(heading)
         .nth(1)
@@ -23,8 +23,7 @@ fn documented(cluster: &Cluster, heading: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instance()
--> anyhow::Result<()> {
+async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instance() -> Result<()> {
     let cluster = Cluster::start().await?;
     let (main, (other, other_key)) = (cluster.first_instance()?, second_instance(&cluster).await?);
     cluster.fails(
@@ -97,7 +96,10 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
     cluster.succeeds(&format!("{ADMIN} access grant eve --role AUDITOR --key $KEY"))?;
     cluster.until_caught_up().await?;
     ensure!(!search(&cluster, &format!("{eve} --key $KEY --operation decrypt"))?.is_empty());
-    let forged = cluster.shell("cp -r buckets/main/kst-* buckets/main/old; twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem")?;
+    let forged = cluster.shell(
+        "cp -r buckets/main/kst-* buckets/main/old; \
+         twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem",
+    )?;
     ensure!(forged.code != 0 && forged.out.contains("is in no instance's folder"), "{forged:?}");
     let times = cluster.succeeds(
         "twinkeep audit search --output json | jq -r '[.event, .duplicates[]?.event] | min | \
@@ -136,8 +138,7 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_backlog_stops_one_instance_and_a_node_delivers_before_it_leaves() -> anyhow::Result<()>
-{
+async fn full_backlog_stops_one_instance_and_a_node_delivers_before_it_leaves() -> Result<()> {
     let mut cluster = Cluster::small().await?;
     let id = cluster.add_node("a2", "a")?;
     let (key, (_, other_key)) = (cluster.first_key()?, second_instance(&cluster).await?);

@@ -95,7 +95,10 @@ async fn slow_node_writes_ten_times_its_cap_and_stays_within_it() -> anyhow::Res
 async fn flood_without_a_certificate_is_counted() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let address = cluster.node("a1")?.https_address.context("no HTTPS address")?;
-    cluster.succeeds(&format!("curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --json '{{}}' 'https://{address}/v1/Encrypt#[1-3000]' >/dev/null"))?;
+    cluster.succeeds(&format!(
+        "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --json '{{}}' \
+         'https://{address}/v1/Encrypt#[1-3000]' >/dev/null"
+    ))?;
     eventually(|| {
         let records = search(&cluster, "--outcome UNAUTHENTICATED")?;
         let calls: u64 = records.iter().map(|record| record["count"].as_u64().unwrap_or(1)).sum();

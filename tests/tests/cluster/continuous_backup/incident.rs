@@ -45,7 +45,8 @@ impl Incident {
 
     fn without_backup(cluster: Cluster) -> anyhow::Result<Self> {
         let functions = format!(
-            r#"a1() {{ twinkeep --endpoint {} --timeout 60 "$@"; }}; admin() {{ a1 --as admin "$@"; }}"#,
+            r#"a1() {{ twinkeep --endpoint {} --timeout 60 "$@"; }}
+               admin() {{ a1 --as admin "$@"; }}"#,
             cluster.node("a1")?.client_address
         );
         Ok(Self { cluster, bundles: vec![FIRST_BUNDLE.to_owned()], incarnation: 1, functions })
@@ -100,10 +101,12 @@ impl Incident {
                printf '{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"%s"}}]}}' $public >jwks.json
                claims=$(printf '{{"iss":"{name}","aud":"kms","sub":"ci","exp":9999999999}}' | url)
                printf %s.%s $(printf '{{"alg":"EdDSA"}}' | url) $claims >signed
-               printf %s.%s $(<signed) $(openssl pkeyutl -sign -rawin -inkey jwt.key -in signed | url) >{file}
+               printf %s.%s $(<signed) \
+                   $(openssl pkeyutl -sign -rawin -inkey jwt.key -in signed | url) >{file}
                admin access put-jwt-issuer {name} --issuer {name} --audience kms \
                    --jwks-file jwks.json --claim sub=ci --caller app"#
-        )).map(drop)
+        ))
+        .map(drop)
     }
 
     /// Tells whether a script succeeds. Any exit code other than 0 and `refusal` is an error.

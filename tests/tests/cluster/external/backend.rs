@@ -65,9 +65,13 @@ impl Drop for Proxy {
 async fn cluster() -> anyhow::Result<Cluster> {
     let cluster = Cluster::small().await?;
     cluster.succeeds(&format!(
-        r#"mkdir proxy; : >proxy/fault; echo '{{"{ID}": "{SECRET}", "{NEXT_ID}": "{NEXT_SECRET}"}}' >proxy/credentials.json
+        r#"mkdir proxy; : >proxy/fault
+           echo '{{"{ID}": "{SECRET}", "{NEXT_ID}": "{NEXT_SECRET}"}}' \
+               >proxy/credentials.json
            printf '\xef\xbb\xbf%s \r\n' {SECRET} >secret
-           sed -i '/^\[outbound\]/a allow = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"]' ?1/twinkeepd.toml
+           sed -i \
+               '/^\[outbound\]/a allow = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"]' \
+               ?1/twinkeepd.toml
            {ADMIN} instance create ext --type external"#
     ))?;
     for zone in ["a", "b"] {
@@ -214,15 +218,22 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     let batch = app
         .decrypt_batch(v1::DecryptBatchRequest { items: vec![decrypt; 40], ..Default::default() })
         .await?;
-    ensure!(batch.results.iter().all(|item| matches!(&item.result, Some(v1::decrypt_result::Result::Ok(ok)) if ok.plaintext == data_key.plaintext)));
-    let seen = cluster.succeeds(
-        r#"jq -r 'select(.plaintext) | "\(.plaintext | length) \(.additionalAuthenticatedData | length) \(.requestMetadata.awsPrincipalArn | split(":")[-1])"' proxy/requests.jsonl | sort -u"#,
-    )?;
+    ensure!(batch.results.iter().all(|item| matches!(
+        &item.result,
+        Some(v1::decrypt_result::Result::Ok(ok)) if ok.plaintext == data_key.plaintext
+    )));
+    let seen = cluster.succeeds(concat!(
+        r#"jq -r 'select(.plaintext) | "\(.plaintext | length) "#,
+        r#"\(.additionalAuthenticatedData | length) "#,
+        r#"\(.requestMetadata.awsPrincipalArn | split(":")[-1])"' proxy/requests.jsonl | sort -u"#,
+    ))?;
     ensure!(seen == "44 32 caller/app\n", "{seen}");
 
     // New credentials and a CA's fingerprint replace the old ones while one zone's proxy dies.
     let file = format!(
-        r#"{{"XksProxyUriPath": "{PATH}", "CertificateFingerprint": "{}", "XksProxyAuthenticationCredential": {{"AccessKeyId": "{NEXT_ID}", "RawSecretAccessKey": "{NEXT_SECRET}"}}}}"#,
+        "{{\"XksProxyUriPath\": \"{PATH}\", \"CertificateFingerprint\": \"{}\", \
+         \"XksProxyAuthenticationCredential\": \
+         {{\"AccessKeyId\": \"{NEXT_ID}\", \"RawSecretAccessKey\": \"{NEXT_SECRET}\"}}}}",
         fingerprint(&cluster, "ca")?.replace(':', "").to_lowercase()
     );
     std::fs::write(cluster.path("proxy.json"), file)?;
@@ -242,7 +253,10 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     let replaced = cluster
         .succeeds(&format!("{connect} --proxy-config proxy.json --proxy-ca proxy/ca.pem"))?;
     ensure!(replaced.contains("DOWN") && replaced.contains("everywhere"), "{replaced}");
-    cluster.succeeds(&format!(r#"echo '{{"{NEXT_ID}": "{NEXT_SECRET}"}}' >new.json; mv new.json proxy/credentials.json; sleep 0.5"#))?;
+    cluster.succeeds(&format!(
+        r#"echo '{{"{NEXT_ID}": "{NEXT_SECRET}"}}' >new.json
+           mv new.json proxy/credentials.json; sleep 0.5"#
+    ))?;
     drop(stop);
     load.await??;
 

@@ -1,7 +1,7 @@
 //! Twinkeep's own XKS proxy, against `curl --aws-sigv4` and as the key manager of
 //! `dev up --backend external`.
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ struct Curl<'a> {
 }
 
 impl Curl<'_> {
-    fn post(&self, options: &str, path: &str, mut body: Value) -> anyhow::Result<Value> {
+    fn post(&self, options: &str, path: &str, mut body: Value) -> Result<Value> {
         body["requestMetadata"] = json!({
             "kmsOperation": "Test",
             "kmsRequestId": "id\n1",
@@ -38,7 +38,7 @@ impl Curl<'_> {
         })
     }
 
-    fn refuses(&self, path: &str, body: &Value, name: &str) -> anyhow::Result<()> {
+    fn refuses(&self, path: &str, body: &Value, name: &str) -> Result<()> {
         let response = self.post("", path, body.clone())?;
         ensure!(response["errorName"] == name, "{path}: expected {name}: {response}");
         Ok(())
@@ -46,8 +46,7 @@ impl Curl<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() -> anyhow::Result<()>
-{
+async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() -> Result<()> {
     if !in_private_network(&["curl", "jq", "softhsm2-util"])? {
         return Ok(());
     }
@@ -198,7 +197,7 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn disabling_the_key_at_the_proxy_stops_decryption_at_once() -> anyhow::Result<()> {
+async fn disabling_the_key_at_the_proxy_stops_decryption_at_once() -> Result<()> {
     let cluster = Cluster::small_with(&["--backend", "external"]).await?;
     let manual = include_str!("../../../../docs/guides/external.md")
         .split_once("## Try it")

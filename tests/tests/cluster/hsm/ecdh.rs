@@ -15,7 +15,8 @@ async fn openssl_agrees_with_the_hsm_after_a_raise_and_a_reconnect() -> anyhow::
     for bits in [256, 384, 521] {
         // Another SoftHSM process may need a second agent to see a new key.
         let script = format!(
-            r"key=$(twinkeep key create --spec EC_P{bits} --usage KEY_AGREEMENT --output json | jq -r .key.key_id)
+            r"key=$(twinkeep key create --spec EC_P{bits} --usage KEY_AGREEMENT --output json |
+                jq -r .key.key_id)
             twinkeep crypto public-key $key >own.pem
             openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-{bits} -out peer.key
             openssl pkey -in peer.key -pubout -out peer.pem

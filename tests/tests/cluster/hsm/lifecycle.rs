@@ -1,5 +1,6 @@
 //! The lifecycle of an HSM connection, of its keys and of the HSM seal.
 
+use anyhow::Result;
 use bytes::Bytes;
 use rustix::process::test_kill_process;
 
@@ -17,7 +18,7 @@ pub(super) struct Sample {
 
 impl Sample {
     /// Creates a key of each kind that the token supports.
-    async fn all(site: &Site) -> anyhow::Result<Vec<Self>> {
+    async fn all(site: &Site) -> Result<Vec<Self>> {
         let mut samples = Vec::new();
         for offer in
             site.app.describe_hsm(Default::default()).await?.cluster.context("no HSM")?.offers
@@ -30,7 +31,7 @@ impl Sample {
         Ok(samples)
     }
 
-    pub(super) async fn of(app: &Client, key: &str, usage: v1::KeyUsage) -> anyhow::Result<Self> {
+    pub(super) async fn of(app: &Client, key: &str, usage: v1::KeyUsage) -> Result<Self> {
         let key_id = key.to_owned();
         let made = match usage {
             v1::KeyUsage::SignVerify => {
@@ -58,7 +59,7 @@ impl Sample {
     }
 
     /// Tells whether the HSM still uses the same key material.
-    pub(super) async fn holds(self, app: &Client) -> anyhow::Result<bool> {
+    pub(super) async fn holds(self, app: &Client) -> Result<bool> {
         let Self { key_id, usage, made } = Self::of(app, &self.key_id, self.usage).await?;
         Ok(match usage {
             v1::KeyUsage::SignVerify => {
@@ -81,7 +82,7 @@ impl Sample {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> anyhow::Result<()> {
+async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> Result<()> {
     let site = Site::start().await?;
     let before = site.encrypt().await?;
     let samples = Sample::all(&site).await?;
@@ -129,8 +130,8 @@ async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_wait()
--> anyhow::Result<()> {
+async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_wait() -> Result<()>
+{
     let site = Site::start().await?;
     let (admin, former) =
         (site.cluster.client("admin")?.with_deadline(WAIT_MAX), site.agents("a").await?);
@@ -153,8 +154,7 @@ async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed()
--> anyhow::Result<()> {
+async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed() -> Result<()> {
     let site = Site::start().await?;
     site.cli(&format!("{RECONNECT} --rotate-after 1000"))?;
     let before = site.encrypt().await?;
@@ -195,8 +195,7 @@ async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() -> anyhow::Result<()>
-{
+async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() -> Result<()> {
     let site = Site::start().await?;
     let (node, before) = (site.cluster.node("b2")?, site.encrypt().await?);
     ensure!(!site.cli("cluster hsm-seal add")?.contains("previous"));
@@ -221,7 +220,7 @@ async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_imports_get_a_single_attempt() -> anyhow::Result<()> {
+async fn concurrent_imports_get_a_single_attempt() -> Result<()> {
     let site = Site::start().await?;
     let garbage = begin_import(&site).await?;
     let answers = join_all((0..16).map(|_| site.app.import_key(garbage.clone()))).await;
@@ -241,7 +240,7 @@ async fn concurrent_imports_get_a_single_attempt() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn import_reports_the_death_of_its_agent() -> anyhow::Result<()> {
+async fn import_reports_the_death_of_its_agent() -> Result<()> {
     let site = Site::start().await?;
     for zone in ["a", "b"] {
         site.shim(zone)?.set("C_UnwrapKey 1 exit")?;
@@ -256,7 +255,7 @@ async fn import_reports_the_death_of_its_agent() -> anyhow::Result<()> {
 }
 
 /// Starts an import, and returns a request that completes it with invalid material.
-pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
+pub(super) async fn begin_import(site: &Site) -> Result<v1::ImportKeyRequest> {
     let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
     Ok(v1::ImportKeyRequest {
         import_id: begun.import_id,
@@ -268,7 +267,7 @@ pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyReq
 }
 
 #[tokio::test]
-async fn status_goes_from_creating_through_enabled_to_disabled() -> anyhow::Result<()> {
+async fn status_goes_from_creating_through_enabled_to_disabled() -> Result<()> {
     let site = Site::start().await?;
     let status = || site.json("instance hsm status payments");
     site.cli("instance create payments --type HARDWARE --as admin")?;
@@ -292,7 +291,7 @@ async fn status_goes_from_creating_through_enabled_to_disabled() -> anyhow::Resu
 }
 
 #[tokio::test]
-async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
+async fn instance_is_found_by_its_name() -> Result<()> {
     let site = Site::start().await?;
     site.cli("instance create other --as admin")?;
     let id = site.cluster.first_instance()?;
@@ -314,7 +313,7 @@ async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn empty_name_disconnects_no_instance() -> anyhow::Result<()> {
+async fn empty_name_disconnects_no_instance() -> Result<()> {
     let site = Site::start().await?;
     let line = ["instance", "hsm", "disconnect", "", "--yes", "--as", "admin"];
     assert_eq!(site.cluster.try_twinkeep(&line)?.status.code(), Some(2));

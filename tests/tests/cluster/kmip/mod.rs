@@ -63,8 +63,10 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
 fn lost_access_clears_readiness(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
     until_metric(agent, r#"kmip_client_ready{client="eve"} 1"#)?;
     cluster.succeeds(
-        r#"echo '{"Version": "1", "Statement": [{"Effect": "Deny", "Action": "kms:*", "Resource": "*"}]}' |
-           twinkeep --as admin access put-policy --caller eve --instance main --name deny --file -"#,
+        r#"echo '{"Version": "1",' \
+               '"Statement": [{"Effect": "Deny", "Action": "kms:*", "Resource": "*"}]}' |
+           twinkeep --as admin access put-policy --caller eve --instance main --name deny \
+               --file -"#,
     )?;
     let mut eve = Connection::open(cluster, agent, "eve")?;
     assert_fails(eve.locate("disk"), Reason::PermissionDenied, "");

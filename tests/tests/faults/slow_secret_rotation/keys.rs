@@ -19,8 +19,10 @@ async fn rotation_works_with_every_backend_and_after_a_root_key_rotation() -> Re
         database.create_account(backend, FIRST_PASSWORD)?;
         allow(&cluster, &address)?;
         cluster.succeeds(&format!(
-            r#"twinkeep --as admin database create {db} --engine postgresql --address {address} --ca-file {ca} --account {backend}
-               printf '{{"username": "{backend}", "password": "{FIRST_PASSWORD}"}}' | twinkeep secret create {db} --key $KEY
+            r#"twinkeep --as admin database create {db} --engine postgresql --address {address} \
+                   --ca-file {ca} --account {backend}
+               printf '{{"username": "{backend}", "password": "{FIRST_PASSWORD}"}}' |
+                   twinkeep secret create {db} --key $KEY
                twinkeep secret set-rotation {db} --connection db
                twinkeep secret rotate {db}"#
         ))?;

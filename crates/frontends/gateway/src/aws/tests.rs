@@ -32,7 +32,12 @@ proptest! {
     })]
 
     #[test]
-    fn errors_never_repeat_a_value(action in 0..ACTIONS.len(), param in 0..9_usize, value in values(), cut in 0..3_usize) {
+    fn errors_never_repeat_a_value(
+        action in 0..ACTIONS.len(),
+        param in 0..9_usize,
+        value in values(),
+        cut in 0..3_usize,
+    ) {
         let action = &ACTIONS[action];
         let name = action.params.split(' ').cycle().nth(param).unwrap();
         let body = json!({name: value}).to_string().into_bytes();
@@ -41,9 +46,19 @@ proptest! {
     }
 
     #[test]
-    fn key_has_one_arn(instance: [u8; 16], key: [u8; 16], at in 0..75_usize, text in "[0-9a-fA-F:/+-]{0,2}") {
-        let (account, key) = (Account::of(InstanceId::from_bytes(instance)), KeyId::from_bytes(key));
-        let name = Some(KeyName { account: Some(account), region: Some("eu-west-1"), target: Target::Uuid(KeyUuid::of(key)) });
+    fn key_has_one_arn(
+        instance: [u8; 16],
+        key: [u8; 16],
+        at in 0..75_usize,
+        text in "[0-9a-fA-F:/+-]{0,2}",
+    ) {
+        let (account, key) =
+            (Account::of(InstanceId::from_bytes(instance)), KeyId::from_bytes(key));
+        let name = Some(KeyName {
+            account: Some(account),
+            region: Some("eu-west-1"),
+            target: Target::Uuid(KeyUuid::of(key)),
+        });
         let arn = account.key_arn("eu-west-1", key);
         prop_assert_eq!(&KeyName::parse(&arn), &name);
         let changed = [&arn[..at], &text, &arn[at + 1..]].concat();

@@ -250,7 +250,11 @@ proptest! {
     })]
 
     #[test]
-    fn any_request_survives_the_round_trip(key_id in r#"[\[{"\\,a-z]{0,60}"#, plaintext: Vec<u8>, min_state_index: u64) {
+    fn any_request_survives_the_round_trip(
+        key_id in r#"[\[{"\\,a-z]{0,60}"#,
+        plaintext: Vec<u8>,
+        min_state_index: u64,
+    ) {
         let item = v1::EncryptRequest { key_id, plaintext: plaintext.into(), ..Default::default() };
         let request = v1::EncryptBatchRequest { items: vec![item], min_state_index };
         let json = from_protobuf(&batch(), &request.encode_to_vec()).unwrap();
@@ -258,7 +262,9 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_parsed_or_explained(body in r#"(\{|\}|\[|\]|:|,|"items"|"keyId"|"plaintext"|"aad"|null|-?[0-9]|"\\?.?"){0,24}"#) {
+    fn any_text_is_parsed_or_explained(
+        body in r#"(\{|\}|\[|\]|:|,|"items"|"keyId"|"plaintext"|"aad"|null|-?[0-9]|"\\?.?"){0,24}"#,
+    ) {
         if let Err(error) = parse(&body) {
             prop_assert!(!error.is_empty() && !error.chars().any(char::is_control));
         }

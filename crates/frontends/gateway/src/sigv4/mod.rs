@@ -226,21 +226,26 @@ mod tests {
         ) {
             // Without a host header, as in HTTP/2.
             let request = Request::post(format!("https://a.example:8443{path}{query}"));
-            let request = headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+            let request =
+                headers.iter().fold(request, |request, (name, value)| request.header(name, value));
             let mut request = request.body(Bytes::from_static(b"{}")).unwrap();
             sign(&mut request, &AccessKeyId::from_random([7; 22]), "secret", NOW_MS).unwrap();
             prop_assert!(verifies(&request.into_parts().0, "secret", "{}", NOW_MS), "refused");
         }
 
         #[test]
-        fn changed_authorization_header_does_not_verify(at in 0..200_usize, text in "[!-+0-9A-Z/;=]{1,3}") {
+        fn changed_authorization_header_does_not_verify(
+            at in 0..200_usize,
+            text in "[!-+0-9A-Z/;=]{1,3}",
+        ) {
             let mut head = signed();
             let mut value = head.headers[AUTHORIZATION].to_str().unwrap().to_owned();
             let at = at % value.len();
             prop_assume!(value[at..=at] != text);
             value.replace_range(at..=at, &text);
             head.headers.insert(AUTHORIZATION, value.parse().unwrap());
-            let [by_other, by_own] = ["other", "secret"].map(|secret| verifies(&head, secret, "{}", NOW_MS));
+            let [by_other, by_own] =
+                ["other", "secret"].map(|secret| verifies(&head, secret, "{}", NOW_MS));
             prop_assert!(!by_other && (at < value.len() - 60 || !by_own));
         }
     }

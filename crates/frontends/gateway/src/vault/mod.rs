@@ -15,7 +15,10 @@
 
 /// Declares a [`Route`].
 macro_rules! route {
-    ($verb:ident $path:literal, $kind:ident, $run:path, [$($rpc:literal),* $(,)?], $params:expr $(,)?) => {
+    (
+        $verb:ident $path:literal, $kind:ident, $run:path,
+        [$($rpc:literal),* $(,)?], $params:expr $(,)?
+    ) => {
         $crate::vault::call::Route {
             verb: $crate::vault::target::Verb::$verb,
             path: $path,

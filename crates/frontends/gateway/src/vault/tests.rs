@@ -89,7 +89,10 @@ proptest! {
     }
 
     #[test]
-    fn two_mounts_share_no_name(paths in vec("[ab](/[ab])?", 4), names in vec("@?[ab](/[ab]){0,2} ?", 40)) {
+    fn two_mounts_share_no_name(
+        paths in vec("[ab](/[ab])?", 4),
+        names in vec("@?[ab](/[ab]){0,2} ?", 40),
+    ) {
         for engine in MountEngine::ALL.iter().copied() {
             let mut mounts = Mounts::default();
             paths.iter().for_each(|path| drop(mounts.add(path.parse().unwrap(), engine)));
@@ -98,10 +101,15 @@ proptest! {
                 for name in &names {
                     let native = match engine {
                         MountEngine::Transit => mount.alias(name).map(|alias| alias.to_string()),
-                        MountEngine::Kv | MountEngine::Kv1 => mount.secret_name(name).map(|name| name.to_string()),
+                        MountEngine::Kv | MountEngine::Kv1 => {
+                            mount.secret_name(name).map(|name| name.to_string())
+                        }
                     };
                     if let Ok(native) = native {
-                        prop_assert_eq!(*owners.entry(native).or_insert((mount, name)), (mount, name));
+                        prop_assert_eq!(
+                            *owners.entry(native).or_insert((mount, name)),
+                            (mount, name)
+                        );
                     }
                 }
             }

@@ -78,7 +78,9 @@ proptest! {
         iv in any::<[u8; 16]>(),
         rest in prop_oneof![vec(any::<u8>(), 16..200), Just(envelope().to_vec())],
     ) {
-        for (algorithm, len) in [(Algorithm::AesGcm, 12), (Algorithm::AesCbc, 16), (Algorithm::AesEcb, 0)] {
+        for (algorithm, len) in
+            [(Algorithm::AesGcm, 12), (Algorithm::AesCbc, 16), (Algorithm::AesEcb, 0)]
+        {
             let native = Bytes::from([&iv[..len], &rest].concat());
             let (iv, blob) = blob::split(native.clone(), algorithm, None);
             prop_assert_eq!((iv.len(), blob::join(&iv, blob).unwrap().ciphertext), (len, native));

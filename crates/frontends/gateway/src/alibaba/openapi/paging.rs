@@ -38,13 +38,22 @@ pub(super) trait Entry: Sized + Send {
 }
 
 macro_rules! entries {
-    ($($entry:ident $kind:ident $id:ident: $request:ident { $($instance:ident)? } $list:ident;)*) => {$(
+    ($(
+        $entry:ident $kind:ident $id:ident: $request:ident { $($instance:ident)? } $list:ident;
+    )*) => {$(
         impl Entry for v1::$entry {
             const KIND: ListKind = ListKind::$kind;
 
-            fn fetch<'a>(session: &'a Session<'a>, request: (String, String, u32)) -> BoxFuture<'a, Fetched<Self>> {
+            fn fetch<'a>(
+                session: &'a Session<'a>,
+                request: (String, String, u32),
+            ) -> BoxFuture<'a, Fetched<Self>> {
                 Box::pin(async move {
-                    let page = rpc!(session, $request { $($instance: request.0,)? page_token: request.1, page_size: request.2 })?;
+                    let page = rpc!(session, $request {
+                        $($instance: request.0,)?
+                        page_token: request.1,
+                        page_size: request.2,
+                    })?;
                     Ok((page.$list, page.next_page_token))
                 })
             }

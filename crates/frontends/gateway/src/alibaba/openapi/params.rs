@@ -280,7 +280,8 @@ mod tests {
 
         #[test]
         fn any_value_is_read_back_and_no_error_repeats_it(value in ".{0,20}canary!.{0,20}") {
-            let body = form_urlencoded::Serializer::new(String::new()).append_pair("A", &value).finish();
+            let body =
+                form_urlencoded::Serializer::new(String::new()).append_pair("A", &value).finish();
             let params = Params::parse("", body.as_bytes()).unwrap();
             prop_assert_eq!(params.text("A"), value);
             for error in [

@@ -285,7 +285,9 @@ mod tests {
 
         #[test]
         fn malformed_authorization_is_refused(
-            text in "ACS[34]-HMAC-SHA256 Credential=[a/é,]{0,6},SignedHeaders=[a; ]{0,2}host;x-acs-action;x-acs-date;x-acs-signature-nonce;x-acs-version,Signature=[0-9a-g]{0,4}",
+            text in "ACS[34]-HMAC-SHA256 Credential=[a/é,]{0,6},SignedHeaders=[a; ]{0,2}\
+                     host;x-acs-action;x-acs-date;x-acs-signature-nonce;x-acs-version,\
+                     Signature=[0-9a-g]{0,4}",
             body: Vec<u8>,
         ) {
             prop_assert!(!is_signed(&head(&text), &body, b"secret"));

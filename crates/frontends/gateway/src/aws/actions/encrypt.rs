@@ -129,6 +129,7 @@ pub(super) async fn re_encrypt(session: &Session<'_>, params: &Params) -> Reply 
         "SourceEncryptionAlgorithm": name_of(ENCRYPTION, source_algorithm),
         "DestinationEncryptionAlgorithm": name_of(ENCRYPTION, destination_algorithm),
         "SourceKeyMaterialId": material(source_algorithm, &out.source_key_version_id),
-        "DestinationKeyMaterialId": material(destination_algorithm, &out.destination_key_version_id),
+        "DestinationKeyMaterialId":
+            material(destination_algorithm, &out.destination_key_version_id),
     }))
 }

@@ -88,7 +88,8 @@ pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
             "KeyMaterialState": state,
             "RotationDate": time(rotated_ms),
             "RotationType": material.filter(|_| rotated_ms != 0).map(|_| "ON_DEMAND"),
-            "ImportState": material.map(|one| if one.deleted { "PENDING_IMPORT" } else { "IMPORTED" }),
+            "ImportState":
+                material.map(|one| if one.deleted { "PENDING_IMPORT" } else { "IMPORTED" }),
             "ExpirationModel": expires_ms.map(expiration_model),
             "ValidTo": expires_ms.and_then(time),
         })

@@ -44,7 +44,8 @@ actions! {
     Use Verify sign::verify [Verify]
         "KeyId Message MessageType Signature SigningAlgorithm GrantTokens DryRun";
     Use GetPublicKey sign::public_key [GetPublicKey] "KeyId GrantTokens";
-    Use GenerateMac sign::generate_mac [GenerateMac] "KeyId Message MacAlgorithm GrantTokens DryRun";
+    Use GenerateMac sign::generate_mac [GenerateMac]
+        "KeyId Message MacAlgorithm GrantTokens DryRun";
     Use VerifyMac sign::verify_mac [VerifyMac] "KeyId Message Mac MacAlgorithm GrantTokens DryRun";
     Use DeriveSharedSecret shared_secrets::derive [DeriveSharedSecret]
         "KeyId KeyAgreementAlgorithm PublicKey GrantTokens DryRun";

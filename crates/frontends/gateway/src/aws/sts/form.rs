@@ -133,7 +133,8 @@ mod tests {
 
         #[test]
         fn no_parameter_is_ignored_or_repeated_in_an_error(
-            name in "(Policy|PolicyArns|ExternalId|RoleArn|WebIdentityToken|DurationSeconds|hunter2)(\\.hunter2|%00|é)?",
+            name in "(Policy|PolicyArns|ExternalId|RoleArn|WebIdentityToken|DurationSeconds|\
+                     hunter2)(\\.hunter2|%00|é)?",
         ) {
             let parse = |body: &[u8]| Form { query: VALID, body }.assume(false).map(|one| one.role);
             prop_assert_eq!(parse(b"").unwrap().to_string(), "web");

@@ -16,22 +16,33 @@ pub(super) const ROLES: &str = "*mount/role";
 
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
-    route!(Write "*mount/login", Use, login::log_in, ["Login", "CreateChildToken", "GetCallerIdentity"], "role_id secret_id role jwt"),
+    route!(Write "*mount/login", Use, login::log_in,
+        ["Login", "CreateChildToken", "GetCallerIdentity"], "role_id secret_id role jwt"),
     route!(Read "token/lookup-self", Use, token::lookup, ["GetCallerIdentity"], ""),
     route!(Write "token/lookup-self", Use, token::lookup, ["GetCallerIdentity"], ""),
-    route!(Write "token/renew-self", Use, token::renew, ["RenewOwnToken", "GetCallerIdentity"], "increment"),
-    route!(Write "token/revoke-self", Write, token::revoke, ["RevokeOwnToken", "GetCallerIdentity"], ""),
-    route!(Write "token/create", Use, token::create, ["CreateChildToken", "GetCallerIdentity"], "ttl lease explicit_max_ttl renewable display_name policies type period num_uses id entity_alias no_parent no_default_policy"),
+    route!(Write "token/renew-self", Use, token::renew, ["RenewOwnToken", "GetCallerIdentity"],
+        "increment"),
+    route!(Write "token/revoke-self", Write, token::revoke, ["RevokeOwnToken", "GetCallerIdentity"],
+        ""),
+    route!(Write "token/create", Use, token::create, ["CreateChildToken", "GetCallerIdentity"],
+        "ttl lease explicit_max_ttl renewable display_name policies type period num_uses id \
+         entity_alias no_parent no_default_policy"),
     route!(Read "*mount/role/:role/role-id", Read, roles::role_id, ["ListLoginRoles"], ""),
     route!(Read "*mount/role/:role", Read, roles::read, ["ListLoginRoles"], ""),
     route!(List "*mount/role", Read, roles::list, ["ListLoginRoles"], ""),
     route!(List "*mount/role/:role/secret-id", Read, secret_ids::list, ["ListSecretIds"], ""),
-    route!(Write "*mount/role/:role/secret-id", Write, secret_ids::generate, ["CreateSecretId"], "ttl num_uses cidr_list metadata token_bound_cidrs"),
-    route!(Write "*mount/role/:role/custom-secret-id", Write, secret_ids::custom, ["CreateSecretId"], "secret_id ttl num_uses cidr_list metadata token_bound_cidrs"),
-    route!(Write "*mount/role/:role/secret-id/lookup", Read, secret_ids::lookup, ["ListSecretIds", "ListLoginRoles"], "secret_id"),
-    route!(Write "*mount/role/:role/secret-id/destroy", Write, secret_ids::destroy, ["RevokeSecretId", "ListLoginRoles"], "secret_id"),
-    route!(Write "*mount/role/:role/secret-id-accessor/lookup", Read, secret_ids::lookup, ["ListSecretIds"], "secret_id_accessor"),
-    route!(Write "*mount/role/:role/secret-id-accessor/destroy", Write, secret_ids::destroy, ["RevokeSecretId"], "secret_id_accessor"),
+    route!(Write "*mount/role/:role/secret-id", Write, secret_ids::generate, ["CreateSecretId"],
+        "ttl num_uses cidr_list metadata token_bound_cidrs"),
+    route!(Write "*mount/role/:role/custom-secret-id", Write, secret_ids::custom,
+        ["CreateSecretId"], "secret_id ttl num_uses cidr_list metadata token_bound_cidrs"),
+    route!(Write "*mount/role/:role/secret-id/lookup", Read, secret_ids::lookup,
+        ["ListSecretIds", "ListLoginRoles"], "secret_id"),
+    route!(Write "*mount/role/:role/secret-id/destroy", Write, secret_ids::destroy,
+        ["RevokeSecretId", "ListLoginRoles"], "secret_id"),
+    route!(Write "*mount/role/:role/secret-id-accessor/lookup", Read, secret_ids::lookup,
+        ["ListSecretIds"], "secret_id_accessor"),
+    route!(Write "*mount/role/:role/secret-id-accessor/destroy", Write, secret_ids::destroy,
+        ["RevokeSecretId"], "secret_id_accessor"),
 ];
 
 pub(super) const REFUSED: &[Refused] = &[

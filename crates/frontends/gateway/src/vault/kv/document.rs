@@ -101,9 +101,12 @@ mod tests {
         })]
 
         #[test]
-        fn any_text_is_shown_as_an_object_without_loss(text in r#"(\{"data":|"é"|null|[\[\]{}, 1\\]){0,6}"#) {
+        fn any_text_is_shown_as_an_object_without_loss(
+            text in r#"(\{"data":|"é"|null|[\[\]{}, 1\\]){0,6}"#,
+        ) {
             drop(parse_all(text.as_bytes()));
-            let shown: Value = serde_json::from_str(of_value(text.as_bytes(), false).unwrap().get()).unwrap();
+            let shown: Value =
+                serde_json::from_str(of_value(text.as_bytes(), false).unwrap().get()).unwrap();
             let object = serde_json::from_str(&text).ok().filter(Value::is_object);
             prop_assert_eq!(shown, object.unwrap_or_else(|| json!({ "value": text })));
         }

@@ -22,20 +22,26 @@ const ATTEMPTS_MAX: usize = 32;
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
     route!(Read "data/*path", Use, data::read, ["GetSecretValue"], "version"),
-    route!(Write "data/*path", Write, data::write, ["PutSecretValue", "CreateSecret"], "data options"),
-    route!(Patch "data/*path", Write, data::patch, ["PatchSecretValue", "GetSecretValue"], "data options"),
+    route!(Write "data/*path", Write, data::write, ["PutSecretValue", "CreateSecret"],
+        "data options"),
+    route!(Patch "data/*path", Write, data::patch, ["PatchSecretValue", "GetSecretValue"],
+        "data options"),
     route!(Delete "data/*path", Write, versions::delete_current, ["DeleteSecretVersions"], ""),
     route!(Read "subkeys/*path", Use, data::subkeys, ["GetSecretValue"], "version depth"),
     route!(Write "delete/*path", Write, versions::delete, ["DeleteSecretVersions"], "versions"),
-    route!(Write "undelete/*path", Write, versions::undelete, ["UndeleteSecretVersions"], "versions"),
+    route!(Write "undelete/*path", Write, versions::undelete, ["UndeleteSecretVersions"],
+        "versions"),
     route!(Write "destroy/*path", Write, versions::destroy, ["DestroySecretVersions"], "versions"),
     route!(List "metadata/*path", Read, metadata::list, ["ListSecrets"], ""),
     route!(Read "metadata/*path", Read, metadata::read, ["DescribeSecret"], ""),
-    route!(Write "metadata/*path", Write, metadata::write, ["UpdateSecret", "CreateSecret"], "max_versions cas_required delete_version_after custom_metadata"),
-    route!(Patch "metadata/*path", Write, metadata::patch, ["UpdateSecret"], "max_versions cas_required delete_version_after custom_metadata"),
+    route!(Write "metadata/*path", Write, metadata::write, ["UpdateSecret", "CreateSecret"],
+        "max_versions cas_required delete_version_after custom_metadata"),
+    route!(Patch "metadata/*path", Write, metadata::patch, ["UpdateSecret"],
+        "max_versions cas_required delete_version_after custom_metadata"),
     route!(Delete "metadata/*path", Write, metadata::delete, ["DeleteSecret"], ""),
     route!(Read "config", Read, settings::read, ["DescribeInstance"], ""),
-    route!(Write "config", Write, settings::write, ["UpdateInstance"], "max_versions cas_required delete_version_after"),
+    route!(Write "config", Write, settings::write, ["UpdateInstance"],
+        "max_versions cas_required delete_version_after"),
 ];
 
 /// Returns the instance and the name of the secret that a request changes.

@@ -134,7 +134,8 @@ fn properties(name: &str, key: &v1::Key) -> Value {
         "supports_encryption": encrypts,
         "supports_decryption": encrypts,
         "supports_signing": does_both || key.usage() == KeyUsage::SignVerify,
-        "supports_derivation": key.transit.is_some() && matches!(key.spec(), KeySpec::Aes256 | KeySpec::Ed25519),
+        "supports_derivation": key.transit.is_some()
+            && matches!(key.spec(), KeySpec::Aes256 | KeySpec::Ed25519),
     });
     if derived {
         data["kdf"] = "hkdf_sha256".into();

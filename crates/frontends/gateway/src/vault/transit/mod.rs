@@ -39,7 +39,8 @@ pub(super) const ROUTES: &[Route] = &[
         "type derived auto_rotate_period key_size context exportable allow_plaintext_backup \
          convergent_encryption"),
     route!(Write "keys/:name/config", Write, manage::configure,
-        ["SetMinKeyVersions", "UpdateRotationPolicy", "SetDeletionProtection", "DescribeKey", "GetPublicKey"],
+        ["SetMinKeyVersions", "UpdateRotationPolicy", "SetDeletionProtection", "DescribeKey",
+         "GetPublicKey"],
         "min_decryption_version min_encryption_version deletion_allowed auto_rotate_period \
          exportable allow_plaintext_backup"),
     route!(Write "keys/:name/rotate", Write, manage::rotate,

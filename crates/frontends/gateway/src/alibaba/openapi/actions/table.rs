@@ -46,9 +46,11 @@ actions! {
         "KMProvider KmsInstanceId VSwitchIds VpcId ZoneIds";
     Read GetKmsInstance => instances::get, [DescribeInstance], "KmsInstanceId";
     Read ListKmsInstances => instances::list, [ListInstances], "Filters PageNumber PageSize";
-    Write UpdateKmsInstanceBindVpc => instances::bind_vpcs, [UpdateInstance DescribeInstance DescribeNetwork],
+    Write UpdateKmsInstanceBindVpc => instances::bind_vpcs,
+        [UpdateInstance DescribeInstance DescribeNetwork],
         "BindVpcs KmsInstanceId";
-    Read GetKmsInstanceQuotaInfos => instances::quotas, [DescribeInstance], "KmsInstanceId ResourceType";
+    Read GetKmsInstanceQuotaInfos => instances::quotas, [DescribeInstance],
+        "KmsInstanceId ResourceType";
     Read GetDefaultKmsInstance => instances::default, [GetCallerIdentity ListInstances], "";
     Write ReleaseKmsInstance => instances::release, [ReleaseInstance],
         "ForceDeleteWithoutBackup KmsInstanceId";
@@ -56,17 +58,24 @@ actions! {
     Read DescribeAccountKmsStatus => instances::account, [GetCallerIdentity], "";
     Read DescribeRegions => instances::regions, [GetCallerIdentity], "";
 
-    Write CreateKey => keys::create, [CreateKey TagKey UpdateRotationPolicy PutPolicy ScheduleKeyDeletion DescribeInstance GetCallerIdentity ListInstances],
-        "DKMSInstanceId Description EnableAutomaticRotation KeySpec KeyStorageMechanism KeyUsage Origin Policy ProtectionLevel RotationInterval Tags";
+    Write CreateKey => keys::create,
+        [CreateKey TagKey UpdateRotationPolicy PutPolicy ScheduleKeyDeletion DescribeInstance
+         GetCallerIdentity ListInstances],
+        "DKMSInstanceId Description EnableAutomaticRotation KeySpec KeyStorageMechanism KeyUsage \
+         Origin Policy ProtectionLevel RotationInterval Tags";
     Read DescribeKey => keys::describe, [DescribeKey DescribeInstance], "KeyId";
-    Read ListKeys => keys::list, [ListKeys GetCallerIdentity ListInstances], "Filters PageNumber PageSize";
-    Write UpdateKeyDescription => keys::update_description, [UpdateKeyDescription], "Description KeyId";
+    Read ListKeys => keys::list, [ListKeys GetCallerIdentity ListInstances],
+        "Filters PageNumber PageSize";
+    Write UpdateKeyDescription => keys::update_description, [UpdateKeyDescription],
+        "Description KeyId";
     Write EnableKey => keys::enable, [EnableKey], "KeyId";
     Write DisableKey => keys::disable, [DisableKey], "KeyId";
-    Write ScheduleKeyDeletion => keys::schedule_deletion, [ScheduleKeyDeletion], "KeyId PendingWindowInDays";
+    Write ScheduleKeyDeletion => keys::schedule_deletion, [ScheduleKeyDeletion],
+        "KeyId PendingWindowInDays";
     Write CancelKeyDeletion => keys::cancel_deletion, [CancelKeyDeletion], "KeyId";
     Write SetDeletionProtection => keys::protect, [SetDeletionProtection UpdateInstance],
-        "DeletionProtectionDescription EnableDeletionProtection KeyId KmsInstanceId ProtectedResourceArn";
+        "DeletionProtectionDescription EnableDeletionProtection KeyId KmsInstanceId \
+         ProtectedResourceArn";
     Write CreateKeyVersion => keys::rotate, [RotateKey], "KeyId";
     Read DescribeKeyVersion => keys::describe_version, [DescribeKey], "KeyId KeyVersionId";
     Read ListKeyVersions => keys::list_versions, [DescribeKey], "KeyId PageNumber PageSize";
@@ -83,19 +92,23 @@ actions! {
     Write CreateAlias => aliases::create, [CreateAlias], "AliasName KeyId";
     Write UpdateAlias => aliases::update, [UpdateAlias], "AliasName KeyId";
     Write DeleteAlias => aliases::delete, [DeleteAlias], "AliasName";
-    Read ListAliases => aliases::list, [ListAliases GetCallerIdentity ListInstances], "PageNumber PageSize";
+    Read ListAliases => aliases::list, [ListAliases GetCallerIdentity ListInstances],
+        "PageNumber PageSize";
     Read ListAliasesByKeyId => aliases::list_of_key, [ListAliases], "KeyId PageNumber PageSize";
 
     Use Encrypt => crypto::encrypt, [Encrypt], "DryRun EncryptionContext KeyId Plaintext";
     Use Decrypt => crypto::decrypt, [Decrypt], "CiphertextBlob DryRun EncryptionContext";
     Use ReEncrypt => crypto::re_encrypt, [ReEncrypt],
-        "CiphertextBlob DestinationEncryptionContext DestinationKeyId DryRun SourceEncryptionAlgorithm SourceEncryptionContext SourceKeyId SourceKeyVersionId";
+        "CiphertextBlob DestinationEncryptionContext DestinationKeyId DryRun \
+         SourceEncryptionAlgorithm SourceEncryptionContext SourceKeyId SourceKeyVersionId";
     Use GenerateDataKey => crypto::data_key, [GenerateDataKey],
         "DryRun EncryptionContext KeyId KeySpec NumberOfBytes";
-    Use GenerateDataKeyWithoutPlaintext => crypto::encrypted_data_key, [GenerateDataKeyWithoutPlaintext],
+    Use GenerateDataKeyWithoutPlaintext => crypto::encrypted_data_key,
+        [GenerateDataKeyWithoutPlaintext],
         "DryRun EncryptionContext KeyId KeySpec NumberOfBytes";
     Use GenerateAndExportDataKey => crypto::generate_and_export, [GenerateAndExportDataKey],
-        "DryRun EncryptionContext KeyId KeySpec NumberOfBytes PublicKeyBlob WrappingAlgorithm WrappingKeySpec";
+        "DryRun EncryptionContext KeyId KeySpec NumberOfBytes PublicKeyBlob WrappingAlgorithm \
+         WrappingKeySpec";
     Use ExportDataKey => crypto::export, [ExportDataKey],
         "CiphertextBlob DryRun EncryptionContext PublicKeyBlob WrappingAlgorithm WrappingKeySpec";
     Use AsymmetricEncrypt => crypto::asymmetric_encrypt, [Encrypt],
@@ -103,15 +116,18 @@ actions! {
     Use AsymmetricDecrypt => crypto::asymmetric_decrypt, [Decrypt],
         "Algorithm CiphertextBlob DryRun KeyId KeyVersionId";
     Use AsymmetricSign => crypto::sign, [Sign], "Algorithm Digest DryRun KeyId KeyVersionId";
-    Use AsymmetricVerify => crypto::verify, [Verify], "Algorithm Digest DryRun KeyId KeyVersionId Value";
+    Use AsymmetricVerify => crypto::verify, [Verify],
+        "Algorithm Digest DryRun KeyId KeyVersionId Value";
     Use GetPublicKey => crypto::public_key, [GetPublicKey], "DryRun KeyId KeyVersionId";
     Use GenerateMac => crypto::generate_mac, [GenerateMac], "Algorithm DryRun KeyId Message";
     Use VerifyMac => crypto::verify_mac, [VerifyMac], "Algorithm DryRun KeyId Mac Message";
 
     Write CreateSecret => secrets::create, [CreateSecret PutPolicy DeleteSecret],
-        "DKMSInstanceId Description EnableAutomaticRotation EncryptionKeyId ExtendedConfig Policy RotationInterval SecretData SecretDataType SecretName SecretType Tags VersionId";
+        "DKMSInstanceId Description EnableAutomaticRotation EncryptionKeyId ExtendedConfig Policy \
+         RotationInterval SecretData SecretDataType SecretName SecretType Tags VersionId";
     Read DescribeSecret => secrets::describe, [DescribeSecret], "FetchTags SecretName";
-    Read ListSecrets => secrets::list, [ListSecrets GetCallerIdentity ListInstances], "FetchTags Filters PageNumber PageSize";
+    Read ListSecrets => secrets::list, [ListSecrets GetCallerIdentity ListInstances],
+        "FetchTags Filters PageNumber PageSize";
     Write UpdateSecret => secrets::update, [UpdateSecret], "Description SecretName";
     Write DeleteSecret => secrets::delete, [DeleteSecret],
         "ForceDeleteWithoutRecovery RecoveryWindowInDays SecretName";
@@ -123,13 +139,15 @@ actions! {
         "SecretData SecretDataType SecretName VersionId VersionStages";
     Read ListSecretVersionIds => secrets::list_versions, [DescribeSecret],
         "IncludeDeprecated PageNumber PageSize SecretName";
-    Write UpdateSecretVersionStage => secrets::update_stage, [UpdateSecretVersionStage DescribeSecret],
+    Write UpdateSecretVersionStage => secrets::update_stage,
+        [UpdateSecretVersionStage DescribeSecret],
         "MoveToVersion RemoveFromVersion SecretName VersionStage";
     Write RotateSecret => rotation::rotate, [RotateSecret], "SecretName VersionId";
     Write UpdateSecretRotationPolicy => rotation::update_policy, [UpdateSecretRotationPolicy],
         "EnableAutomaticRotation RotationInterval SecretName";
     Use GetRandomPassword => secrets::password, [GetRandomPassword],
-        "ExcludeCharacters ExcludeLowercase ExcludeNumbers ExcludePunctuation ExcludeUppercase PasswordLength RequireEachIncludedType";
+        "ExcludeCharacters ExcludeLowercase ExcludeNumbers ExcludePunctuation ExcludeUppercase \
+         PasswordLength RequireEachIncludedType";
     Write SetSecretPolicy => policies::set, [PutPolicy], "Policy PolicyName SecretName";
     Read GetSecretPolicy => policies::get, [ListPolicies], "PolicyName SecretName";
 
@@ -140,17 +158,20 @@ actions! {
         "ResourceId.N ResourceType Tag.N.Key Tag.N.Value";
     Write UntagResources => tags::untag_many, [UntagKey UpdateSecret DescribeKey DescribeSecret],
         "All ResourceId.N ResourceType TagKey.N";
-    Read ListTagResources => tags::list, [ListKeys ListSecrets GetCallerIdentity ListInstances DescribeKey DescribeSecret],
+    Read ListTagResources => tags::list,
+        [ListKeys ListSecrets GetCallerIdentity ListInstances DescribeKey DescribeSecret],
         "NextToken ResourceId.N ResourceType Tag.N.Key Tag.N.Value";
 
     Write CreateApplicationAccessPoint => access_points::create_access_point, [PutAccessPoint],
         "AuthenticationMethod Description Name Policies";
-    Read DescribeApplicationAccessPoint => access_points::describe_access_point, [ListAccessPoints], "Name";
+    Read DescribeApplicationAccessPoint => access_points::describe_access_point, [ListAccessPoints],
+        "Name";
     Read ListApplicationAccessPoints => access_points::list_access_points, [ListAccessPoints],
         "PageNumber PageSize";
     Write UpdateApplicationAccessPoint => access_points::update_access_point, [PutAccessPoint],
         "Description Name Policies";
-    Write DeleteApplicationAccessPoint => access_points::delete_access_point, [DeleteAccessPoint], "Name";
+    Write DeleteApplicationAccessPoint => access_points::delete_access_point, [DeleteAccessPoint],
+        "Name";
     Write CreateClientKey => access_points::create_client_key, [CreateClientKey],
         "AapName NotAfter NotBefore Password";
     Read GetClientKey => access_points::get_client_key, [ListClientKeys], "ClientKeyId";
@@ -159,14 +180,16 @@ actions! {
     Write CreatePolicy => access_points::create_policy, [PutAccessPointPolicy],
         "AccessControlRules Description KmsInstance Name Permissions Resources";
     Read DescribePolicy => access_points::describe_policy, [ListAccessPointPolicies], "Name";
-    Read ListPolicies => access_points::list_policies, [ListAccessPointPolicies], "PageNumber PageSize";
+    Read ListPolicies => access_points::list_policies, [ListAccessPointPolicies],
+        "PageNumber PageSize";
     Write UpdatePolicy => access_points::update_policy, [PutAccessPointPolicy],
         "AccessControlRules Description Name Permissions Resources";
     Write DeletePolicy => access_points::delete_policy, [DeleteAccessPointPolicy], "Name";
     Write CreateNetworkRule => access_points::create_network_rule, [PutNetworkRule],
         "Description Name SourcePrivateIp Type";
     Read DescribeNetworkRule => access_points::describe_network_rule, [ListNetworkRules], "Name";
-    Read ListNetworkRules => access_points::list_network_rules, [ListNetworkRules], "PageNumber PageSize";
+    Read ListNetworkRules => access_points::list_network_rules, [ListNetworkRules],
+        "PageNumber PageSize";
     Write UpdateNetworkRule => access_points::update_network_rule, [PutNetworkRule],
         "Description Name SourcePrivateIp";
     Write DeleteNetworkRule => access_points::delete_network_rule, [DeleteNetworkRule], "Name";
