@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Is told how many bytes were sent, after each write.
 pub(crate) type Counter = Arc<dyn Fn(usize) + Send + Sync>;
@@ -37,13 +37,7 @@ impl<S: fmt::Debug> fmt::Debug for Counted<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buffer)
-    }
+    forward!(poll_read => inner);
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
@@ -67,17 +61,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         written
     }
 
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
-    }
+    forward!(is_write_vectored, poll_flush, poll_shutdown => inner);
 }
 
 #[cfg(test)]

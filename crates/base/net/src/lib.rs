@@ -4,6 +4,9 @@
 //! over [`transport`], which is the kernel's TCP or a simulated network. The integration tests of
 //! `twinkeep-pki` cover the handshakes and limits.
 
+#[macro_use]
+mod forward;
+
 mod acceptor;
 mod coalesce;
 pub mod connect;

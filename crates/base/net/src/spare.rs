@@ -4,13 +4,12 @@
 //! spare slot, and loses that slot to a newer connection unless an operator has called on it.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll};
+use std::task::Context;
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
@@ -146,6 +145,12 @@ struct SpareSocket {
     slot: Arc<SpareSlot>,
 }
 
+impl SpareSocket {
+    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
+        self.slot.check_open(cx)
+    }
+}
+
 impl Drop for SpareSocket {
     /// Frees the slot, to which unfinished calls may still refer.
     fn drop(&mut self) {
@@ -154,46 +159,12 @@ impl Drop for SpareSocket {
 }
 
 impl AsyncRead for SpareSocket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.slot.check_open(cx)?;
-        Pin::new(&mut self.socket).poll_read(cx, buffer)
-    }
+    forward!(poll_read => socket, after check_open);
 }
 
 impl AsyncWrite for SpareSocket {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.slot.check_open(cx)?;
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.slot.check_open(cx)?;
-        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
-    }
+    forward!(poll_write, poll_write_vectored => socket, after check_open);
+    forward!(is_write_vectored, poll_flush, poll_shutdown => socket);
 }
 
 #[cfg(test)]
