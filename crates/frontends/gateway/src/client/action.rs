@@ -27,6 +27,20 @@ macro_rules! fast {
     };
 }
 
+/// Builds a front end's table of its own `Action` type. Each row has the [`Kind`], the name, the
+/// handler, the RPCs with the main one first, and the accepted parameters.
+macro_rules! actions {
+    ($($kind:ident $name:ident $run:path [$($rpc:ident)+] $params:literal;)*) => {
+        &[$(Action {
+            name: stringify!($name),
+            rpcs: &[$(stringify!($rpc)),+],
+            params: $params,
+            kind: Kind::$kind,
+            run: |session, params| Box::pin($run(session, params)),
+        }),*]
+    };
+}
+
 /// Decides when the node catches up with the leader for an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {

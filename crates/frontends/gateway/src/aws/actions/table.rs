@@ -8,20 +8,8 @@ use crate::aws::params::{NO_GRANTS, NO_KEY_STORES, NO_REGIONS};
 use crate::aws::session::Action;
 use crate::client::Kind;
 
-macro_rules! actions {
-    ($($kind:ident $name:ident $run:path [$($rpc:ident)+] $params:literal;)*) => {
-        /// The supported actions.
-        pub const ACTIONS: &[Action] = &[$(Action {
-            name: stringify!($name),
-            rpcs: &[$(stringify!($rpc)),+],
-            params: $params,
-            kind: Kind::$kind,
-            run: |session, params| Box::pin($run(session, params)),
-        }),*];
-    };
-}
-
-actions! {
+/// The supported actions.
+pub const ACTIONS: &[Action] = actions! {
     Use Encrypt encrypt::encrypt [Encrypt]
         "KeyId Plaintext EncryptionContext EncryptionAlgorithm GrantTokens DryRun";
     Use Decrypt encrypt::decrypt [Decrypt]
@@ -100,7 +88,7 @@ actions! {
         "KeyId PolicyName Policy BypassPolicyLockoutSafetyCheck";
     Read GetKeyPolicy policies::get [ListPolicies DescribeKey] "KeyId PolicyName";
     Read ListKeyPolicies policies::list [DescribeKey] "KeyId Limit Marker";
-}
+};
 
 /// The other actions, separated by spaces, with the reason.
 pub const REFUSED: [(&str, &str); 3] = [
