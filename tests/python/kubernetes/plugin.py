@@ -8,7 +8,10 @@ import grpc
 from agents import admin, agent, blocked, configure, is_ready, metric, refusal, zone_b_lagging
 from harness import REPOSITORY, create_key, eventually, run
 
-run(f"{sys.executable} -m grpc_tools.protoc --python_out=. kms.proto -I", REPOSITORY / "crates/apps/agent/proto")
+run(
+    f"{sys.executable} -m grpc_tools.protoc --python_out=. kms.proto -I",
+    REPOSITORY / "crates/apps/agent/proto",
+)
 sys.path.append(".")
 MESSAGES = vars(importlib.import_module("kms_pb2"))
 
