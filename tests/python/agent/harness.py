@@ -5,10 +5,12 @@ import os
 import re
 import ssl
 import subprocess
-import time
 from contextlib import closing, contextmanager
+from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
+
+import polling
 
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "twinkeep"
 # The clients of caller.py, each with its virtual environment.
@@ -30,17 +32,7 @@ def shell(script):
     return done.stdout.strip()
 
 
-def eventually(check):
-    deadline = time.monotonic() + 60
-    while True:
-        try:
-            result = check()
-            assert result
-            return result
-        except (AssertionError, OSError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+eventually = partial(polling.eventually, seconds=60, errors=(AssertionError, OSError), interval=0.1)
 
 
 @contextmanager

@@ -7,9 +7,10 @@ import os
 import re
 import shlex
 import subprocess
-import time
+from functools import partial
 from pathlib import Path
 
+import polling
 from alibabacloud_kms20160120 import models
 from alibabacloud_kms20160120.client import Client
 from alibabacloud_tea_openapi.models import Config
@@ -35,15 +36,9 @@ def admin(line):
     return cli(f"--as admin {line}")
 
 
-def eventually(check):
-    deadline = time.monotonic() + 120
-    while True:
-        try:
-            return check()
-        except (AssertionError, TeaException):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+eventually = partial(
+    polling.eventually, errors=(AssertionError, TeaException), until_true=False, interval=0.1
+)
 
 
 def has(actual, **expected):

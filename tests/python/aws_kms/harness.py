@@ -6,11 +6,12 @@ import os
 import re
 import shlex
 import subprocess
-import time
 import uuid
+from functools import partial
 from pathlib import Path
 
 import boto3
+import polling
 from botocore import xform_name
 from botocore.config import Config
 from botocore.exceptions import ClientError
@@ -47,15 +48,7 @@ def admin(line):
 ENDPOINTS = re.findall(r"https://[\d.:]+", cli("dev status --output json").decode())
 
 
-def eventually(check):
-    deadline = time.monotonic() + 120
-    while True:
-        try:
-            return check()
-        except (AssertionError, ClientError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+eventually = partial(polling.eventually, errors=(AssertionError, ClientError), until_true=False, interval=0.1)
 
 
 def has(actual, **expected):

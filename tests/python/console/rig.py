@@ -9,11 +9,12 @@ import shutil
 import ssl
 import subprocess
 import tempfile
-import time
 import tomllib
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import polling
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
 
@@ -21,12 +22,7 @@ TIMEOUT_MS = 60_000
 expect.set_options(timeout=TIMEOUT_MS)
 
 
-def eventually(check):
-    deadline = time.monotonic() + TIMEOUT_MS / 1000
-    while not (result := check()):
-        assert time.monotonic() < deadline, "the condition was not met in time"
-        time.sleep(0.2)
-    return result
+eventually = partial(polling.eventually, seconds=TIMEOUT_MS / 1000)
 
 
 class Cluster:

@@ -8,7 +8,9 @@ import subprocess
 import time
 import unittest
 from email.utils import formatdate
+from functools import partial
 
+import polling
 from fixture import CA, NODE, Sdk, admin, client_key, settings, twinkeep
 from openapi_credential.client import Client as Credential
 from openapi_credential.models import Config
@@ -65,12 +67,7 @@ def send(headers, body=BODY):
     return (response.status, error.ErrorCode), error.RequestId
 
 
-def eventually(check):
-    deadline = time.monotonic() + 120
-    while not (result := check()):
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-    return result
+eventually = partial(polling.eventually, interval=0.05)
 
 
 def records(options):

@@ -7,8 +7,10 @@ import shlex
 import subprocess
 import sys
 import textwrap
-import time
+from functools import partial
 from pathlib import Path
+
+import polling
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "twinkeep"
@@ -29,18 +31,7 @@ def run(line, *more, code=0, stdin=""):
     return err if code else out
 
 
-def eventually(check, seconds=120):
-    """Returns the first true result."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            result = check()
-            assert result
-            return result
-        except (AssertionError, OSError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.2)
+eventually = partial(polling.eventually, errors=(AssertionError, OSError))
 
 
 @contextlib.contextmanager

@@ -10,10 +10,11 @@ import shlex
 import socket
 import subprocess
 import tempfile
-import time
+from functools import partial
 from pathlib import Path
 
 import hvac
+import polling
 import requests
 
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "twinkeep"
@@ -46,15 +47,11 @@ def fails(kind, call, /, *args, **params):
     raise AssertionError(f"expected {kind.__name__}")
 
 
-def eventually(check):
-    deadline = time.monotonic() + 120
-    while True:
-        try:
-            return check()
-        except (AssertionError, hvac.exceptions.VaultError, requests.ConnectionError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.2)
+eventually = partial(
+    polling.eventually,
+    errors=(AssertionError, hvac.exceptions.VaultError, requests.ConnectionError),
+    until_true=False,
+)
 
 
 def run(line, env=ENV, code=0, stdin=""):
