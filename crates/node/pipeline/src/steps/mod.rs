@@ -19,7 +19,7 @@ pub mod bearer;
 mod call;
 pub mod change;
 mod context;
-mod deadline;
+pub mod deadline;
 mod gate;
 mod group;
 mod holder;
