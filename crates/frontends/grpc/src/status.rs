@@ -63,7 +63,7 @@ mod tests {
     use twinkeep_core::state::Fault;
     use twinkeep_crypto::{Error as BackendError, Unavailable};
     use twinkeep_pipeline::error::failure::{item_error, name, number};
-    use twinkeep_pipeline::error::{CallError, ControlError, VaultError};
+    use twinkeep_pipeline::error::{CallError, ControlError, CustodyError};
     use twinkeep_pipeline::ports::Leader;
     use twinkeep_proto::v1::method;
 
@@ -128,7 +128,7 @@ mod tests {
         assert!(vouched(ControlError::Stopping));
         assert!(!vouched(ControlError::Unknown));
         assert!(!vouched(ControlError::Lagging { wanted: 2, applied: 1 }));
-        let sealed = CallError::Vault(VaultError::Sealed);
+        let sealed = CallError::Custody(CustodyError::Sealed);
         let status = status(&sealed, REQUEST, method::CREATE_KEY, None);
         assert!(status.metadata().contains_key(metadata::NOT_DONE));
     }

@@ -48,7 +48,7 @@ impl Handle<op::CreateAccessKey> for Access {
                 STANDARD.encode(random::secret(SECRET_BYTES)?.danger_expose()).into_bytes(),
             );
             let id = AccessKeyId::from_random(bytes);
-            let sealed = self.changes.vault().seal_access_key(&id, &secret)?;
+            let sealed = self.changes.custody().seal_access_key(&id, &secret)?;
             Ok(AccessKeyChange::Create(id, caller.clone(), sealed).into())
         };
         let token = self.changes.token(call, request)?;
@@ -58,7 +58,7 @@ impl Handle<op::CreateAccessKey> for Access {
         let pending_node_ids = self.changes.visible(call, reached).await?;
         // From the store, since an earlier attempt may have won.
         let secret =
-            self.changes.vault().open_access_key(&*self.changes.control().view(), &key.id)?;
+            self.changes.custody().open_access_key(&*self.changes.control().view(), &key.id)?;
         let secret = secret.ok_or_else(|| Refusal::NoAccessKey(key.id.clone()))?;
         Ok(v1::CreateAccessKeyResponse {
             access_key: Some(shown(&key)),
@@ -121,7 +121,7 @@ impl Directory<'_> {
         signature: &Signature<'_>,
     ) -> Result<Signed, SignatureError> {
         let records = &self.caches.records;
-        self.ports.vault.generation().ok_or(SignatureError::Unavailable)?;
+        self.ports.custody.generation().ok_or(SignatureError::Unavailable)?;
         let key = match records.active_access_key(id) {
             Ok(Some(key)) => key,
             Ok(None) if self.ports.control.freshness() == Freshness::Fresh => {

@@ -90,11 +90,11 @@ pub(super) fn check_version(changes: &Changes, url: &BucketUrl) -> Result<(), Ca
 /// Returns a stored bucket with the secret that is sealed under `id`.
 pub fn stored(
     state: &dyn Read,
-    vault: &dyn KeyCustody,
+    custody: &dyn KeyCustody,
     id: DestinationId,
     bucket: &Bucket,
 ) -> Result<Access, CallError> {
-    let secret = vault.open_bucket_secret(state, id)?;
+    let secret = custody.open_bucket_secret(state, id)?;
     let secret = secret.map(|secret| String::from_utf8_lossy(secret.danger_expose()).into_owned());
     Ok(Access {
         url: field::parse("bucket", &bucket.url)?,

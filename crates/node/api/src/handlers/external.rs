@@ -241,7 +241,7 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
             }
             Ok(ExternalEdit::Connect(
                 Box::new(proxy.clone()),
-                self.changes.vault().seal_credential(
+                self.changes.custody().seal_credential(
                     &*self.changes.control().view(),
                     latest,
                     &stored,

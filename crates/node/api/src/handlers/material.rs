@@ -47,7 +47,7 @@ pub(crate) fn seal_generated(
         _ => return Err(CallError::Missing(format!("the material of {}", template.key_id))),
     };
     let place = (&template.key_id, template.version);
-    Ok(ports.vault.seal_material(&*ports.control.view(), instance, place, &bytes)?)
+    Ok(ports.custody.seal_material(&*ports.control.view(), instance, place, &bytes)?)
 }
 
 /// Generates the random bytes of an id.

@@ -202,7 +202,7 @@ async fn replaying_the_records_of_random_access_changes_gives_the_roles_and_poli
         let (node, mut random) = (Json::start().await, Random(seed));
         // An instance may have the name that records use for the whole cluster.
         let third = InstanceId::from_bytes([0x22; 16]);
-        node.control.create_instance("cluster", third, &node.vault);
+        node.control.create_instance("cluster", third, &node.custody);
         let mut keys = BTreeMap::new();
         for instance in [MAIN, MAIN, OTHER] {
             let key = node.key_in(instance, KeySpec::Aes256, Default::default()).await;

@@ -214,7 +214,7 @@ async fn diagnose_reports_machine_peers_and_cluster() {
     assert_eq!(said.cluster_version_max, ClusterVersion::NEWEST.0);
     let end = v1::LogEnd { term: 3, leader_node_id: 1, index: 77 };
     assert_eq!((said.log_end, said.takes_part, said.node_public_key.len()), (Some(end), true, 91));
-    node.vault.seal();
+    node.custody.seal();
     let said = node.clusters("operator").diagnose(v1::DiagnoseRequest::default()).await.unwrap();
     assert!(said.into_inner().sealed, "a sealed node is asked most of all");
 }

@@ -62,7 +62,7 @@ async fn ciphertext_decrypts_only_with_its_context() {
 async fn damaged_payload_is_refused_before_anything_is_done_with_it() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
-    let opened = || node.vault.opened.load(std::sync::atomic::Ordering::Relaxed);
+    let opened = || node.custody.opened.load(std::sync::atomic::Ordering::Relaxed);
     let before = opened();
     let request = v1::EncryptRequest {
         key_id: key_id.clone(),

@@ -218,10 +218,10 @@ async fn retry_completes_an_interrupted_import_that_no_other_request_can_use() {
     for (token, target) in [(1, json!({})), (2, json!({"keyId": "", "spec": "KEY_SPEC_AES_256"}))] {
         let more = with(target, json!({"idempotencyToken": base64([token; 16])}));
         let request = key.request(&[1; 32], more).await;
-        let vault = Arc::clone(&key.node.vault);
-        key.node.control.before_next(move |_| vault.seal());
+        let custody = Arc::clone(&key.node.custody);
+        key.node.control.before_next(move |_| custody.seal());
         assert_ne!(key.reason("ImportKey", request.clone()).await, "OK");
-        key.node.vault.unseal();
+        key.node.custody.unseal();
         for other in [
             json!({"wrappedTransportKey": base64([1; 256])}),
             json!({"oaepSha1": true}),

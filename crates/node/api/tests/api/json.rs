@@ -47,7 +47,7 @@ async fn every_unary_rpc_and_role_has_the_same_decision_and_reason() {
                     codec,
                 )
                 .await;
-            node.vault.unseal();
+            node.custody.unseal();
 
             let request = http::Request::post(format!("/v1/{}", method.name))
                 .header("content-type", "application/json")
@@ -55,7 +55,7 @@ async fn every_unary_rpc_and_role_has_the_same_decision_and_reason() {
                 .extension(Arc::new(Peer { principal: principal(caller), ..Peer::default() }))
                 .body(Full::new(Bytes::from(json.clone())));
             let response = router.call(request.unwrap()).await.unwrap();
-            node.vault.unseal();
+            node.custody.unseal();
             let is_ok = response.status().is_success();
             let body: serde_json::Value =
                 serde_json::from_slice(&response.into_body().collect().await.unwrap().to_bytes())

@@ -89,7 +89,7 @@ async fn repetition_finds_its_key_although_the_instance_is_no_longer_the_only_on
     };
     let mut keys = node.keys("key-admin");
     let first = keys.create_key(request.clone()).await.unwrap().into_inner().key;
-    node.control.create_instance("second", OTHER, &node.vault);
+    node.control.create_instance("second", OTHER, &node.custody);
     assert_eq!(keys.create_key(request).await.unwrap().into_inner().key, first);
 }
 

@@ -103,7 +103,7 @@ async fn name_that_twelve_tenants_share_resolves_for_each() {
     let (node, mut keys) = (Json::start().await, Vec::new());
     let names: Vec<_> = (0..12).map(|number| format!("t{number}")).collect();
     for (number, name) in (0..).zip(&names) {
-        node.control.create_instance(name, tenant(number), &node.vault);
+        node.control.create_instance(name, tenant(number), &node.custody);
         node.bind(name, &[on_instance(Role::KeyAdmin, tenant(number))]);
         node.template(name, name, "secret-admin", &[]).await;
         let key = node.key_in(tenant(number), KeySpec::Aes256, Default::default()).await.key_id;

@@ -208,14 +208,14 @@ async fn encrypted_token_needs_its_caller_its_list_and_an_unsealed_node() {
         node.fails(caller, rpc, body, "INVALID_PAGE_TOKEN", "start the list again").await;
     }
 
-    node.vault.seal();
+    node.custody.seal();
     for token in [token, ""] {
         node.fails("reader", "ListSecrets", after(token), "SEALED", "call another node").await;
     }
     // Release 0.2.0 returned such tokens. They need no key.
     let last = node.ok("reader", "ListSecrets", after("c03500")).await;
     assert_eq!(last["secrets"][0]["name"], "z");
-    node.vault.unseal();
+    node.custody.unseal();
     node.ok("reader", "ListSecrets", after(token)).await;
 }
 

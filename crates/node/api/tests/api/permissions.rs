@@ -74,7 +74,7 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
                 assert_eq!(code, Code::PermissionDenied, "{role} {}", method.name);
                 assert_eq!(result.unwrap_err().message(), denied(method));
             }
-            node.vault.unseal();
+            node.custody.unseal();
         }
         let stranger = call(node.channel_as("stranger"), method)
             .await
@@ -124,7 +124,7 @@ async fn every_call_leaves_one_record_with_its_caller_and_decision() {
         assert_eq!(records[2].principal.kind, PrincipalKind::Nobody);
         assert!(records[0].source.is_some() && records[0].principal.credential.is_some());
         assert_ne!(records[0].request, records[1].request);
-        node.vault.unseal();
+        node.custody.unseal();
     }
 }
 

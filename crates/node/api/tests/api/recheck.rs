@@ -21,7 +21,7 @@ async fn key_disabled_during_a_call_gives_no_result() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let (control, key) = (Arc::clone(&node.control), key_id.clone());
-    node.vault.while_opening(move || control.move_key(&key, KeyEvent::Disable));
+    node.custody.while_opening(move || control.move_key(&key, KeyEvent::Disable));
     let status = node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{}", status.message());
 }
@@ -31,7 +31,7 @@ async fn description_changed_during_a_call_costs_an_attempt_and_no_error() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let (control, key) = (Arc::clone(&node.control), key_id.clone());
-    node.vault.while_opening(move || {
+    node.custody.while_opening(move || {
         control.move_key(&key, KeyEvent::Disable);
         control.move_key(&key, KeyEvent::Enable);
     });
@@ -46,7 +46,7 @@ async fn roles_revoked_during_a_call_give_no_result() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let control = Arc::clone(&node.control);
-    node.vault.while_opening(move || control.bind("key-user", &[]));
+    node.custody.while_opening(move || control.bind("key-user", &[]));
     let status = node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap_err();
     assert_eq!(status.code(), Code::Aborted);
     let status = node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap_err();
@@ -119,9 +119,9 @@ async fn node_sealed_during_a_call_gives_no_result() {
     let mut crypto = node.crypto("key-user");
     crypto.sign(request.clone()).await.unwrap();
     node.clusters("operator").seal(v1::SealRequest::default()).await.unwrap();
-    node.vault.unseal();
-    let vault = Arc::clone(&node.vault);
-    node.vault.after_opening(move || vault.seal());
+    node.custody.unseal();
+    let custody = Arc::clone(&node.custody);
+    node.custody.after_opening(move || custody.seal());
     let status = crypto.sign(request).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{}", status.message());
 }
@@ -131,7 +131,7 @@ async fn open_key_is_kept_and_opened_again_only_after_sealing() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let mut crypto = node.crypto("key-user");
-    let opened = || node.vault.opened.load(Ordering::Relaxed);
+    let opened = || node.custody.opened.load(Ordering::Relaxed);
     let before = opened();
     for _ in 0..10 {
         crypto.encrypt(encrypt(&key_id)).await.unwrap();
@@ -139,8 +139,8 @@ async fn open_key_is_kept_and_opened_again_only_after_sealing() {
         node.key(KeySpec::Hmac256).await;
     }
     assert_eq!(opened(), before + 1);
-    node.vault.seal();
-    node.vault.unseal();
+    node.custody.seal();
+    node.custody.unseal();
     crypto.encrypt(encrypt(&key_id)).await.unwrap();
     assert_eq!(opened(), before + 2);
 }
@@ -152,10 +152,10 @@ async fn key_whose_row_changes_while_it_is_opened_is_not_cached() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let (control, key) = (Arc::clone(&node.control), key_id.clone());
-    node.vault.after_opening(move || control.move_key(&key, KeyEvent::Disable));
+    node.custody.after_opening(move || control.move_key(&key, KeyEvent::Disable));
     node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap_err();
     node.control.move_key(&key_id, KeyEvent::Enable);
-    let before = node.vault.opened.load(Ordering::Relaxed);
+    let before = node.custody.opened.load(Ordering::Relaxed);
     node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap();
-    assert_eq!(node.vault.opened.load(Ordering::Relaxed), before + 1);
+    assert_eq!(node.custody.opened.load(Ordering::Relaxed), before + 1);
 }

@@ -23,7 +23,7 @@ use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
 use twinkeep_proto::v1::KeySpec;
 use twinkeep_state::command::Command;
 
-use crate::node::{FORGED, Json, MAIN, OPERATORS, TestVault, base64, caller};
+use crate::node::{FORGED, Json, MAIN, OPERATORS, TestCustody, base64, caller};
 
 const STATE: &str = "CEREMONY_STATE";
 const NOT_YOURS: &str = "CEREMONY_NOT_YOURS";
@@ -99,14 +99,14 @@ fn store_records(node: &Json, count: u32, bytes: usize) {
         for n in 0..count {
             let key = [n.to_be_bytes().as_slice(), &bytes.to_be_bytes()].concat();
             let id = (RecordKind::KeyMaterial, MAIN, key);
-            node.vault.seal_in(1, id, &secret).unwrap().store(state);
+            node.custody.seal_in(1, id, &secret).unwrap().store(state);
         }
     });
 }
 
 /// Stores a fingerprint, an instance's backend credential and a bucket's, under the first epoch.
 fn store_fingerprint_and_credentials(node: &Json) {
-    let seal = |id, byte| node.vault.seal_in(1, id, &SecretBytes::copy_of(&[byte; 32])).unwrap();
+    let seal = |id, byte| node.custody.seal_in(1, id, &SecretBytes::copy_of(&[byte; 32])).unwrap();
     let key = KeyId::from_bytes([9; 16]);
     let place = KeyVersionRecord::material_key(&key, Fingerprint::version());
     let sealed = seal((RecordKind::KeyMaterial, MAIN, place), 1);
@@ -123,18 +123,18 @@ fn plaintexts(node: &Json) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (view, unused) = (node.control.view(), Epoch::new(99).unwrap());
     let (rows, _) = Wrapped::outdated(&*view, unused, &Cursor::default(), 10_000).unwrap();
     let open = |row: &Wrapped| {
-        let plaintext = node.vault.open_material(&*view, row.sealed()).unwrap();
+        let plaintext = node.custody.open_material(&*view, row.sealed()).unwrap();
         (row.sealed().own_row(), plaintext.danger_expose().to_vec())
     };
     rows.iter().map(open).collect()
 }
 
-fn create_key_under(vault: &TestVault, epoch: u32, id: u8) -> Command {
+fn create_key_under(custody: &TestCustody, epoch: u32, id: u8) -> Command {
     let Command::CreateKey(mut new) = twinkeep_testkit::records::create_key(id) else {
         unreachable!()
     };
     let place = (RecordKind::KeyMaterial, MAIN, new.sealed.record_key.clone());
-    new.sealed = vault.seal_in(epoch, place, &SecretBytes::copy_of(&[id; 32])).unwrap();
+    new.sealed = custody.seal_in(epoch, place, &SecretBytes::copy_of(&[id; 32])).unwrap();
     Command::CreateKey(new)
 }
 
@@ -279,13 +279,13 @@ async fn rewrap_leaves_no_outdated_record() {
     expected.remove(&deleted).unwrap();
 
     // A key is created before each of the leader's first proposals, also by a node that lags.
-    let (vault, proposals, created) = (Arc::clone(&node.vault), AtomicU8::new(1), 4);
+    let (custody, proposals, created) = (Arc::clone(&node.custody), AtomicU8::new(1), 4);
     node.control.before_each(
         created,
         Box::new(move |control| {
             let number = proposals.fetch_add(1, Ordering::Relaxed);
             let create = |epoch| {
-                control.apply(Some("key-admin"), create_key_under(&vault, epoch, number)).outcome
+                control.apply(Some("key-admin"), create_key_under(&custody, epoch, number)).outcome
             };
             assert_eq!(create(1), Outcome::Refused(Refusal::EpochChanged));
             assert!(matches!(create(2), Outcome::Applied(_)));

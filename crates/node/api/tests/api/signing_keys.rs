@@ -46,7 +46,7 @@ fn cached(node: &Json) -> usize {
 }
 
 fn decryptions(node: &Json) -> u64 {
-    node.vault.opened.load(Ordering::Relaxed)
+    node.custody.opened.load(Ordering::Relaxed)
 }
 
 #[tokio::test]
@@ -142,13 +142,13 @@ async fn seal_drops_all_keys_including_one_that_is_being_derived() {
     assert_eq!(cached(&node), 0);
     all_respond(&node, &stored, &session, "sealed").await;
     for keys in [&stored, &session] {
-        node.vault.unseal();
-        let vault = Arc::clone(&node.vault);
-        node.vault.after_opening(move || vault.seal());
+        node.custody.unseal();
+        let custody = Arc::clone(&node.custody);
+        node.custody.after_opening(move || custody.seal());
         keys.list(&node).await;
-        assert!(node.vault.is_sealed() && cached(&node) == 0);
+        assert!(node.custody.is_sealed() && cached(&node) == 0);
     }
-    node.vault.unseal();
+    node.custody.unseal();
     all_respond(&node, &stored, &session, WORKS).await;
 }
 
@@ -162,7 +162,7 @@ async fn keys_follow_the_sealed_records_through_a_root_rotation() {
     all_respond(&node, &stored, &session, WORKS).await;
     for (secret, words) in [(stored.secret.as_str(), WORKS), ("another", MISMATCH)] {
         let sealed =
-            node.vault.seal_in(2, id.clone(), &SecretBytes::copy_of(secret.as_bytes())).unwrap();
+            node.custody.seal_in(2, id.clone(), &SecretBytes::copy_of(secret.as_bytes())).unwrap();
         node.control.write(|state| sealed.store(state));
         has(&stored.list(&node).await, words);
     }

@@ -101,7 +101,7 @@ async fn lease_that_expires_during_a_call_gives_no_result() {
     let node = TestNode::start().await;
     let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
     let control = Arc::clone(&node.control);
-    node.vault.while_opening(move || control.set_freshness(stale(Duration::from_secs(6))));
+    node.custody.while_opening(move || control.set_freshness(stale(Duration::from_secs(6))));
     let refused = encrypt(&node, &closed).await.unwrap_err();
     assert!(refused.message().contains("has not heard from a leader"), "{}", refused.message());
 }

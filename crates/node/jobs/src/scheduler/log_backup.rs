@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use metrics::counter;
 use tokio::task::spawn_blocking;
@@ -21,6 +21,7 @@ use twinkeep_core::record::ClusterRecord;
 use twinkeep_delivery::log::{self, Cause, Folder, Header, Link, Object};
 use twinkeep_delivery::receipts::Reference;
 use twinkeep_delivery::snapshots::{Name, Writer};
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::error::{CallError, ClusterError};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{BACKUP_GAPS_TOTAL, BACKUP_LOG_OBJECTS_TOTAL};
@@ -103,7 +104,7 @@ impl<'a> Shipper<'a> {
             return None;
         }
         // A new leader may not have applied its predecessor's last report yet.
-        scheduler.ports.control.catch_up(Instant::now() + DEADLINE_DEFAULT).await.ok()?;
+        scheduler.ports.control.catch_up(deadline::after(DEADLINE_DEFAULT)).await.ok()?;
         // The plan first: if it changes in between, the first round notices.
         let plan = scheduler.schedule()?.plan;
         Some(Self {
@@ -229,7 +230,7 @@ impl<'a> Shipper<'a> {
         cluster: &ClusterRecord,
         head: Option<&LogHead>,
     ) -> Result<LogPart, CallError> {
-        let (after, deadline) = (head.map(|head| head.last), Instant::now() + DEADLINE_DEFAULT);
+        let (after, deadline) = (head.map(|head| head.last), deadline::after(DEADLINE_DEFAULT));
         let part = self.scheduler.ports.cluster.read_log(after, deadline).await?;
         self.scheduler.still_responsible(&self.plan)?;
         // A former leader's late report moves the head, and the backlog up to it is deleted.
@@ -353,10 +354,10 @@ impl<'a> Shipper<'a> {
         payload: Vec<u8>,
         key: PublicKey,
     ) -> Result<Object, CallError> {
-        let vault = Arc::clone(&self.scheduler.ports.vault);
+        let custody = Arc::clone(&self.scheduler.ports.custody);
         // Hashes several megabytes.
         let signed =
-            spawn_blocking(move || log::sign(&header, requires, &payload, &*vault, key)).await;
+            spawn_blocking(move || log::sign(&header, requires, &payload, &*custody, key)).await;
         let signed = signed.map_err(|error| ClusterError::Failed(error.into()))?;
         // The node was sealed, or the root key was switched.
         signed.ok_or(CallError::ConcurrentChange)

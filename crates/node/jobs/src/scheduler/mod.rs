@@ -82,7 +82,7 @@ impl Scheduler {
     }
 
     fn can_propose(&self) -> bool {
-        self.ports.vault.generation().is_some()
+        self.ports.custody.generation().is_some()
             && self.ports.control.freshness() == Freshness::Fresh
             && self
                 .load::<ClusterRecord>()

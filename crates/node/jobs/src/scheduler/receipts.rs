@@ -80,7 +80,8 @@ impl Scheduler {
         others.truncate(BackupLinks::OBJECTS_MAX - 1);
         receipt.requires = [&mine[..], &others[..]].concat();
         // The node was sealed.
-        let (name, bytes) = receipt.sign(&*self.ports.vault).ok_or(CallError::ConcurrentChange)?;
+        let (name, bytes) =
+            receipt.sign(&*self.ports.custody).ok_or(CallError::ConcurrentChange)?;
         writer.put_receipt(name, bytes).await?;
         Ok([Reference::Receipt(name)].iter().chain(&others).map(Reference::to_string).collect())
     }

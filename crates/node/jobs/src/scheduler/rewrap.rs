@@ -13,12 +13,12 @@ use twinkeep_core::id::{Epoch, RequestId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::root::{Cursor, Progress, RootChange, RootState, Staged, Wrapped};
-use twinkeep_pipeline::Actor;
-use twinkeep_pipeline::error::{CallError, ControlError, VaultError};
+use twinkeep_pipeline::error::{CallError, ControlError, CustodyError};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{
     REWRAP_PENDING_RECORDS, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL,
 };
+use twinkeep_pipeline::{Actor, deadline};
 use twinkeep_state::command::Proposal;
 
 use super::{INTERVAL, PAGE, RETRY_AFTER, Scheduler};
@@ -71,7 +71,7 @@ impl Scheduler {
                 Err(
                     error @ (CallError::Control(_)
                     | CallError::ConcurrentChange
-                    | CallError::Vault(VaultError::Sealed)),
+                    | CallError::Custody(CustodyError::Sealed)),
                 ) => {
                     tracing::info!(%error, "the re-wrap was interrupted and will be resumed");
                     continue;
@@ -150,9 +150,9 @@ impl Scheduler {
         let (outdated, next) = Wrapped::outdated(&*view, pass.epoch, from, RECORDS_MAX)?;
         let mut records = Vec::with_capacity(outdated.len());
         for row in outdated {
-            match self.ports.vault.rewrap(&*view, row.sealed()) {
+            match self.ports.custody.rewrap(&*view, row.sealed()) {
                 Ok(sealed) => records.push(row.with(sealed)),
-                Err(VaultError::Sealed) => return Err(VaultError::Sealed.into()),
+                Err(CustodyError::Sealed) => return Err(CustodyError::Sealed.into()),
                 Err(error) => {
                     pass.failed += 1;
                     if pass.failed <= LOGGED_MAX {
@@ -187,8 +187,7 @@ impl Scheduler {
 
     /// Commits a change in an epoch, and waits until this node has applied it.
     async fn propose_root(&self, epoch: Epoch, change: RootChange) -> Result<(), CallError> {
-        let (control, deadline) =
-            (&self.ports.control, std::time::Instant::now() + DEADLINE_DEFAULT);
+        let (control, deadline) = (&self.ports.control, deadline::after(DEADLINE_DEFAULT));
         let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
         let committed = control.propose_in(epoch, proposal, deadline).await?;
         control.wait_applied(committed.reached.index, deadline).await?;

@@ -9,7 +9,7 @@
 use std::error::Error;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -28,7 +28,6 @@ use twinkeep_delivery::BucketError;
 use twinkeep_delivery::log::Folder;
 use twinkeep_delivery::receipts::{Catalog, Receipt};
 use twinkeep_delivery::snapshots::{Name, Stored, Writer, expired};
-use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::error::{CallError, ClusterError, failure};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
@@ -36,6 +35,7 @@ use twinkeep_pipeline::metrics::{
     BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS, SCHEDULED_TASKS_TOTAL,
 };
 use twinkeep_pipeline::ports::SavedSnapshot;
+use twinkeep_pipeline::{Actor, deadline};
 
 use super::{INTERVAL, Scheduler};
 
@@ -170,14 +170,14 @@ impl Scheduler {
     pub(super) async fn open_bucket(&self, plan: &Plan) -> Result<Writer, CallError> {
         let ports = &self.ports;
         let access =
-            stored_bucket(&*ports.control.view(), &*ports.vault, plan.credential, &plan.bucket)?;
+            stored_bucket(&*ports.control.view(), &*ports.custody, plan.credential, &plan.bucket)?;
         Ok(Writer::open(access, Arc::clone(&ports.outbound)).await?)
     }
 
     async fn save_snapshot(&self, schedule: &Schedule) -> Result<Saved, CallError> {
         let (ports, plan) = (&self.ports, &schedule.plan);
         // A new leader may not have applied its predecessor's last result yet.
-        ports.control.catch_up(Instant::now() + DEADLINE_DEFAULT).await?;
+        ports.control.catch_up(deadline::after(DEADLINE_DEFAULT)).await?;
         if self.schedule().as_ref() != Some(schedule) {
             return Err(CallError::ConcurrentChange);
         }
@@ -253,7 +253,7 @@ impl Scheduler {
         writer: &Writer,
     ) -> Result<(Stored, [u8; 32]), CallError> {
         let SavedSnapshot { cluster, incarnation, index, saved_ms, root, data, .. } =
-            self.ports.cluster.save_snapshot(Instant::now() + DEADLINE_DEFAULT).await?;
+            self.ports.cluster.save_snapshot(deadline::after(DEADLINE_DEFAULT)).await?;
         let name = Name { cluster, incarnation, index, saved_s: saved_ms / 1000, root };
         // The empty piece adds a check just before the object is completed.
         let data = data

@@ -22,7 +22,7 @@ use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::secret::{AccountName, RotationRefusal, SecretName, SecretRefusal};
 use twinkeep_core::state::Fault;
 
-pub use self::port::{ClusterError, ControlError, IssueError, VaultError};
+pub use self::port::{ClusterError, ControlError, CustodyError, IssueError};
 use crate::limits::{
     CALLER_CALLS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX, OverLimit, QUEUE_TIME_MAX,
 };
@@ -438,7 +438,7 @@ pub enum CallError {
     Control(ControlError),
     /// A record was neither sealed nor opened.
     #[error(transparent)]
-    Vault(#[from] VaultError),
+    Custody(#[from] CustodyError),
     /// The key's backend failed.
     #[error(transparent)]
     Backend(#[from] twinkeep_crypto::Error),

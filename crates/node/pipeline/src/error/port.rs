@@ -180,7 +180,7 @@ pub enum ClusterError {
 
 /// Why a record was neither sealed nor opened.
 #[derive(Debug, thiserror::Error)]
-pub enum VaultError {
+pub enum CustodyError {
     /// The node holds no keys.
     #[error("this node is sealed; unseal it or call another node")]
     Sealed,

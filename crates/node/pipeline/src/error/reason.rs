@@ -21,7 +21,7 @@ use twinkeep_crypto::{Blocked, Error as BackendError, ExternalKind, InvalidInput
 use twinkeep_proto::v1::ErrorReason as R;
 
 use crate::error::{
-    CallError, ClusterError, ControlError, IssueError, Unauthenticated, VaultError,
+    CallError, ClusterError, ControlError, CustodyError, IssueError, Unauthenticated,
 };
 
 /// An error that a caller may see.
@@ -186,7 +186,7 @@ impl Coded for CallError {
             Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,
             Self::Refused(refusal) => refusal.reason(),
             Self::Control(error) => error.reason(),
-            Self::Vault(error) => error.reason(),
+            Self::Custody(error) => error.reason(),
             Self::Backend(error) => error.reason(),
             Self::Cluster(error) => error.reason(),
             Self::Issue(error) => error.reason(),
@@ -470,7 +470,7 @@ impl Coded for ControlError {
     }
 }
 
-impl Coded for VaultError {
+impl Coded for CustodyError {
     fn reason(&self) -> R {
         match self {
             Self::Sealed => R::Sealed,

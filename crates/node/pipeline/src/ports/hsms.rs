@@ -22,7 +22,7 @@ pub trait Hsms: Send + Sync {
     /// use of a key.
     ///
     /// # Errors
-    /// [`CallError::Vault`] on a sealed node, [`CallError::ConcurrentChange`] where the instance
+    /// [`CallError::Custody`] on a sealed node, [`CallError::ConcurrentChange`] where the instance
     /// has changed since it was read.
     fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError>;
 

@@ -1,13 +1,13 @@
 //! The traits through which the handlers reach Raft, storage and keys, without depending on them.
 //!
-//! | file          | trait             | gives                                                     |
-//! |---------------|-------------------|-----------------------------------------------------------|
-//! | `control.rs`  | [`ControlPlane`]  | the replicated state, and changes to it                   |
-//! | `custody.rs`  | [`KeyCustody`]    | sealing and opening records under the instances' keys     |
-//! | `cluster.rs`  | [`ClusterControl`]| this node, the other nodes, membership, sealing           |
-//! | `hsms.rs`     | [`Hsms`]          | the HSM clusters of hardware instances                    |
-//! | `databases.rs`| [`Databases`]     | the databases whose passwords secrets rotate              |
-//! | `issuer.rs`   | [`CallerIssuer`]  | certificates for callers                                  |
+//! | file          | trait             | gives                                                   |
+//! |---------------|-------------------|---------------------------------------------------------|
+//! | `control.rs`  | [`ControlPlane`]  | the replicated state, and changes to it                 |
+//! | `custody.rs`  | [`KeyCustody`]    | sealing and opening records under the instances' keys   |
+//! | `cluster.rs`  | [`ClusterControl`]| this node, the other nodes, membership, sealing         |
+//! | `hsms.rs`     | [`Hsms`]          | the HSM clusters of hardware instances                  |
+//! | `databases.rs`| [`Databases`]     | the databases whose passwords secrets rotate            |
+//! | `issuer.rs`   | [`CallerIssuer`]  | certificates for callers                                |
 //!
 //! The server implements the traits, and the tests of this crate implement them in memory.
 //! [`Ports`] bundles the implementations with [`Backends`], which selects an instance's key
@@ -50,7 +50,7 @@ pub use instance_table::InstanceTable;
 pub use issuer::{CallerIssuer, Issued};
 pub use proxies::Proxies;
 
-pub use crate::error::{ClusterError, ControlError, IssueError, VaultError};
+pub use crate::error::{ClusterError, ControlError, CustodyError, IssueError};
 
 /// Everything that the services need from outside.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ pub struct Ports {
     /// Its instances, decoded.
     pub instances: Arc<InstanceTable>,
     /// Sealing and opening records.
-    pub vault: Arc<dyn KeyCustody>,
+    pub custody: Arc<dyn KeyCustody>,
     /// Where keys live and are used.
     pub backends: Backends,
     /// This node and the others.

@@ -13,7 +13,7 @@ use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_xks::{Credential, InvalidSetting, Node, Store, metrics};
 
 use super::{ControlPlane, InstanceTable, KeyCustody};
-use crate::error::{CallError, VaultError};
+use crate::error::{CallError, CustodyError};
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_secs(1);
 pub struct Proxies {
     node: Node,
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn KeyCustody>,
+    custody: Arc<dyn KeyCustody>,
     /// With the instance's connection revision.
     open: RwLock<HashMap<InstanceId, (Revision, Arc<Store>)>>,
 }
@@ -36,9 +36,9 @@ impl Proxies {
     pub fn new(
         node: Node,
         control: Arc<dyn ControlPlane>,
-        vault: Arc<dyn KeyCustody>,
+        custody: Arc<dyn KeyCustody>,
     ) -> Arc<Self> {
-        Arc::new(Self { node, control, vault, open: RwLock::default() })
+        Arc::new(Self { node, control, custody, open: RwLock::default() })
     }
 
     /// Prepares a connection that is not stored yet.
@@ -53,7 +53,7 @@ impl Proxies {
 
     /// Returns the connection of an instance.
     pub fn of(&self, instance: &InstanceRecord) -> Result<Arc<Store>, CallError> {
-        self.vault.generation().ok_or(VaultError::Sealed)?;
+        self.custody.generation().ok_or(CustodyError::Sealed)?;
         let (proxy, revision) = (
             instance.connected_proxy().ok_or(ExternalRefusal::NotConnected(instance.id))?,
             instance.connection_revision(),
@@ -73,7 +73,7 @@ impl Proxies {
         let missing =
             || CallError::Missing(format!("a usable proxy credential of {}", instance.id));
         let credential = self
-            .vault
+            .custody
             .open_credential(&*view, instance.id)?
             .as_ref()
             .and_then(Credential::from_stored)

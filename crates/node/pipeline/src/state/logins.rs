@@ -167,8 +167,8 @@ pub fn rule_digest(
 }
 
 /// Opens the MAC key; `None` if there is none yet. It is never cached, so a seal leaves no copy.
-pub fn mac_key(vault: &dyn KeyCustody, records: &Records) -> Result<Option<MacKey>, CallError> {
-    let secret = vault.open_access_key(&*records.control().view(), &mac_key_id())?;
+pub fn mac_key(custody: &dyn KeyCustody, records: &Records) -> Result<Option<MacKey>, CallError> {
+    let secret = custody.open_access_key(&*records.control().view(), &mac_key_id())?;
     let Some(secret) = secret else { return Ok(None) };
     let restore = RestoreRecord::load(&*records.control().view(), &())?.map(|restore| restore.id);
     Ok(Some(MacKey::new(secret.danger_expose(), records.incarnation()?, restore)))
@@ -176,15 +176,15 @@ pub fn mac_key(vault: &dyn KeyCustody, records: &Records) -> Result<Option<MacKe
 
 /// The tokens that were used lately.
 pub(crate) struct Logins {
-    pub(crate) vault: Arc<dyn KeyCustody>,
+    pub(crate) custody: Arc<dyn KeyCustody>,
     /// By the token's SHA-256.
     known: Bounded<[u8; 32], Arc<ShortLived>>,
 }
 
 impl Logins {
-    pub(crate) fn new(vault: Arc<dyn KeyCustody>) -> Self {
+    pub(crate) fn new(custody: Arc<dyn KeyCustody>) -> Self {
         let bytes = |token: &Arc<ShortLived>| token.heap_bytes();
-        Self { vault, known: Bounded::with_budget("short_lived_tokens", CACHE_BYTES, bytes) }
+        Self { custody, known: Bounded::with_budget("short_lived_tokens", CACHE_BYTES, bytes) }
     }
 
     /// Returns an authentic token, even if it is revoked or has expired.
@@ -196,7 +196,7 @@ impl Logins {
     ) -> Result<Option<Arc<ShortLived>>, CallError> {
         let claims = match self.known.get(sha256) {
             Some(known) if known.is_current(records) => return Ok(Some(known)),
-            _ => mac_key(&*self.vault, records)?.and_then(|key| key.verify(text)),
+            _ => mac_key(&*self.custody, records)?.and_then(|key| key.verify(text)),
         };
         let Some(claims) = claims else { return Ok(None) };
         let token = Arc::new(ShortLived::of(claims, records)?);

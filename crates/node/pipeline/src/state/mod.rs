@@ -67,7 +67,7 @@ impl Caches {
             open_keys: OpenKeys::new(ports, budget.open_keys),
             signing_keys: signing_keys::SigningKeys::new(ports),
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
-            logins: logins::Logins::new(Arc::clone(&ports.vault)),
+            logins: logins::Logins::new(Arc::clone(&ports.custody)),
             delivery: Arc::clone(&ports.delivery),
             retries: keyed_locks::KeyedLocks::default(),
             orders: orders::Orders::default(),
@@ -80,7 +80,7 @@ impl Caches {
         }
     }
 
-    /// Drops all decrypted and derived keys, after the vault was sealed.
+    /// Drops all decrypted and derived keys, after the node was sealed.
     pub fn forget_keys(&self) {
         self.open_keys.forget_all();
         self.signing_keys.forget_all();

@@ -1,6 +1,6 @@
 //! The cache of open key versions. Each is checked against the store before each use.
 //!
-//! An open key is valid while the vault has not been sealed since it was opened and its sealed
+//! An open key is valid while the node has not been sealed since it was opened and its sealed
 //! record has the same revision. The key's *state* is not checked here: a disabled key may stay
 //! open, because its use is refused earlier.
 
@@ -17,7 +17,7 @@ use twinkeep_crypto::{
     Call, Error as BackendError, KeyBackend, KeyHandle, KeyTemplate, Material, transit,
 };
 
-use crate::error::{CallError, VaultError};
+use crate::error::{CallError, CustodyError};
 use crate::ports::{ControlPlane, KeyCustody, Ports};
 use crate::state::budget::handle_bytes;
 use crate::state::cache::Bounded;
@@ -40,7 +40,7 @@ pub struct Opened {
 /// The key versions that are open on this node.
 pub struct OpenKeys {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn KeyCustody>,
+    custody: Arc<dyn KeyCustody>,
     open: Bounded<(KeyId, KeyVersionNumber), Opened>,
     /// Held by the call that opens a key; other calls wait for it.
     opening: KeyedLocks<(KeyId, KeyVersionNumber)>,
@@ -51,7 +51,7 @@ impl OpenKeys {
     pub fn new(ports: &Ports, cache_bytes: usize) -> Self {
         Self {
             control: Arc::clone(&ports.control),
-            vault: Arc::clone(&ports.vault),
+            custody: Arc::clone(&ports.custody),
             open: Bounded::with_budget("open_keys", cache_bytes, |opened: &Opened| {
                 handle_bytes(&opened.handle)
             }),
@@ -116,10 +116,10 @@ impl OpenKeys {
     }
 
     fn is_unchanged(&self, opened: &Opened) -> bool {
-        self.vault.generation() == Some(opened.generation) && opened.row.holds(&*self.control)
+        self.custody.generation() == Some(opened.generation) && opened.row.holds(&*self.control)
     }
 
-    /// Forgets all open keys, after the vault was sealed.
+    /// Forgets all open keys, after the node was sealed.
     pub fn forget_all(&self) {
         self.open.clear();
     }
@@ -141,7 +141,7 @@ impl OpenKeys {
     }
 
     fn recheck(&self, key: &KeyRecord, mut opened: Opened) -> Result<Option<Opened>, CallError> {
-        if self.vault.generation() != Some(opened.generation) {
+        if self.custody.generation() != Some(opened.generation) {
             return Ok(None);
         }
         if opened.row.holds(&*self.control) {
@@ -164,11 +164,11 @@ impl OpenKeys {
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<Opened, CallError> {
-        let generation = self.vault.generation().ok_or(VaultError::Sealed)?;
+        let generation = self.custody.generation().ok_or(CustodyError::Sealed)?;
         let row = self.row(key, version.number);
         let sealed = self.sealed(key, version.number)?;
         let sealed = sealed.ok_or_else(|| self.missing(key, version.number))?;
-        let material = self.vault.open_material(&*self.control.view(), &sealed)?;
+        let material = self.custody.open_material(&*self.control.view(), &sealed)?;
         let template = template(key, version);
         let handle = match (version.backend, key.lifecycle.transit) {
             (_, Some(settings)) => {
@@ -189,8 +189,8 @@ impl OpenKeys {
         Ok(opened)
     }
 
-    /// Caches an open key, unless the vault was sealed meanwhile. Sealing clears the cache after it
-    /// advances the vault's generation, so either it removes this key or this function does. The
+    /// Caches an open key, unless the node was sealed meanwhile. Sealing clears the cache after it
+    /// advances the custody's generation, so either it removes this key or this function does. The
     /// same applies to deleted material and [`Self::forget_erased`].
     fn keep(&self, key: &KeyRecord, opened: &Opened) {
         self.open.insert(opened.id, opened.clone(), Tenant::of(key.instance));

@@ -12,7 +12,7 @@ use twinkeep_core::state::{Fault, Read};
 use twinkeep_crypto::random;
 use twinkeep_envelope::Context;
 
-use crate::error::{CallError, VaultError};
+use crate::error::{CallError, CustodyError};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::parse::{field, page_token};
 use crate::ports::KeyCustody;
@@ -42,7 +42,7 @@ pub enum Row<R> {
 /// The page tokens of one caller in a list that may hide entries.
 pub struct Tokens<'a> {
     /// Encrypts and decrypts page tokens.
-    pub vault: &'a dyn KeyCustody,
+    pub custody: &'a dyn KeyCustody,
     /// Names the RPC, the instance and the caller. An encrypted token is valid only for them.
     pub list: String,
     /// Whether all nodes accept encrypted tokens. Until then, hidden rows never end a page.
@@ -55,13 +55,13 @@ impl Tokens<'_> {
         if !page_token::is_encrypted(token) {
             return Ok(field::optional("page_token", token)?);
         }
-        let id = page_token::decrypt(&self.vault.page_token_key()?, &self.context(), token);
+        let id = page_token::decrypt(&self.custody.page_token_key()?, &self.context(), token);
         id.and_then(|id| id.parse().ok()).map(Some).ok_or(CallError::InvalidPageToken)
     }
 
-    fn encrypt(&self, id: &str) -> Result<String, VaultError> {
-        page_token::encrypt(&self.vault.page_token_key()?, &self.context(), id)
-            .map_err(|error| VaultError::Failed(error.into()))
+    fn encrypt(&self, id: &str) -> Result<String, CustodyError> {
+        page_token::encrypt(&self.custody.page_token_key()?, &self.context(), id)
+            .map_err(|error| CustodyError::Failed(error.into()))
     }
 
     fn context(&self) -> Context<'_> {

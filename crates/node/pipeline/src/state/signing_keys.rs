@@ -132,7 +132,7 @@ pub(crate) struct SigningKey {
 
 /// The signing keys that were used lately.
 pub struct SigningKeys {
-    vault: Arc<dyn KeyCustody>,
+    custody: Arc<dyn KeyCustody>,
     clock: Arc<dyn Clock>,
     keys: Bounded<String, Arc<SigningKey>>,
 }
@@ -144,7 +144,7 @@ impl SigningKeys {
             size_of::<SigningKey>() + 2 * key.name.len() + key.session.as_ref().map_or(0, session)
         };
         Self {
-            vault: Arc::clone(&ports.vault),
+            custody: Arc::clone(&ports.custody),
             clock: Arc::clone(&ports.clock),
             keys: Bounded::with_budget("signing_keys", CACHE_BYTES, bytes),
         }
@@ -162,7 +162,7 @@ impl SigningKeys {
         }
         // A revocation deletes this row.
         let origin = self.origin(vec![secret_row(id, records)])?;
-        let secret = self.vault.open_access_key(&*records.control().view(), id);
+        let secret = self.custody.open_access_key(&*records.control().view(), id);
         let secret =
             secret.map_err(|_| SignatureError::Unavailable)?.ok_or(SignatureError::Unknown)?;
         let key = signature.scheme.derive(secret.danger_expose());
@@ -232,11 +232,11 @@ impl SigningKeys {
     }
 
     fn origin(&self, rows: Vec<Stamped>) -> Result<Origin, SignatureError> {
-        let generation = self.vault.generation().ok_or(SignatureError::Unavailable)?;
+        let generation = self.custody.generation().ok_or(SignatureError::Unavailable)?;
         Ok(Origin { generation, rows, noted_at: self.clock.elapsed() })
     }
 
-    /// A seal clears the cache after it ends the vault's generation, so either the seal removes
+    /// A seal clears the cache after it ends the custody's generation, so either the seal removes
     /// this key or this function does.
     fn keep(&self, key: SigningKey, tenant: Tenant, records: &Records) {
         let key = Arc::new(key);
@@ -247,7 +247,7 @@ impl SigningKeys {
     }
 
     fn is_valid(&self, key: &SigningKey, records: &Records) -> bool {
-        self.vault.generation() == Some(key.origin.generation)
+        self.custody.generation() == Some(key.origin.generation)
             && key.origin.rows.iter().all(|row| row.holds(&**records.control()))
             && key.session.as_ref().is_none_or(|session| session.state.is_current(records))
     }

@@ -54,7 +54,8 @@ impl Gate {
             return self.session_of(session.bearer.clone(), peer);
         }
         let origin = signing_keys.session_origin(records)?;
-        let mac_key = mac_key(&*logins.vault, records).map_err(|_| SignatureError::Unavailable)?;
+        let mac_key =
+            mac_key(&*logins.custody, records).map_err(|_| SignatureError::Unavailable)?;
         let claims = mac_key
             .as_ref()
             .and_then(|key| key.verify_session(session_token))

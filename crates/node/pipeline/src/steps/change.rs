@@ -1,7 +1,7 @@
 //! Changes of the replicated state on behalf of a caller: proposals, tokens, outcomes.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::time::sleep;
 use twinkeep_core::access::Permission;
@@ -16,6 +16,7 @@ use twinkeep_proto::v1::PendingZone;
 use twinkeep_state::command::{Command, Proposal};
 use twinkeep_state::idempotency::TokenRecord;
 
+use super::deadline;
 use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;
 use crate::ports::{ControlPlane, Freshness, KeyCustody, Ports, Reached};
@@ -61,7 +62,7 @@ const INDEXED: &[Permission] = &[
 #[derive(Clone)]
 pub struct Changes {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn KeyCustody>,
+    custody: Arc<dyn KeyCustody>,
     pub(super) clock: Arc<dyn Clock>,
 }
 
@@ -104,7 +105,7 @@ impl Changes {
     pub fn new(ports: &Ports) -> Self {
         Self {
             control: Arc::clone(&ports.control),
-            vault: Arc::clone(&ports.vault),
+            custody: Arc::clone(&ports.custody),
             clock: Arc::clone(&ports.clock),
         }
     }
@@ -115,8 +116,8 @@ impl Changes {
     }
 
     /// Returns the port to the keyring.
-    pub fn vault(&self) -> &dyn KeyCustody {
-        &*self.vault
+    pub fn custody(&self) -> &dyn KeyCustody {
+        &*self.custody
     }
 
     /// Returns the cluster's record, if all members understand a version. A command that older ones
@@ -147,7 +148,7 @@ impl Changes {
     pub async fn still_allowed(&self, call: &AdmittedCall) -> Result<(), CallError> {
         // In this order: roles that are read later are no older.
         while let Freshness::Stale { .. } = self.control.freshness() {
-            if Instant::now() + RESPONSE_TIME >= call.deadline() {
+            if deadline::after(RESPONSE_TIME) >= call.deadline() {
                 return Err(ControlError::NoLeader.into());
             }
             sleep(STALE_PAUSE).await;
@@ -303,7 +304,7 @@ impl Changes {
             let mixed = sha256([*only.as_bytes(), exact].as_flattened());
             std::array::from_fn(|at| mixed[at])
         });
-        let digest: Digest = self.vault.request_digest(&*self.control.view(), request)?;
+        let digest: Digest = self.custody.request_digest(&*self.control.view(), request)?;
         // The same before and after `raise-version`, so that a retry finds its first attempt.
         let operation = call.permission().broader().unwrap_or(call.permission());
         Ok(Token { token: exact, operation, digest })

@@ -148,7 +148,7 @@ impl Gate {
     pub fn is_counted_login(&self, request: &v1::LoginRequest, peer: &Peer) -> bool {
         let records = &self.caches.records;
         let secret = self.login_role(request, peer).and_then(|role| {
-            let key = mac_key(&*self.caches.logins.vault, records).ok()??;
+            let key = mac_key(&*self.caches.logins.custody, records).ok()??;
             let id = (role.key, key.accessor(role.id, &request.secret_id));
             SecretId::load(&*records.control().view(), &id).ok()?
         });
@@ -205,7 +205,7 @@ impl Gate {
         record: &PendingRecord,
     ) -> Result<(LoginRole, Via), CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
-        let key = mac_key(&*self.caches.logins.vault, records)?;
+        let key = mac_key(&*self.caches.logins.custody, records)?;
         let jwt = Some(request.jwt.trim())
             .filter(|jwt| !jwt.is_empty())
             .map(Unverified::parse)

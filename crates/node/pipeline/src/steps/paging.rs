@@ -18,11 +18,11 @@ impl AdmittedCall {
     /// Returns the caller's page tokens for this RPC's list in an instance.
     pub fn page_tokens<'a>(
         &self,
-        vault: &'a dyn KeyCustody,
+        custody: &'a dyn KeyCustody,
         instance: InstanceId,
     ) -> Result<Tokens<'a>, CallError> {
         Ok(Tokens {
-            vault,
+            custody,
             list: format!("{}/{instance}/{}", self.operation.method.name, self.caller()),
             may_encrypt: self.records().cluster_version()? >= ClusterVersion::SCALING,
         })

@@ -1,7 +1,7 @@
 //! The use of keys, and the check that follows every handler.
 //!
 //! A key may be disabled, a role revoked or the node sealed while a call runs. A result is
-//! discarded unless key, material, instance, roles and vault are unchanged afterwards, and the
+//! discarded unless key, material, instance, roles and seal state are unchanged afterwards, and the
 //! node's state is fresh enough for the key. A process that was suspended in between may find all
 //! of them unchanged here and changed everywhere else.
 //!

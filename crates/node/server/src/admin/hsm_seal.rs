@@ -17,7 +17,7 @@ use twinkeep_pkcs11::{Credential, Installation};
 use super::unseal::{Trigger, Unsealer};
 use crate::config::HsmConfig;
 use crate::identity::read_secret;
-use crate::ports::vault::NodeVault;
+use crate::ports::custody::NodeCustody;
 
 /// Time between two attempts to unseal: after a power cut the HSM may be slower to come back than
 /// the node.
@@ -42,12 +42,12 @@ impl HsmSeal {
     /// Creates a seal; returns its record and the root key wrapped by it.
     pub(crate) async fn create(
         &self,
-        vault: &NodeVault,
+        custody: &NodeCustody,
         last_login: &mut LastLogin,
     ) -> anyhow::Result<(SealRecord, SealedRecord)> {
-        ensure!(!vault.is_sealed(), "this node is sealed; unseal it or call another node");
+        ensure!(!custody.is_sealed(), "this node is sealed; unseal it or call another node");
         let (record, key) = self.create_key(last_login).await?;
-        Ok((record, vault.keyring()?.seal_root(&key, Revision::FIRST)?))
+        Ok((record, custody.keyring()?.seal_root(&key, Revision::FIRST)?))
     }
 
     /// Creates a seal with a new key in the HSM; returns its record and its seal key.

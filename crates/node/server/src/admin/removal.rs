@@ -103,7 +103,7 @@ mod tests {
 
     use super::*;
     use crate::clock::SystemClock;
-    use crate::ports::vault::NodeVault;
+    use crate::ports::custody::NodeCustody;
 
     /// A transport that reaches no peer.
     struct UnreachableWire;
@@ -134,7 +134,7 @@ mod tests {
             roster: Roster::new(node, Vec::new()),
             trust: Trust { cluster, genesis_key: [0; 32] },
             verifier: Arc::new(CommandVerifier),
-            signer: Arc::new(NodeVault::new(incarnation, node)),
+            signer: Arc::new(NodeCustody::new(incarnation, node)),
         }
     }
 

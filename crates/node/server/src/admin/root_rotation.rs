@@ -30,7 +30,7 @@ use super::hsm_seal::HsmSeal;
 use super::unseal::{Unsealer, failed};
 use crate::node::possession::PossessionChecker;
 use crate::ports::control::Control;
-use crate::ports::vault::{NodeVault, Origin};
+use crate::ports::custody::{NodeCustody, Origin};
 
 /// Timeout for committing a staged key. It does not depend on the caller's deadline, because a key
 /// that is committed after this node has stopped waiting is lost.
@@ -41,7 +41,7 @@ pub(crate) struct RootRotation {
     pub(crate) me: NodeId,
     pub(crate) control: Arc<Control>,
     pub(crate) state: Arc<StateDb>,
-    pub(crate) vault: Arc<NodeVault>,
+    pub(crate) custody: Arc<NodeCustody>,
     pub(crate) unsealer: Arc<Unsealer>,
     pub(crate) possession: PossessionChecker,
     pub(crate) hsm_seal: HsmSeal,
@@ -50,7 +50,7 @@ pub(crate) struct RootRotation {
 }
 
 impl RootRotation {
-    /// Generates the next root key, stores it under its new seals, and keeps it in the vault.
+    /// Generates the next root key, stores it under its new seals, and keeps it in the custody.
     pub(crate) async fn stage(
         self: &Arc<Self>,
         actor: &CallerName,
@@ -116,7 +116,7 @@ impl RootRotation {
         let (change, deadline) =
             (RootChange::Stage { staged, replaces }, Instant::now() + COMMIT_MAX);
         let (_, reached) = self.control.command(epoch, actor, change.into(), deadline).await?;
-        // In this order: a key that this node's state does not name is dropped from the vault.
+        // In this order: a key that this node's state does not name is dropped from the custody.
         self.control.wait_applied(reached.index, deadline).await?;
         if !self.unsealer.hold_staged(next, Origin::Generated) {
             return Err(ControlError::Sealed.into());
@@ -181,7 +181,7 @@ impl RootRotation {
         let staged = Staged::current(&self.state.latest()).map_err(ControlError::Fault)?;
         let Staged { handout: Handout { order, keys, .. }, approvals, .. } =
             staged.ok_or(refused(RootRefusal::NotStaged))?;
-        let next = self.vault.staged().filter(|next| next.command_key() == keys.command_key);
+        let next = self.custody.staged().filter(|next| next.command_key() == keys.command_key);
         let next = next.ok_or(ClusterError::RootNotHeld)?;
         // The handover is valid even in a refused entry, so check before signing it.
         order.check_confirmations(&keys, &confirmations, &CommandVerifier)?;
@@ -231,7 +231,7 @@ impl RootRotation {
     }
 
     fn keyring(&self) -> Result<Arc<Keyring>, ControlError> {
-        self.vault.keyring().map_err(|_| ControlError::Sealed)
+        self.custody.keyring().map_err(|_| ControlError::Sealed)
     }
 }
 

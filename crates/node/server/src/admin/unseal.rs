@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use super::seal_files::SealFiles;
 use crate::identity::read_secret;
-use crate::ports::vault::{NodeVault, Origin};
+use crate::ports::custody::{NodeCustody, Origin};
 
 /// Minimum length of a new passphrase, in characters.
 pub(crate) const PASSPHRASE_LEN_MIN: usize = 12;
@@ -64,11 +64,11 @@ struct Saved {
 
 /// Unseals and seals one node.
 pub(crate) struct Unsealer {
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     state: Arc<StateDb>,
     /// The shares given so far, and the seal that they are for.
     shares: Mutex<Option<(SealId, Shares)>>,
-    /// Held while the vault is sealed or unsealed, and never during disk I/O.
+    /// Held while the node is sealed or unsealed, and never during disk I/O.
     seal: Mutex<SealState>,
     /// `None` in offline commands.
     files: Option<Arc<SealFiles>>,
@@ -78,10 +78,10 @@ pub(crate) struct Unsealer {
 
 impl Unsealer {
     /// Creates an unsealer that reads seal records from `state` and installs the keyring in
-    /// `vault`.
-    pub(crate) fn new(vault: Arc<NodeVault>, state: Arc<StateDb>) -> Self {
+    /// `custody`.
+    pub(crate) fn new(custody: Arc<NodeCustody>, state: Arc<StateDb>) -> Self {
         Self {
-            vault,
+            custody,
             state,
             shares: Mutex::new(None),
             seal: Mutex::default(),
@@ -107,7 +107,7 @@ impl Unsealer {
         secret: UnsealSecret,
         trigger: Trigger,
     ) -> Result<UnsealProgress, ClusterError> {
-        if !self.vault.is_sealed() {
+        if !self.custody.is_sealed() {
             return Ok(self.progress());
         }
         if trigger == Trigger::Manual {
@@ -252,7 +252,7 @@ impl Unsealer {
             Trigger::Automatic => seal.cause.is_none() && self.is_sealed(),
         };
         if is_allowed {
-            if !self.vault.unseal(keyring) {
+            if !self.custody.unseal(keyring) {
                 return Err(UnsealError::OtherRootKey);
             }
             *seal = SealState::default();
@@ -263,20 +263,20 @@ impl Unsealer {
         Ok(is_allowed)
     }
 
-    /// Keeps a staged keyring and enrolls for it. Returns `false` if the vault does not accept it.
+    /// Keeps a staged keyring and enrolls for it. Returns `false` if the custody refuses it.
     pub(crate) fn hold_staged(&self, next: Arc<Keyring>, origin: Origin) -> bool {
-        let is_held = self.vault.stage(next, origin);
+        let is_held = self.custody.stage(next, origin);
         if is_held {
             self.save_or_report();
         }
         is_held
     }
 
-    /// Enrolls for the vault's root key, unless that was already tried.
+    /// Enrolls for the custody's root key, unless that was already tried.
     pub(crate) fn enroll_after_switch(&self) {
         // The lock may be held by a write to a disk that hangs.
         let tried = self.saving.try_lock().map(|saved| saved.enrollment.map(|(epoch, _)| epoch));
-        if tried.is_some_and(|tried| tried < self.vault.epoch()) {
+        if tried.is_some_and(|tried| tried < self.custody.epoch()) {
             self.save_or_report();
         }
     }
@@ -287,7 +287,7 @@ impl Unsealer {
             && let Some(mut saved) = self.saving.try_lock()
             && !saved.has_no_staged_files
             && saved.enrollment == Some((epoch, true))
-            && self.vault.staged().is_none()
+            && self.custody.staged().is_none()
         {
             files.delete_staged()?;
             saved.has_no_staged_files = true;
@@ -301,7 +301,7 @@ impl Unsealer {
         let Some(files) = &self.files else { return Ok(()) };
         let mut saved = self.saving.lock();
         let cause = self.seal.lock().cause;
-        match (cause, self.vault.keyring()) {
+        match (cause, self.custody.keyring()) {
             (Some(SealCause::Operator), _) => files.mark_sealed(),
             (Some(SealCause::Removed), _) => files.unenroll(),
             (_, Ok(keyring)) => {
@@ -309,7 +309,7 @@ impl Unsealer {
                 saved.enrollment = Some((keyring.epoch(), enrolled.is_ok()));
                 // After a failure, the staged files may be the only ones for the current root key.
                 enrolled?;
-                let Some(next) = self.vault.staged() else { return Ok(()) };
+                let Some(next) = self.custody.staged() else { return Ok(()) };
                 saved.has_no_staged_files = false;
                 files.enroll_staged(&next)
             }
@@ -371,7 +371,7 @@ impl Unsealer {
 
     /// Tells whether the node is sealed.
     pub(crate) fn is_sealed(&self) -> bool {
-        self.vault.is_sealed()
+        self.custody.is_sealed()
     }
 
     /// Tells whether the node is sealed only because it has just started, so that auto-unseal may
@@ -391,14 +391,14 @@ impl Unsealer {
         *self.shares.lock() = None;
         let mut seal = self.seal.lock();
         *seal = SealState { cause: seal.cause.max(Some(cause)), problem: String::new() };
-        let in_use = self.vault.seal();
+        let in_use = self.custody.seal();
         drop(seal);
         tracing::info!(in_use, "the node is sealed");
     }
 
     fn progress(&self) -> UnsealProgress {
         let shares = self.shares.lock();
-        let sealed = self.vault.is_sealed();
+        let sealed = self.custody.is_sealed();
         let threshold = || {
             let seals = SealRecord::all(&self.state.latest()).unwrap_or_default();
             seals.iter().find_map(|seal| match seal.kind {
@@ -473,8 +473,8 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let owner = Identity { cluster: ClusterId::from_bytes([7; 16]), node: NodeId::FIRST };
         let state = Arc::new(StateDb::open(&folder.path().join("state"), owner).unwrap());
-        let vault = Arc::new(NodeVault::new(Incarnation::FIRST, NodeId::FIRST));
-        let unsealer = Unsealer::new(vault, state);
+        let custody = Arc::new(NodeCustody::new(Incarnation::FIRST, NodeId::FIRST));
+        let unsealer = Unsealer::new(custody, state);
         let share = || UnsealSecret::Share(Zeroizing::new("a share".to_owned()));
         for (cause, expected) in [
             (SealCause::Shutdown, "shutting down"),

@@ -36,8 +36,8 @@ use crate::config::{Config, Role};
 use crate::host::Host;
 use crate::identity::{DataDir, Identity, JoinPass};
 use crate::ports::control::Control;
+use crate::ports::custody::NodeCustody;
 use crate::ports::issuer::Issuer;
-use crate::ports::vault::NodeVault;
 use crate::resource_limits::Connections;
 use crate::telemetry::{TraceCalls, TraceStart};
 
@@ -56,7 +56,7 @@ pub(crate) struct Assembly {
     pub(crate) snapshots: Weak<SnapshotStore>,
     /// What the node has yet to read to know that its files are intact.
     pub(crate) unverified: Option<Verification>,
-    pub(crate) vault: Arc<NodeVault>,
+    pub(crate) custody: Arc<NodeCustody>,
     pub(crate) issuer: Arc<Issuer>,
     pub(crate) unsealer: Arc<Unsealer>,
     pub(crate) seal_files: Arc<SealFiles>,
@@ -157,7 +157,7 @@ pub(crate) async fn assemble(
     let raft_config = raft_config(config, data, profile, host.has_threads());
     let wire =
         TlsTransport::new(tls.clone(), cluster, incarnation, Arc::clone(&clock), &raft_config);
-    let vault = Arc::new(NodeVault::new(incarnation, id));
+    let custody = Arc::new(NodeCustody::new(incarnation, id));
     let weak_stores = (Arc::downgrade(&log), Arc::downgrade(&snapshots));
     let stores = Stores {
         me,
@@ -167,32 +167,36 @@ pub(crate) async fn assemble(
         roster,
         trust: identity.trust()?,
         verifier: Arc::new(CommandVerifier),
-        signer: Arc::<NodeVault>::clone(&vault),
+        signer: Arc::<NodeCustody>::clone(&custody),
     };
     let role = config.node.role.into();
     let boot_id = host.boot_id().context("the kernel's boot id cannot be read")?;
     let parts =
         Parts { role, config: raft_config, stores, wire, clock: Arc::clone(&clock), boot_id };
     let node = Node::open(parts).await.context("the node cannot start")?;
-    let queue =
-        ProposalQueue::start(node.clone(), me, Arc::<NodeVault>::clone(&vault), Arc::clone(&clock));
+    let queue = ProposalQueue::start(
+        node.clone(),
+        me,
+        Arc::<NodeCustody>::clone(&custody),
+        Arc::clone(&clock),
+    );
     let control = Arc::new(Control::new(node, queue, Arc::clone(&state)));
     let seal_files = Arc::new(SealFiles::new(config, data, me));
-    let unsealer = Unsealer::new(Arc::clone(&vault), Arc::clone(&state));
+    let unsealer = Unsealer::new(Arc::clone(&custody), Arc::clone(&state));
     let assembly = Assembly {
         me,
         identity: identity.clone(),
-        issuer: Arc::new(Issuer::new(Arc::clone(&vault), Arc::clone(&clock))),
+        issuer: Arc::new(Issuer::new(Arc::clone(&custody), Arc::clone(&clock))),
         unsealer: Arc::new(unsealer.with_files(Arc::clone(&seal_files))),
         seal_files,
         pending_unseal: Arc::default(),
-        possession: PossessionChecker::new(tls.clone(), me, Arc::clone(&vault)),
+        possession: PossessionChecker::new(tls.clone(), me, Arc::clone(&custody)),
         control,
         state,
         log: weak_stores.0,
         snapshots: weak_stores.1,
         unverified,
-        vault,
+        custody,
         host: Arc::clone(host),
         clock,
         credential,

@@ -274,7 +274,7 @@ fn fence_targets(
 
 /// Signs a node's removal with the cluster's command key; `None` if this node is sealed.
 fn removal(assembly: &Assembly, node: NodeId) -> Option<Proof> {
-    let signed = assembly.vault.sign(Purpose::Removal, &node.get().to_be_bytes());
+    let signed = assembly.custody.sign(Purpose::Removal, &node.get().to_be_bytes());
     let (epoch, signature) = signed?;
     Some(Proof::Removal(Removal { epoch: epoch.get(), signature: signature.to_vec().into() }))
 }

@@ -328,7 +328,7 @@ impl InitPlan {
         data.save_first_profile(self.timing)?;
         let assembly = assemble(config, host, data, &identity).await?;
         propose(&assembly, &founded.keyring, genesis, now_ms).await?;
-        assembly.vault.unseal(founded.keyring);
+        assembly.custody.unseal(founded.keyring);
         data.save_identity(&identity)?;
         tracing::info!(%cluster, "the cluster is initialized");
         let response = InitResponse {

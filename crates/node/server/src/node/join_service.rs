@@ -28,8 +28,8 @@ use twinkeep_storage::StateDb;
 
 use super::assembly::Assembly;
 use crate::ports::control::Control;
+use crate::ports::custody::NodeCustody;
 use crate::ports::issuer::{Issuer, requested_key};
-use crate::ports::vault::NodeVault;
 
 /// Timeout for recording a node.
 const RECORD_MAX: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ pub(crate) struct JoinHandler {
     me: NodeIdentity,
     control: Arc<Control>,
     state: Arc<StateDb>,
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     issuer: Arc<Issuer>,
 }
 
@@ -50,7 +50,7 @@ impl JoinHandler {
             me: assembly.me,
             control: Arc::clone(&assembly.control),
             state: Arc::clone(&assembly.state),
-            vault: Arc::clone(&assembly.vault),
+            custody: Arc::clone(&assembly.custody),
             issuer: Arc::clone(&assembly.issuer),
         }
     }
@@ -111,7 +111,7 @@ impl JoinService for JoinHandler {
         }
         // Checked first, because a sealed node cannot sign the command.
         let keyring =
-            || self.vault.keyring().map_err(|error| Status::unavailable(error.to_string()));
+            || self.custody.keyring().map_err(|error| Status::unavailable(error.to_string()));
         keyring()?;
         let peer_host = HostName::optional(&request.peer_host)
             .map_err(|error| Status::invalid_argument(format!("peer_host: {error}")))?;
@@ -163,7 +163,7 @@ impl JoinService for JoinHandler {
             ));
         }
         let is_staged = request.get_ref().staged;
-        let keyring = if is_staged { self.vault.staged() } else { self.vault.keyring().ok() };
+        let keyring = if is_staged { self.custody.staged() } else { self.custody.keyring().ok() };
         // A node without the key responds with an empty proof.
         let proof = keyring.map(|keyring| keyring.prove_possession(&exporter).to_vec());
         Ok(Response::new(ProvePossessionResponse { proof: proof.unwrap_or_default().into() }))

@@ -16,7 +16,7 @@ use twinkeep_pki::tls::PeerTls;
 use twinkeep_raft::NodeIdentity;
 
 use super::peer_connection::PeerConnection;
-use crate::ports::vault::NodeVault;
+use crate::ports::custody::NodeCustody;
 
 /// Timeout for a proof, including the connection.
 const PROOF_MAX: Duration = Duration::from_secs(2);
@@ -26,18 +26,18 @@ const PROOF_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct PossessionChecker {
     tls: PeerTls,
     me: NodeIdentity,
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
 }
 
 impl PossessionChecker {
-    /// Creates the checker. `vault` holds the keys that verify the proofs.
-    pub(crate) fn new(tls: PeerTls, me: NodeIdentity, vault: Arc<NodeVault>) -> Self {
-        Self { tls, me, vault }
+    /// Creates the checker. `custody` holds the keys that verify the proofs.
+    pub(crate) fn new(tls: PeerTls, me: NodeIdentity, custody: Arc<NodeCustody>) -> Self {
+        Self { tls, me, custody }
     }
 
     /// Asks a data node to prove that it is unsealed.
     pub(crate) async fn check(&self, record: &NodeRecord) -> Result<(), ClusterError> {
-        let keyring = self.vault.keyring().map_err(|_| ControlError::Sealed)?;
+        let keyring = self.custody.keyring().map_err(|_| ControlError::Sealed)?;
         let (exporter, proof) = self.request_proof(record).await?;
         if keyring.verify_possession(&exporter, &proof) {
             Ok(())

@@ -1,6 +1,6 @@
 //! Keeps a data node's keys and auto-unseal files in step with root key rotations. See ADR 63.
 //!
-//! The switch itself happens while its log entry is applied (`NodeVault::follow`). This task does
+//! The switch itself happens while its log entry is applied (`NodeCustody::follow`). This task does
 //! what may wait for a disk or a peer.
 
 use std::sync::{Arc, OnceLock};
@@ -23,9 +23,9 @@ use twinkeep_sysmem::Arena;
 use super::assembly::Assembly;
 use super::auto_unseal;
 use super::unsealing::Unsealing;
-use crate::ports::vault::Origin;
+use crate::ports::custody::Origin;
 
-/// How often the state is compared with the vault.
+/// How often the state is compared with the custody.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after a failed request for the staged key doubles up to this.
 const RETRY_MAX: Duration = Duration::from_secs(3);
@@ -68,7 +68,7 @@ async fn fetch_staged_keys(assembly: &Assembly) {
 
 /// Gets the staged root key from a peer, if this node is to hold it and does not.
 async fn fetch_staged_key(assembly: &Assembly) -> anyhow::Result<()> {
-    if assembly.vault.is_sealed() || assembly.vault.staged().is_some() {
+    if assembly.custody.is_sealed() || assembly.custody.staged().is_some() {
         return Ok(());
     }
     let Some(staged) = Staged::current(&assembly.state.latest())? else { return Ok(()) };
@@ -93,7 +93,7 @@ async fn follow(
     let mut reported = String::new();
     loop {
         sleep(INTERVAL).await;
-        if assembly.vault.take_outdated() {
+        if assembly.custody.take_outdated() {
             if let Some(operations) = operations.get() {
                 operations.forget_open_keys();
             }
@@ -102,7 +102,7 @@ async fn follow(
             unsealing.lock().restart();
         }
         // Only the leader re-wraps the records, and it needs the keys for that.
-        if assembly.vault.is_sealed() && is_rewrapping(assembly) {
+        if assembly.custody.is_sealed() && is_rewrapping(assembly) {
             let why = "this node is sealed and cannot re-wrap the records";
             Box::pin(assembly.node().step_down_for_unsealed(why)).await;
         }
@@ -121,11 +121,11 @@ fn is_rewrapping(assembly: &Assembly) -> bool {
 
 /// Enrolls for a new root key, and drops the keys and files that the state no longer needs.
 fn tidy(assembly: &Assembly) -> anyhow::Result<()> {
-    let Assembly { vault, unsealer, state, .. } = assembly;
-    let Ok(keyring) = vault.keyring() else { return Ok(()) };
+    let Assembly { custody, unsealer, state, .. } = assembly;
+    let Ok(keyring) = custody.keyring() else { return Ok(()) };
     unsealer.enroll_after_switch();
     // Both before the state: it is then at least as new as the held key, and as the lease.
-    let (held, is_fresh) = (vault.staged_key(), assembly.node().freshness() == Freshness::Fresh);
+    let (held, is_fresh) = (custody.staged_key(), assembly.node().freshness() == Freshness::Fresh);
     let (cluster, staged) = state.view(|state| {
         Ok::<_, Fault>((ClusterRecord::load(state, &())?, Staged::current(state)?))
     })?;
@@ -136,7 +136,7 @@ fn tidy(assembly: &Assembly) -> anyhow::Result<()> {
         && staged.as_ref() != Some(&held)
         && !cluster.command_keys.contains(&held)
     {
-        vault.drop_staged(&held);
+        custody.drop_staged(&held);
         tracing::info!(
             label = %RootLabel::of(&held),
             "dropped a root key that is no longer staged"
@@ -149,7 +149,7 @@ fn tidy(assembly: &Assembly) -> anyhow::Result<()> {
     if keyring.has_older_epochs()
         && let Some(trimmed) = state.view(|state| without_retired(&keyring, state))?
     {
-        vault.replace(&keyring, trimmed);
+        custody.replace(&keyring, trimmed);
         tracing::info!("dropped the retired keys from memory");
     }
     Ok(())

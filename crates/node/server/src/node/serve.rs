@@ -340,7 +340,7 @@ impl DataNode<'_> {
         let ports = Ports {
             control: Arc::clone(&assembly.control) as _,
             instances,
-            vault: Arc::clone(&assembly.vault) as _,
+            custody: Arc::clone(&assembly.custody) as _,
             backends,
             cluster,
             audit: Arc::clone(&audit),
@@ -368,13 +368,13 @@ impl DataNode<'_> {
         Cluster {
             snapshot_saver: SnapshotSaver::new(
                 Arc::clone(&assembly.control),
-                Arc::clone(&assembly.vault),
+                Arc::clone(&assembly.custody),
                 assembly.me.incarnation,
                 Arc::clone(&assembly.clock),
             ),
             log_reader: LogReader {
                 control: Arc::clone(&assembly.control),
-                vault: Arc::clone(&assembly.vault),
+                custody: Arc::clone(&assembly.custody),
                 incarnation: assembly.me.incarnation,
                 clock: Arc::clone(&assembly.clock),
             },
@@ -382,7 +382,7 @@ impl DataNode<'_> {
                 me: assembly.me.node,
                 control: Arc::clone(&assembly.control),
                 state: Arc::clone(&assembly.state),
-                vault: Arc::clone(&assembly.vault),
+                custody: Arc::clone(&assembly.custody),
                 unsealer: Arc::clone(&assembly.unsealer),
                 possession: assembly.possession.clone(),
                 hsm_seal,
@@ -432,7 +432,7 @@ impl DataNode<'_> {
             config.placement()?.zone,
             Arc::clone(&assembly.control),
             Arc::clone(instances),
-            Arc::clone(&assembly.vault),
+            Arc::clone(&assembly.custody),
             Arc::clone(&software),
             hsm_seal,
         ));
@@ -444,7 +444,7 @@ impl DataNode<'_> {
         let external = twinkeep_pipeline::ports::Proxies::new(
             outbound,
             Arc::clone(&assembly.control) as _,
-            Arc::clone(&assembly.vault) as _,
+            Arc::clone(&assembly.custody) as _,
         );
         Ok((Backends { software, hardware: Arc::clone(&hsms) as _, external }, hsms))
     }

@@ -38,8 +38,8 @@ use crate::incarnations::{
     RECOVERY_PASS, RecoveryMarker, RecoveryProgress, STAGING_DIR, clear_staging_dir,
 };
 use crate::node::node_key;
+use crate::ports::custody::NodeCustody;
 use crate::ports::issuer::Issuer;
-use crate::ports::vault::NodeVault;
 
 /// Connect timeout when probing a node that should be powered off.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -195,17 +195,17 @@ impl RecoverApply {
         // those paths will then name other files.
         drop(former);
         let record = recovered.record.clone();
-        let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
-        let unsealer = Unsealer::new(Arc::clone(&vault), Arc::clone(&recovered.state));
+        let custody = Arc::new(NodeCustody::new(record.incarnation, record.id));
+        let unsealer = Unsealer::new(Arc::clone(&custody), Arc::clone(&recovered.state));
         self.unseal(config, &unsealer)?;
         eprintln!("recover: creating the first snapshot of incarnation {}", record.incarnation);
         let snapshots = SnapshotStore::open(&next.join("snapshots"), identity.cluster()?)?;
-        let signer = Arc::<NodeVault>::clone(&vault);
+        let signer = Arc::<NodeCustody>::clone(&custody);
         recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
         let cluster = ClusterRecord::load(&recovered.state.latest(), &())?;
         let cluster = cluster.context("the cluster is not initialized")?;
         let own = identity.for_incarnation(record.incarnation, record.id).trusting(&cluster);
-        let passes = self.certify(data, &recovered, &own, vault, file)?;
+        let passes = self.certify(data, &recovered, &own, custody, file)?;
         // Checked this late so that a node that cannot provide the state fails before the other
         // survivors have archived theirs.
         if let Err(missing) = self.check_receipts(order) {
@@ -241,10 +241,10 @@ impl RecoverApply {
         data: &DataDir,
         recovered: &RecoveredNode,
         own: &Identity,
-        vault: Arc<NodeVault>,
+        custody: Arc<NodeCustody>,
         file: &RecoveryOrderFile,
     ) -> anyhow::Result<Vec<(NodeId, String)>> {
-        let issuer = Issuer::new(vault, Arc::new(SystemClock));
+        let issuer = Issuer::new(custody, Arc::new(SystemClock));
         let state = recovered.state.latest();
         let node_root = certify_first(data, recovered, &issuer)?;
         let others = file.order().survivors.iter().zip(file.keys()).skip(1);

@@ -334,7 +334,7 @@ impl ClusterControl for Cluster {
     }
 
     fn staged_root(&self) -> Option<CommandKey> {
-        self.root_rotation.vault.staged_key()
+        self.root_rotation.custody.staged_key()
     }
 
     async fn save_snapshot(&self, deadline: Instant) -> Result<SavedSnapshot, ClusterError> {

@@ -31,7 +31,7 @@ use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, me
 use twinkeep_state::command::Proposal;
 
 use super::control::Control;
-use super::vault::{NodeVault, vault_error};
+use super::custody::{NodeCustody, custody_error};
 use crate::admin::hsm_seal::HsmSeal;
 use crate::config::HsmConfig;
 
@@ -49,7 +49,7 @@ pub(crate) struct NodeHsms {
     zone: ZoneName,
     control: Arc<Control>,
     instances: Arc<InstanceTable>,
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     public: Arc<SoftwareBackend>,
     seal: HsmSeal,
     /// The node's main runtime, so that a supervisor task does not stop with a request thread.
@@ -91,7 +91,7 @@ impl NodeHsms {
         zone: ZoneName,
         control: Arc<Control>,
         instances: Arc<InstanceTable>,
-        vault: Arc<NodeVault>,
+        custody: Arc<NodeCustody>,
         public: Arc<SoftwareBackend>,
         seal: HsmSeal,
     ) -> Self {
@@ -101,7 +101,7 @@ impl NodeHsms {
             zone,
             control,
             instances,
-            vault,
+            custody,
             public,
             seal,
             runtime: Handle::current(),
@@ -149,7 +149,7 @@ impl NodeHsms {
 
     /// Opens or closes an instance's connection, and returns it.
     async fn reconcile(&self, instance: &InstanceRecord) -> Option<Arc<dyn Hsm>> {
-        if instance.status != InstanceStatus::Connected || self.vault.is_sealed() {
+        if instance.status != InstanceStatus::Connected || self.custody.is_sealed() {
             self.close(instance);
             return None;
         }
@@ -215,7 +215,7 @@ impl NodeHsms {
 
     fn connect(&self, instance: &InstanceRecord) -> Result<HsmConnection, CallError> {
         let view = self.control.view();
-        let password = self.vault.open_credential(&*view, instance.id)?;
+        let password = self.custody.open_credential(&*view, instance.id)?;
         let is_current = InstanceRecord::load(&*view, &instance.id)?
             .is_some_and(|now| now.connection_revision() == instance.connection_revision());
         let (true, Some(password), Some(hsm)) = (is_current, password, &instance.hsm) else {
@@ -331,10 +331,10 @@ impl Hsms for NodeHsms {
         password: SecretBytes,
     ) -> Result<(Findings, SealedRecord), CallError> {
         let sealed = self
-            .vault
+            .custody
             .keyring()?
             .seal_credential(&*self.control.view(), instance, &password)
-            .map_err(vault_error)?;
+            .map_err(custody_error)?;
         let (target, credential) =
             (self.target(instance.id, access), Credential::new(&access.user, password));
         target.check(&credential).map_err(|fault| self.not_connected(fault, None))?;
@@ -349,7 +349,7 @@ impl Hsms for NodeHsms {
 
     async fn new_seal(&self) -> Result<(SealRecord, SealedRecord), CallError> {
         let mut tried = None;
-        let created = self.seal.create(&self.vault, &mut tried).await;
+        let created = self.seal.create(&self.custody, &mut tried).await;
         let credential = tried.as_ref().map(|(_, credential)| credential);
         created.map_err(|error| self.not_connected(error, credential))
     }

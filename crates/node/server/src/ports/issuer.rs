@@ -10,11 +10,11 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, Record, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_keyring::CaName;
-use twinkeep_pipeline::ports::{CallerIssuer, IssueError, Issued, VaultError};
+use twinkeep_pipeline::ports::{CallerIssuer, CustodyError, IssueError, Issued};
 use twinkeep_pki::authority::Purpose;
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 
-use super::vault::{NodeVault, vault_error};
+use super::custody::{NodeCustody, custody_error};
 use crate::admin::authorities::Authorities;
 
 /// Maximum lifetime of a node certificate. The node renews it well before expiry (`node::renewal`).
@@ -22,14 +22,14 @@ pub(crate) const NODE_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Decrypts the keys of the cluster's CAs and signs with them.
 pub(crate) struct Issuer {
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     clock: Arc<dyn Clock>,
 }
 
 impl Issuer {
     /// Creates the issuer.
-    pub(crate) fn new(vault: Arc<NodeVault>, clock: Arc<dyn Clock>) -> Self {
-        Self { vault, clock }
+    pub(crate) fn new(custody: Arc<NodeCustody>, clock: Arc<dyn Clock>) -> Self {
+        Self { custody, clock }
     }
 
     /// Returns a validity period that starts now.
@@ -67,13 +67,13 @@ impl Issuer {
 
     /// Loads a CA of the issuing generation.
     fn open<P: Purpose>(&self, state: &dyn Read, name: CaName) -> Result<Authority<P>, IssueError> {
-        let keyring = self.vault.keyring().map_err(issue_error)?;
+        let keyring = self.custody.keyring().map_err(issue_error)?;
         let cluster = cluster(state)?;
         let missing = || failed(Fault::new("the cluster has no such CA"));
         let issuing = ca::trusted(state, &cluster).map_err(failed)?.into_iter().next();
         let CaSet { generation, roots } = issuing.ok_or_else(missing)?;
         let key = keyring.open_ca_key(state, name, generation);
-        let key = key.map_err(|e| issue_error(vault_error(e)))?.ok_or_else(missing)?;
+        let key = key.map_err(|e| issue_error(custody_error(e)))?.ok_or_else(missing)?;
         Authority::load(cluster.id, P::root_of(roots), key.danger_expose()).map_err(failed)
     }
 }
@@ -87,9 +87,9 @@ fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> IssueEr
     IssueError::Failed(error.into())
 }
 
-fn issue_error(error: VaultError) -> IssueError {
+fn issue_error(error: CustodyError) -> IssueError {
     match error {
-        VaultError::Sealed => IssueError::Sealed,
+        CustodyError::Sealed => IssueError::Sealed,
         error => failed(error),
     }
 }
@@ -128,7 +128,7 @@ impl CallerIssuer for Issuer {
         generation: u32,
         lifetime: Duration,
     ) -> Result<(CaSet, Vec<SealedRecord>), IssueError> {
-        let keyring = self.vault.keyring().map_err(issue_error)?;
+        let keyring = self.custody.keyring().map_err(issue_error)?;
         let authorities =
             Authorities::create(cluster(state)?.id, generation, self.validity(lifetime))
                 .map_err(failed)?;

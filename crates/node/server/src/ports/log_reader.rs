@@ -14,7 +14,7 @@ use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, Lo
 use twinkeep_raft::{CommandSigner as _, Committed};
 
 use super::control::Control;
-use super::vault::NodeVault;
+use super::custody::NodeCustody;
 
 /// Bytes of entries after which a part is full.
 const PART_BYTES: usize = 4 << 20;
@@ -23,7 +23,7 @@ const PART_BYTES: usize = 4 << 20;
 #[derive(Clone)]
 pub(crate) struct LogReader {
     pub(crate) control: Arc<Control>,
-    pub(crate) vault: Arc<NodeVault>,
+    pub(crate) custody: Arc<NodeCustody>,
     pub(crate) incarnation: Incarnation,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -35,7 +35,7 @@ impl LogReader {
         after: Option<u64>,
         deadline: Instant,
     ) -> Result<LogPart, ClusterError> {
-        let keyring = self.vault.keyring().map_err(|_| ControlError::Sealed)?;
+        let keyring = self.custody.keyring().map_err(|_| ControlError::Sealed)?;
         // Before the read index, which then covers every write acknowledged before this time.
         let now_ms = self.clock.unix_ms();
         let index = self.control.node().read_index(deadline.into()).await;
@@ -62,7 +62,7 @@ impl LogReader {
         // After the read: an old root key must not encrypt the switch or any later entry.
         let epoch = keyring.epoch();
         if self.control.epoch().map_err(ControlError::Fault)? != epoch
-            || self.vault.epoch().is_some_and(|now| now != epoch)
+            || self.custody.epoch().is_some_and(|now| now != epoch)
         {
             return Err(ControlError::EpochChanged.into());
         }

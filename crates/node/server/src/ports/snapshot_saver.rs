@@ -26,7 +26,7 @@ use twinkeep_raft::{CommandSigner as _, ReadError, TakeSnapshotError};
 use twinkeep_storage::snapshot::{Snapshot, SnapshotError};
 
 use super::control::Control;
-use super::vault::NodeVault;
+use super::custody::NodeCustody;
 
 /// Size of one stream message, far below tonic's limit.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -36,7 +36,7 @@ const BUFFERED_CHUNKS_MAX: usize = 4;
 /// Saves snapshots of one node's state, one at a time.
 pub(crate) struct SnapshotSaver {
     control: Arc<Control>,
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     incarnation: Incarnation,
     clock: Arc<dyn Clock>,
     permits: Arc<Semaphore>,
@@ -46,18 +46,18 @@ impl SnapshotSaver {
     /// Creates the saver.
     pub(crate) fn new(
         control: Arc<Control>,
-        vault: Arc<NodeVault>,
+        custody: Arc<NodeCustody>,
         incarnation: Incarnation,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { control, vault, incarnation, clock, permits: Arc::new(Semaphore::new(1)) }
+        Self { control, custody, incarnation, clock, permits: Arc::new(Semaphore::new(1)) }
     }
 
     /// Takes a snapshot and starts streaming its file.
     pub(crate) async fn start(&self, deadline: Instant) -> Result<SavedSnapshot, ClusterError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| ClusterError::AlreadySaving)?;
-        let keyring = self.vault.keyring().map_err(|_| ControlError::Sealed)?;
+        let keyring = self.custody.keyring().map_err(|_| ControlError::Sealed)?;
         let node = self.control.node().clone();
         // The task keeps running if the caller disconnects, and holds the permit until it has
         // finished.
@@ -69,7 +69,7 @@ impl SnapshotSaver {
         // After the snapshot was taken: an old root key must not encrypt a later state.
         let epoch = keyring.epoch();
         if self.control.epoch().map_err(ControlError::Fault)? != epoch
-            || self.vault.epoch().is_some_and(|now| now != epoch)
+            || self.custody.epoch().is_some_and(|now| now != epoch)
         {
             return Err(ControlError::EpochChanged.into());
         }

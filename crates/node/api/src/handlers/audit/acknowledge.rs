@@ -6,7 +6,7 @@ use twinkeep_core::id::{DestinationId, InstanceId, NodeId};
 use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _, RestoreRecord};
 use twinkeep_core::topology::Standing;
 use twinkeep_delivery::{Acknowledgement, LostNode};
-use twinkeep_pipeline::error::{CallError, Invalid, VaultError};
+use twinkeep_pipeline::error::{CallError, CustodyError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
@@ -54,7 +54,7 @@ impl Handle<op::AcknowledgeLostNode> for AuditLog {
         let (by, at_unix_ms) = (call.caller().to_string(), self.ports.clock.unix_ms());
         let acknowledgement = Acknowledgement { lost, by, at_unix_ms, reason };
         let document =
-            signed::sign(&acknowledgement, &*self.ports.vault).ok_or(VaultError::Sealed)?;
+            signed::sign(&acknowledgement, &*self.ports.custody).ok_or(CustodyError::Sealed)?;
         Ok(v1::AcknowledgeLostNodeResponse { document: document.into(), state_index: 0 })
     }
 }

@@ -174,8 +174,8 @@ impl AuditLog {
             let used = same.max_by_key(|other| {
                 (other.scope == scope, other.disabled.is_none(), other.enabled_ms)
             });
-            let (view, vault) = (self.changes.control().view(), self.changes.vault());
-            used.map(|used| bucket::stored(&*view, vault, used.id, &used.bucket)).transpose()
+            let (view, custody) = (self.changes.control().view(), self.changes.custody());
+            used.map(|used| bucket::stored(&*view, custody, used.id, &used.bucket)).transpose()
         })
     }
 }
@@ -204,7 +204,7 @@ impl Handle<op::DescribeAudit> for AuditLog {
             log_bytes: if call.sees(Resource::Cluster) { delivery.log_bytes() } else { 0 },
             public_key_pem: self
                 .changes
-                .vault()
+                .custody()
                 .sign(&[])
                 .map(|(key, _)| key.to_pem())
                 .unwrap_or_default(),
@@ -291,9 +291,9 @@ impl Handle<op::EnableAuditDelivery> for AuditLog {
         let reached = self
             .edit_scope(call, (scope, None), || {
                 let destination = wanted()?;
-                let sealed = secret
-                    .as_ref()
-                    .map(|secret| self.changes.vault().seal_bucket_secret(destination.id, secret));
+                let sealed = secret.as_ref().map(|secret| {
+                    self.changes.custody().seal_bucket_secret(destination.id, secret)
+                });
                 Ok(AuditEdit::Enable(Box::new(destination), sealed.transpose()?.map(Box::new)))
             })
             .await?;

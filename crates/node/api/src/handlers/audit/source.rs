@@ -1,4 +1,4 @@
-//! The replicated state and vault access that audit delivery needs.
+//! The replicated state and key custody that audit delivery needs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use twinkeep_core::record::{
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::ports::{ControlPlane, Freshness, KeyCustody, Ports};
 use twinkeep_pipeline::state::records::Stamped;
 use twinkeep_state::apply;
@@ -28,7 +29,7 @@ type Destinations = Arc<[Destination]>;
 
 pub(crate) struct Source {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn KeyCustody>,
+    custody: Arc<dyn KeyCustody>,
     me: NodeId,
     /// The settings, with the applied index and the time at which they were read.
     read: Mutex<Option<(u64, Instant, Option<Settings>)>>,
@@ -40,7 +41,7 @@ impl Source {
     pub(crate) fn new(ports: &Ports, me: NodeId) -> Self {
         Self {
             control: Arc::clone(&ports.control),
-            vault: Arc::clone(&ports.vault),
+            custody: Arc::clone(&ports.custody),
             me,
             read: Mutex::default(),
             destinations: Mutex::default(),
@@ -86,7 +87,7 @@ fn read_settings(state: &dyn Read, destinations: Destinations) -> Result<Option<
 
 impl Signer for Source {
     fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
-        self.vault.sign(message)
+        self.custody.sign(message)
     }
 }
 
@@ -111,7 +112,7 @@ impl Cluster for Source {
         // its first records.
         Some(Settings {
             is_fresh: is_fresh && read_index == index,
-            is_sealed: self.vault.generation().is_none(),
+            is_sealed: self.custody.generation().is_none(),
             ..settings?
         })
     }
@@ -124,7 +125,7 @@ impl Cluster for Source {
         // in the same bucket.
         let enabled = Destination::enabled(&*view, own.scope).map_err(|error| error.to_string())?;
         let used = enabled.filter(|other| other.bucket.url == own.bucket.url).unwrap_or(own);
-        bucket::stored(&*view, &*self.vault, used.id, &used.bucket)
+        bucket::stored(&*view, &*self.custody, used.id, &used.bucket)
             .map_err(|error| error.to_string())
     }
 
@@ -145,7 +146,7 @@ impl Cluster for Source {
                 command: AuditChange::Drained(id, self.me).into(),
                 guard: None,
             };
-            if let Err(error) = self.control.propose(proposal, Instant::now() + PROPOSAL_MAX).await
+            if let Err(error) = self.control.propose(proposal, deadline::after(PROPOSAL_MAX)).await
             {
                 tracing::debug!(%error, "cannot report that an audit destination is drained");
             }

@@ -36,7 +36,7 @@ impl Handle<op::Seal> for Cluster {
     ) -> Result<v1::SealResponse, CallError> {
         call.on_cluster()?;
         self.cluster.seal().await?;
-        // In this order: a call that opens a key meanwhile sees that the vault is sealed and takes
+        // In this order: a call that opens a key meanwhile sees that the node is sealed and takes
         // it out itself.
         self.caches.forget_keys();
         self.cluster.save_seal().await?;

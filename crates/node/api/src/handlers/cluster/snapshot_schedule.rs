@@ -88,7 +88,7 @@ impl Cluster {
         let access = requested.access(|url| {
             let same = before.filter(|before| before.bucket.url == url);
             same.map(|same| {
-                bucket::stored(&*view, self.changes.vault(), same.credential, &same.bucket)
+                bucket::stored(&*view, self.changes.custody(), same.credential, &same.bucket)
             })
             .transpose()
         })?;
@@ -141,8 +141,8 @@ impl Handle<op::SetSnapshotSchedule> for Cluster {
         bucket::check_version(&self.changes, &access.url)?;
         let secret =
             (!access.secret.is_empty()).then(|| SecretBytes::copy_of(access.secret.as_bytes()));
-        let sealed =
-            secret.map(|secret| self.changes.vault().seal_bucket_secret(plan.credential, &secret));
+        let sealed = secret
+            .map(|secret| self.changes.custody().seal_bucket_secret(plan.credential, &secret));
         let sealed = sealed.transpose()?.map(Box::new);
         self.changes.still_allowed(call).await?;
         let (ids, deadline) = ((cluster, plan.credential), call.wait_deadline(TEST_MAX));

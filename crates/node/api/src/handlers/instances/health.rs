@@ -114,7 +114,7 @@ impl Instances {
             ready_nodes: ready().count() as u32,
             healthy_nodes: healthy().count() as u32,
             fresh_nodes: healthy().filter(|node| node.is_fresh).count() as u32,
-            sealed: self.ports.vault.generation().is_none(),
+            sealed: self.ports.custody.generation().is_none(),
             audit_backlog_full: self.caches.delivery.refuses(instance.id),
         }
     }

@@ -175,7 +175,8 @@ impl Instances {
         let mut bytes = [0; 16];
         random::fill(&mut bytes)?;
         let id = InstanceId::from_bytes(bytes);
-        let sealed = self.changes.vault().seal_instance_key(&*self.changes.control().view(), id)?;
+        let sealed =
+            self.changes.custody().seal_instance_key(&*self.changes.control().view(), id)?;
         Ok(CreateInstance { id, name, kind, sealed, when_stale, aws_region })
     }
 }

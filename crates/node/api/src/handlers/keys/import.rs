@@ -118,7 +118,7 @@ impl Keys {
         key: KeyId,
         hash: &SecretBytes,
     ) -> Result<Fingerprint, CallError> {
-        let sealed = self.ports.vault.seal_material(
+        let sealed = self.ports.custody.seal_material(
             &*self.ports.control.view(),
             instance,
             (&key, Fingerprint::version()),
@@ -174,7 +174,7 @@ impl Keys {
         let import = OpenImport::load(&*self.ports.control.view(), &(instance.id, id))?
             .ok_or(LifecycleRefusal::NoImport(id))?;
         let private_key =
-            self.ports.vault.open_material(&*self.ports.control.view(), &import.wrapping_key)?;
+            self.ports.custody.open_material(&*self.ports.control.view(), &import.wrapping_key)?;
         // One ciphertext only: a series of failures could reveal what was wrapped (Manger, CRYPTO
         // 2001). A token is bound to its request, so a retry reveals nothing new.
         let may_reserve = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;

@@ -90,7 +90,7 @@ impl Keys {
                 return Err(CallError::Refused(Refusal::LimitReached { what, max: max as u64 }));
             }
         }
-        Ok(Some(self.ports.vault.open_material(&*self.ports.control.view(), &known.sealed)?))
+        Ok(Some(self.ports.custody.open_material(&*self.ports.control.view(), &known.sealed)?))
     }
 
     fn import_edit(
@@ -104,7 +104,7 @@ impl Keys {
         let (instance, primary) = (records.instance_of(key)?, records.primary(key)?);
         let seal = |slot| {
             let state = self.ports.control.view();
-            self.ports.vault.seal_material(&*state, &instance, (&key.id, slot), secret)
+            self.ports.custody.seal_material(&*state, &instance, (&key.id, slot), secret)
         };
         let Some(known) = self.check_target(authorized, request)? else {
             return Ok(LifecycleEdit::FirstImport {

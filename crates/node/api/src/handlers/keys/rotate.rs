@@ -136,7 +136,7 @@ impl Keys {
         records: &Records,
         key: &KeyRecord,
     ) -> Result<Option<Command>, CallError> {
-        let (vault, control) = (&self.ports.vault, &self.ports.control);
+        let (custody, control) = (&self.ports.custody, &self.ports.control);
         if !key.spec.makes_envelopes() || Fingerprint::load(&*control.view(), &key.id)?.is_none() {
             return Ok(None);
         }
@@ -160,10 +160,10 @@ impl Keys {
         );
         let staged =
             SealedRecord::load(&*control.view(), &place)?.ok_or(CallError::ConcurrentChange)?;
-        let material = vault.open_material(&*control.view(), &staged)?;
+        let material = custody.open_material(&*control.view(), &staged)?;
         let instance = records.instance_of(key)?;
         let sealed =
-            vault.seal_material(&*control.view(), &instance, (&key.id, next), &material)?;
+            custody.seal_material(&*control.view(), &instance, (&key.id, next), &material)?;
         Ok(Some(Command::RotateKey {
             key: key.id,
             version: pending.id,

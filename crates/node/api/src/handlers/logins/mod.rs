@@ -43,15 +43,15 @@ impl Logins {
 
     /// Opens the MAC key. Only a rotation after a compromise deletes it.
     fn key(&self, call: &AdmittedCall) -> Result<MacKey, CallError> {
-        mac_key(self.changes.vault(), call.records())?.ok_or(CallError::ConcurrentChange)
+        mac_key(self.changes.custody(), call.records())?.ok_or(CallError::ConcurrentChange)
     }
 
     /// Creates the MAC key, if the cluster has none yet.
     async fn ensure_key(&self, call: &AdmittedCall) -> Result<(), CallError> {
-        if mac_key(self.changes.vault(), call.records())?.is_none() {
+        if mac_key(self.changes.custody(), call.records())?.is_none() {
             self.changes.cluster_from(ClusterVersion::LOGINS)?;
             let sealed =
-                self.changes.vault().seal_access_key(&mac_key_id(), &random::secret(32)?)?;
+                self.changes.custody().seal_access_key(&mac_key_id(), &random::secret(32)?)?;
             let (_, reached) = self
                 .changes
                 .propose(call, None, LoginChange::CreateKey(sealed).into())

@@ -189,7 +189,7 @@ impl Operations {
         self.caches.peers.is_serving.store(is_serving, Ordering::Relaxed);
     }
 
-    /// Drops all open keys. Call it after the vault was sealed by other means than the `Seal` call.
+    /// Drops all open keys. Call it after the node was sealed by other means than the `Seal` call.
     pub fn forget_open_keys(&self) {
         self.caches.forget_keys();
     }

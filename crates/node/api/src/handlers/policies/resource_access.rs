@@ -130,7 +130,7 @@ impl Handle<op::ListResourceAccess> for Policies {
             let bindings = page::records_after::<Binding>(&*view, &[], after.as_ref(), limit)?;
             Ok(bindings.into_iter().map(row).collect())
         };
-        let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance)?;
         let after = tokens.read(&request.page_token)?;
         let candidates = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
         self.evaluate(call, instance, &actions, candidates).await

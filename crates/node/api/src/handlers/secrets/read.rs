@@ -197,7 +197,7 @@ impl Handle<op::ListSecrets> for Secrets {
             let problem = "the instance has no such key; give the key's instance (--instance)";
             return Err(Invalid::Text { field: "key_id", problem: problem.to_owned() }.into());
         }
-        let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance)?;
         let is_wanted = |secret: &Secret| {
             tags.iter().all(|(key, wanted)| {
                 secret

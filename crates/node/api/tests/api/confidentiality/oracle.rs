@@ -177,7 +177,7 @@ fn controlled(node: &Json, key: &KeyRecord) -> Option<Leak> {
 fn material(node: &Json, key: &KeyRecord) -> Vec<u8> {
     let (state, row) = (node.control.view(), KeyVersionRecord::material_key(&key.id, key.primary));
     let sealed = SealedRecord::load(&*state, &(RecordKind::KeyMaterial, key.instance, row));
-    let opened = node.vault.open_material(&*state, &sealed.unwrap().unwrap()).unwrap();
+    let opened = node.custody.open_material(&*state, &sealed.unwrap().unwrap()).unwrap();
     match (key.spec, key.lifecycle.transit) {
         (KeySpec::Aes256 | KeySpec::Hmac256, _) => opened.danger_expose().to_vec(),
         // The scalar in PKCS#8.

@@ -26,10 +26,10 @@ use twinkeep_pipeline::ports::{
 };
 use twinkeep_state::command::Command;
 
-use super::{CLUSTER, MemoryControl, START_MS, TestClock, TestVault};
+use super::{CLUSTER, MemoryControl, START_MS, TestClock, TestCustody};
 
 pub(crate) struct FakeCluster {
-    pub(super) vault: Arc<TestVault>,
+    pub(super) custody: Arc<TestCustody>,
     pub(super) control: Arc<MemoryControl>,
     /// The staged root key that this node holds. A restart would clear it.
     pub(crate) staged: Mutex<Option<CommandKey>>,
@@ -41,7 +41,7 @@ pub(crate) struct FakeCluster {
 
 impl FakeCluster {
     pub(crate) fn new(
-        vault: Arc<TestVault>,
+        custody: Arc<TestCustody>,
         control: Arc<MemoryControl>,
         clock: Arc<TestClock>,
     ) -> Self {
@@ -54,7 +54,7 @@ impl FakeCluster {
         };
         let topology = Topology { endpoints: vec![endpoint], leader: Some(NodeId::FIRST) };
         Self {
-            vault,
+            custody,
             control,
             staged: Mutex::default(),
             topology: watch::Sender::new(topology),
@@ -64,7 +64,7 @@ impl FakeCluster {
     }
 
     fn progress(&self) -> UnsealProgress {
-        let sealed = self.vault.is_sealed();
+        let sealed = self.custody.is_sealed();
         UnsealProgress { sealed, shares_given: 0, shares_needed: 1 }
     }
 
@@ -88,7 +88,7 @@ impl ClusterControl for FakeCluster {
             term: 1,
             last_log_index: index,
             committed_index: index,
-            sealed: self.vault.is_sealed(),
+            sealed: self.custody.is_sealed(),
             software_version: "0.0.0-test",
         }
     }
@@ -128,7 +128,7 @@ impl ClusterControl for FakeCluster {
     }
 
     async fn save_snapshot(&self, _: Instant) -> Result<SavedSnapshot, ClusterError> {
-        if self.vault.is_sealed() {
+        if self.custody.is_sealed() {
             return Err(ControlError::Sealed.into());
         }
         let pieces = ["the ", "file"].map(|piece| Ok(Bytes::from_static(piece.as_bytes())));
@@ -144,7 +144,7 @@ impl ClusterControl for FakeCluster {
     }
 
     async fn read_log(&self, after: Option<u64>, _: Instant) -> Result<LogPart, ClusterError> {
-        if self.vault.is_sealed() {
+        if self.custody.is_sealed() {
             return Err(ControlError::Sealed.into());
         }
         let last = self.control.applied_index();
@@ -272,7 +272,7 @@ impl ClusterControl for FakeCluster {
 
     async fn unseal(&self, secret: UnsealSecret) -> Result<UnsealProgress, ClusterError> {
         match secret {
-            UnsealSecret::Share(text) if text.as_str() == "right" => self.vault.unseal(),
+            UnsealSecret::Share(text) if text.as_str() == "right" => self.custody.unseal(),
             UnsealSecret::Share(_) => {
                 return Err(ClusterError::BadUnsealSecret(
                     "not a share of this cluster".to_owned(),
@@ -298,7 +298,7 @@ impl ClusterControl for FakeCluster {
     }
 
     async fn seal(&self) -> Result<(), ClusterError> {
-        self.vault.seal();
+        self.custody.seal();
         Ok(())
     }
 }

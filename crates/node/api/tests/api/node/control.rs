@@ -29,7 +29,7 @@ use twinkeep_state::apply::{Trust, apply_entry};
 use twinkeep_state::command::{Batch, Command, CreateInstance, Genesis, Proposal, SignedBatch};
 use twinkeep_testkit::memory::Memory;
 
-use super::{CLUSTER, START_MS, TestVault, caller};
+use super::{CLUSTER, START_MS, TestCustody, caller};
 
 /// Who approves admissions; any two of them.
 pub(crate) const OPERATORS: [&str; 3] = ["ann", "bob", "cho"];
@@ -141,12 +141,12 @@ impl MemoryControl {
         control
     }
 
-    pub(crate) fn create_instance(&self, name: &str, id: InstanceId, vault: &TestVault) {
+    pub(crate) fn create_instance(&self, name: &str, id: InstanceId, custody: &TestCustody) {
         let command = CreateInstance {
             id,
             name: InstanceName::parse(name).unwrap(),
             kind: InstanceKind::Software,
-            sealed: vault.seal_instance_key(&*self.view(), id).unwrap(),
+            sealed: custody.seal_instance_key(&*self.view(), id).unwrap(),
             when_stale: None,
             aws_region: None,
         };

@@ -8,11 +8,11 @@
 mod backend;
 mod cluster;
 mod control;
+mod custody;
 pub(crate) mod databases;
 mod hsms;
 mod json;
 mod root;
-mod vault;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use cluster::FakeCluster;
 pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
+pub(crate) use custody::TestCustody;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -55,7 +56,6 @@ use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
 use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
-pub(crate) use vault::TestVault;
 
 pub(crate) use self::json::{Json, base64};
 
@@ -71,7 +71,7 @@ pub(crate) const ROLES: [Role; 6] =
 
 pub(crate) struct TestNode {
     pub(crate) control: Arc<MemoryControl>,
-    pub(crate) vault: Arc<TestVault>,
+    pub(crate) custody: Arc<TestCustody>,
     pub(crate) cluster: Arc<FakeCluster>,
     pub(crate) audit: Arc<Log>,
     pub(crate) backend: Arc<backend::TestBackend>,
@@ -89,7 +89,7 @@ impl TestNode {
     /// Starts a node with two instances and a caller for each role.
     pub(crate) async fn start() -> Self {
         let node = Self::with_one_instance().await;
-        node.control.create_instance("other", OTHER, &node.vault);
+        node.control.create_instance("other", OTHER, &node.custody);
         node
     }
 
@@ -118,9 +118,9 @@ impl TestNode {
         let backend = Arc::new(backend::TestBackend::new());
         let hsms = Arc::new(hsms::NoHsms::default());
         let control = Arc::new(MemoryControl::begun());
-        let vault = Arc::new(TestVault::default());
+        let custody = Arc::new(TestCustody::default());
         let cluster = Arc::new(FakeCluster::new(
-            Arc::clone(&vault),
+            Arc::clone(&custody),
             Arc::clone(&control),
             Arc::clone(&clock),
         ));
@@ -133,7 +133,7 @@ impl TestNode {
             secret_cache_bytes: 16 << 20,
             control: control.clone(),
             instances: twinkeep_pipeline::ports::InstanceTable::new(control.clone()),
-            vault: vault.clone(),
+            custody: custody.clone(),
             backends: Backends {
                 software: backend.clone(),
                 hardware: hsms.clone(),
@@ -144,7 +144,7 @@ impl TestNode {
                         zone: "zone-a".parse().unwrap(),
                     },
                     control.clone(),
-                    vault.clone(),
+                    custody.clone(),
                 ),
             },
             cluster: cluster.clone(),
@@ -155,7 +155,7 @@ impl TestNode {
                 Arc::clone(&outbound),
                 clock.clone(),
             ),
-            issuer: Arc::new(FakeIssuer(Arc::clone(&vault))),
+            issuer: Arc::new(FakeIssuer(Arc::clone(&custody))),
             outbound: Arc::clone(&outbound),
             https_port: None,
             clock: clock.clone(),
@@ -165,7 +165,7 @@ impl TestNode {
         let channel = serve(&operations).await;
         let node = Self {
             control,
-            vault,
+            custody,
             cluster,
             audit,
             backend,
@@ -178,7 +178,7 @@ impl TestNode {
             outbound,
             _directory: directory,
         };
-        node.control.create_instance("main", MAIN, &node.vault);
+        node.control.create_instance("main", MAIN, &node.custody);
         for role in ROLES {
             node.bind(role.as_str(), &[Grant { role, scope: Scope::Cluster }]);
         }
@@ -412,7 +412,7 @@ impl Clock for TestClock {
     }
 }
 
-struct FakeIssuer(Arc<TestVault>);
+struct FakeIssuer(Arc<TestCustody>);
 
 impl CallerIssuer for FakeIssuer {
     fn issue(

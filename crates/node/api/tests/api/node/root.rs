@@ -77,7 +77,7 @@ impl FakeCluster {
         let seal = SealRecord { id: SealId(unique), kind, kcv: [0; 8] };
         let record = |kind, key: &[u8]| {
             let id = (kind, InstanceId::CLUSTER, key.to_vec());
-            self.vault.seal_in(1, id, &SecretBytes::copy_of(&[7; 32])).unwrap()
+            self.custody.seal_in(1, id, &SecretBytes::copy_of(&[7; 32])).unwrap()
         };
         let epochs = (1..=epoch.get()).map(|n| record(RecordKind::EpochKey, &n.to_be_bytes()));
         let sealed = epochs.chain([record(RecordKind::RootKey, &unique)]).collect();
@@ -104,7 +104,7 @@ impl FakeCluster {
         let to = self.staged.lock().clone().ok_or(ClusterError::RootNotHeld)?;
         let (epoch, handover) = (to.epoch, Handover { to, signature: [0; 64] });
         let reached = self.change(actor, RootChange::Switch { handover, confirmations })?;
-        self.vault.follow(epoch);
+        self.custody.follow(epoch);
         *self.staged.lock() = None;
         Ok(reached)
     }

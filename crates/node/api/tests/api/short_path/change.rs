@@ -45,8 +45,8 @@ impl Change {
         keys: &[String],
         token: CredentialId,
     ) -> Box<dyn FnOnce() + Send> {
-        let (control, vault, keys) =
-            (Arc::clone(&node.control), Arc::clone(&node.vault), keys.to_vec());
+        let (control, custody, keys) =
+            (Arc::clone(&node.control), Arc::clone(&node.custody), keys.to_vec());
         Box::new(move || {
             let move_keys = |event| keys.iter().for_each(|key| control.move_key(key, event));
             match self {
@@ -57,7 +57,7 @@ impl Change {
                         CredentialChange::Revoke { id: token, details: None, whole_chain: false };
                     control.apply(Some("admin"), Command::Credential(Box::new(revoke)));
                 }
-                Self::Seal => vault.seal(),
+                Self::Seal => custody.seal(),
                 Self::LoseLease => control.set_freshness(Freshness::Stale { age: None }),
                 Self::StartGrace => {
                     control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(9)) })
@@ -76,7 +76,7 @@ impl Change {
                 keys.iter().for_each(|key| node.control.move_key(key, KeyEvent::Enable))
             }
             Self::RevokeRoles => node.bind("app", &[on_instance(Role::KeyUser, MAIN)]),
-            Self::Seal => node.vault.unseal(),
+            Self::Seal => node.custody.unseal(),
             Self::LoseLease | Self::StartGrace => node.control.set_freshness(Freshness::Fresh),
             Self::RevokeToken | Self::TouchKeys => {}
         }

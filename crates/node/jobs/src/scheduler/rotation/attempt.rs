@@ -22,13 +22,13 @@ use twinkeep_core::secret::{
 use twinkeep_database::{Check, Error as DatabaseError};
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::reason::Coded as _;
-use twinkeep_pipeline::error::{CallError, VaultError, failure};
+use twinkeep_pipeline::error::{CallError, CustodyError, failure};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{ROTATION_SECONDS, SCHEDULED_TASKS_TOTAL};
 use twinkeep_pipeline::parse::database_credential::Credential;
 use twinkeep_pipeline::ports::DatabaseSession;
 use twinkeep_pipeline::propagation::Wait;
-use twinkeep_pipeline::{Actor, recheck};
+use twinkeep_pipeline::{Actor, deadline, recheck};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
@@ -64,7 +64,7 @@ impl Scheduler {
             Err(
                 CallError::ConcurrentChange
                 | CallError::Control(_)
-                | CallError::Vault(VaultError::Sealed)
+                | CallError::Custody(CustodyError::Sealed)
                 | CallError::Refused(
                     Refusal::Rotation(RotationRefusal::StaleStep)
                     | Refusal::Expired { .. }
@@ -151,7 +151,7 @@ impl<'a> Attempt<'a> {
             grace = grace.max(recheck::when_stale(&key, &*records.instance_of(&key)?).grace());
         }
         let (changes, deadline) =
-            (Changes::new(&self.node.ports), Instant::now() + DEADLINE_DEFAULT);
+            (Changes::new(&self.node.ports), deadline::after(DEADLINE_DEFAULT));
         let barrier =
             changes.propagate_applied(self.rotation().index, deadline, Wait::Barrier, grace);
         if !barrier.await?.effective_everywhere {
@@ -258,7 +258,7 @@ impl<'a> Attempt<'a> {
         self.audit(ATTEMPTED, None).await?;
         self.step(RotationStep::Confirm(self.connection.revision)).await?;
         // The step may have been acknowledged only because a zone was marked unavailable meanwhile.
-        self.node.ports.control.catch_up(Instant::now() + DEADLINE_DEFAULT).await?;
+        self.node.ports.control.catch_up(deadline::after(DEADLINE_DEFAULT)).await?;
         self.check_zones()?;
         self.is_undone = false;
         self.set(session, current, pending).await?;

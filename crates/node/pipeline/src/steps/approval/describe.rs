@@ -90,7 +90,7 @@ impl Changes {
         // own.
         let digest = |described: &GatedCall| {
             let input = Zeroizing::new([LABEL, &described.to_bytes(), &bare].concat());
-            self.vault().request_digest(&*self.control().view(), &input)
+            self.custody().request_digest(&*self.control().view(), &input)
         };
         let Digest(series) = digest(&described)?;
         described.targets.extend(match target {

@@ -38,7 +38,7 @@ impl Wanted<'_> {
     fn is_still_needed(self, assembly: &Assembly) -> bool {
         match self {
             Self::Current(_) => assembly.unsealer.awaits_auto_unseal(),
-            Self::Staged => !assembly.vault.is_sealed() && assembly.vault.staged().is_none(),
+            Self::Staged => !assembly.custody.is_sealed() && assembly.custody.staged().is_none(),
         }
     }
 
@@ -47,7 +47,7 @@ impl Wanted<'_> {
         let holder = Holder { cluster, incarnation, node };
         Ok(match self {
             Self::Current(ticket) => ticket.prove(exporter),
-            Self::Staged => assembly.vault.keyring()?.prove_unsealed(holder, exporter),
+            Self::Staged => assembly.custody.keyring()?.prove_unsealed(holder, exporter),
         })
     }
 }

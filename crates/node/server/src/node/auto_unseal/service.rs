@@ -37,7 +37,7 @@ use crate::node::assembly::Assembly;
 use crate::node::join_service::peer;
 use crate::node::peer_connection::PeerConnection;
 use crate::ports::control::Control;
-use crate::ports::vault::NodeVault;
+use crate::ports::custody::NodeCustody;
 
 /// Limit for each of: connecting back, the callback, and the quorum read.
 const STEP_MAX: Duration = Duration::from_secs(2);
@@ -111,7 +111,7 @@ pub(crate) struct RootKeyService {
     me: NodeIdentity,
     tls: PeerTls,
     control: Arc<Control>,
-    vault: Arc<NodeVault>,
+    custody: Arc<NodeCustody>,
     clock: Arc<dyn Clock>,
     audit: Arc<OnceLock<Arc<Log>>>,
     pending: Arc<PendingRequest>,
@@ -125,7 +125,7 @@ impl RootKeyService {
             me: assembly.me,
             tls: assembly.tls.clone(),
             control: Arc::clone(&assembly.control),
-            vault: Arc::clone(&assembly.vault),
+            custody: Arc::clone(&assembly.custody),
             clock: Arc::clone(&assembly.clock),
             audit: Arc::clone(&assembly.audit),
             pending: Arc::clone(&assembly.pending_unseal),
@@ -176,7 +176,7 @@ impl RootKeyService {
         let staged = Staged::current(&*self.control.view()).map_err(|_| Refusal::NoQuorum)?;
         let handout = staged.ok_or(Refusal::NotHeld)?.handout;
         let next =
-            self.vault.staged().filter(|next| next.command_key() == handout.keys.command_key);
+            self.custody.staged().filter(|next| next.command_key() == handout.keys.command_key);
         let next = next.ok_or(Refusal::NotHeld)?;
         let spki_sha256 = requester.spki_sha256;
         let member = Member { node: holder.node, role: NodeRole::Data, spki_sha256 };
@@ -188,7 +188,7 @@ impl RootKeyService {
     }
 
     fn keyring(&self) -> Result<Arc<Keyring>, Refusal> {
-        self.vault.keyring().map_err(|_| Refusal::Sealed)
+        self.custody.keyring().map_err(|_| Refusal::Sealed)
     }
 
     fn data_node(&self, requester: Requester) -> Result<(DataNode, NodeRecord), Refusal> {

@@ -19,8 +19,8 @@ use twinkeep_state::recovery::add_admin;
 use super::point::Point;
 use crate::clock::SystemClock;
 use crate::identity::write_private;
+use crate::ports::custody::NodeCustody;
 use crate::ports::issuer::Issuer;
-use crate::ports::vault::NodeVault;
 
 /// Lifetime of the certificate, unless its CA expires first. Its holder can issue longer ones.
 const LIFETIME_DAYS: u64 = 30;
@@ -44,11 +44,11 @@ impl<'a> Admin<'a> {
         let caller = CallerName::parse(&format!("restore-admin-{}", hex::encode(&restore[..4])))?;
         let key = PrivateKey::generate()?;
         let request = pem::certificate_request(&key.certificate_request()?);
-        // This vault only decrypts the CA's key, so it needs no real node id.
-        let vault = Arc::new(NodeVault::new(point.incarnation, NodeId::FIRST));
-        vault.unseal(point.root.keyring(&point.state)?);
+        // This custody only decrypts the CA's key, so it needs no real node id.
+        let custody = Arc::new(NodeCustody::new(point.incarnation, NodeId::FIRST));
+        custody.unseal(point.root.keyring(&point.state)?);
         let lifetime = Duration::from_secs(LIFETIME_DAYS * 24 * 3600);
-        let issued = Issuer::new(vault, Arc::new(SystemClock))
+        let issued = Issuer::new(custody, Arc::new(SystemClock))
             .issue(&point.state.latest(), &caller, &request, lifetime)
             .context("--admin-out: cannot issue the certificate")?;
         Ok(Self { caller, key, issued, out })

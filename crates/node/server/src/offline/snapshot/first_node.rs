@@ -27,8 +27,8 @@ use crate::identity::{DataDir, Identity, write_private};
 use crate::incarnations::{STAGING_DIR, is_used, promote_staged};
 use crate::node::node_key;
 use crate::offline::recover::certify_first;
+use crate::ports::custody::NodeCustody;
 use crate::ports::issuer::Issuer;
-use crate::ports::vault::NodeVault;
 
 /// The arguments that describe the restored node.
 #[derive(Debug, clap::Args)]
@@ -214,13 +214,13 @@ fn finish(
     trust: Trust,
 ) -> anyhow::Result<NodeRecord> {
     let (record, next) = (recovered.record.clone(), data.path(STAGING_DIR));
-    let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
-    vault.unseal(keyring);
+    let custody = Arc::new(NodeCustody::new(record.incarnation, record.id));
+    custody.unseal(keyring);
     eprintln!("restore: creating the first snapshot of incarnation {}", record.incarnation);
     let snapshots = SnapshotStore::open(&next.join("snapshots"), trust.cluster)?;
-    let signer = Arc::<NodeVault>::clone(&vault);
+    let signer = Arc::<NodeCustody>::clone(&custody);
     recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
-    let issuer = Issuer::new(vault, Arc::new(SystemClock));
+    let issuer = Issuer::new(custody, Arc::new(SystemClock));
     certify_first(data, &recovered, &issuer)?;
     // The node needs these once it runs.
     issuer.endpoints(&recovered.state.latest()).context("cannot load the endpoint CA")?;

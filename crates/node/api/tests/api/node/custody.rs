@@ -16,14 +16,14 @@ use twinkeep_core::record::{
 use twinkeep_core::state::Read;
 use twinkeep_envelope::record::{RecordBinding, Wrap, WrapLevel};
 use twinkeep_envelope::{OpenKey, SecretBytes};
-use twinkeep_pipeline::ports::{KeyCustody, VaultError};
+use twinkeep_pipeline::ports::{CustodyError, KeyCustody};
 
 use super::CLUSTER;
 
 type Hook = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
-pub(crate) struct TestVault {
+pub(crate) struct TestCustody {
     /// Odd while sealed.
     seals: AtomicU64,
     /// How often the root key was switched.
@@ -39,7 +39,7 @@ fn wrap(epoch: u32) -> Wrap {
     Wrap { level: WrapLevel::Instance, key: [0x30; 16], version: epoch }
 }
 
-impl TestVault {
+impl TestCustody {
     pub(crate) fn seal(&self) {
         self.seals.fetch_or(1, Ordering::AcqRel);
     }
@@ -70,9 +70,9 @@ impl TestVault {
         *self.after_opening.lock() = Some(Box::new(hook));
     }
 
-    fn key(&self) -> Result<OpenKey, VaultError> {
+    fn key(&self) -> Result<OpenKey, CustodyError> {
         if self.is_sealed() {
-            return Err(VaultError::Sealed);
+            return Err(CustodyError::Sealed);
         }
         Ok(OpenKey::build(|bytes| bytes.fill(0x42)))
     }
@@ -83,7 +83,7 @@ impl TestVault {
         instance: InstanceId,
         record_key: Vec<u8>,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         self.seal_in(self.epoch(), (kind, instance, record_key), secret)
     }
 
@@ -93,7 +93,7 @@ impl TestVault {
         epoch: u32,
         (kind, instance, record_key): (RecordKind, InstanceId, Vec<u8>),
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let blank = SealedBlob::from_envelope(Vec::new());
         let record = SealedRecord {
             kind,
@@ -111,14 +111,14 @@ impl TestVault {
         mut record: SealedRecord,
         epoch: u32,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let sealed = twinkeep_envelope::record::seal(
             &self.key()?,
             &wrap(epoch),
             &binding(&record),
             secret.danger_expose(),
         );
-        record.blob = sealed.map_err(|error| VaultError::Failed(error.into()))?;
+        record.blob = sealed.map_err(|error| CustodyError::Failed(error.into()))?;
         Ok(record)
     }
 }
@@ -134,18 +134,18 @@ fn binding(record: &SealedRecord) -> RecordBinding<'_> {
     }
 }
 
-impl Signer for TestVault {
+impl Signer for TestCustody {
     fn sign(&self, _: &[u8]) -> Option<(PublicKey, [u8; 64])> {
         self.generation().map(|_| (PublicKey([7; 32]), [0; 64]))
     }
 }
 
-impl KeyCustody for TestVault {
+impl KeyCustody for TestCustody {
     fn seal_bucket_secret(
         &self,
         id: DestinationId,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let (kind, instance, record_key) = Destination::secret_id(id);
         self.seal_record(kind, instance, record_key, secret)
     }
@@ -154,7 +154,7 @@ impl KeyCustody for TestVault {
         &self,
         state: &dyn Read,
         id: DestinationId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         SealedRecord::load(state, &Destination::secret_id(id))?
             .map(|record| self.open_material(state, &record))
             .transpose()
@@ -165,7 +165,7 @@ impl KeyCustody for TestVault {
         _: &dyn Read,
         instance: &InstanceRecord,
         credential: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         self.seal_record(
             RecordKind::BackendCredential,
             instance.id,
@@ -178,7 +178,7 @@ impl KeyCustody for TestVault {
         &self,
         state: &dyn Read,
         instance: InstanceId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         SealedRecord::load(
             state,
             &(RecordKind::BackendCredential, instance, InstanceRecord::CREDENTIAL_KEY.to_vec()),
@@ -191,7 +191,7 @@ impl KeyCustody for TestVault {
         &self,
         id: &AccessKeyId,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let (kind, instance, record_key) = AccessKey::secret_id(id);
         self.seal_record(kind, instance, record_key, secret)
     }
@@ -200,7 +200,7 @@ impl KeyCustody for TestVault {
         &self,
         state: &dyn Read,
         id: &AccessKeyId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         SealedRecord::load(state, &AccessKey::secret_id(id))?
             .map(|record| self.open_material(state, &record))
             .transpose()
@@ -217,7 +217,7 @@ impl KeyCustody for TestVault {
         instance: &InstanceRecord,
         (key, number): (&KeyId, KeyVersionNumber),
         material: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let record_key = KeyVersionRecord::material_key(key, number);
         self.seal_record(RecordKind::KeyMaterial, instance.id, record_key, material)
     }
@@ -226,7 +226,7 @@ impl KeyCustody for TestVault {
         &self,
         _: &dyn Read,
         record: &SealedRecord,
-    ) -> Result<SecretBytes, VaultError> {
+    ) -> Result<SecretBytes, CustodyError> {
         let hook = self.while_opening.lock().take();
         if let Some(hook) = hook {
             hook();
@@ -239,31 +239,35 @@ impl KeyCustody for TestVault {
         if let Some(hook) = hook {
             hook();
         }
-        opened.map_err(|error| VaultError::Damaged(error.into()))
+        opened.map_err(|error| CustodyError::Damaged(error.into()))
     }
 
     fn seal_instance_key(
         &self,
         _: &dyn Read,
         instance: InstanceId,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let record_key = InstanceRecord::instance_key(&instance, InstanceKeyVersion::FIRST);
         let secret = SecretBytes::copy_of(&[7; 32]);
         self.seal_record(RecordKind::InstanceKey, InstanceId::CLUSTER, record_key, &secret)
     }
 
-    fn rewrap(&self, state: &dyn Read, record: &SealedRecord) -> Result<SealedRecord, VaultError> {
+    fn rewrap(
+        &self,
+        state: &dyn Read,
+        record: &SealedRecord,
+    ) -> Result<SealedRecord, CustodyError> {
         self.fill(record.clone(), self.epoch(), &self.open_material(state, record)?)
     }
 
-    fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {
+    fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, CustodyError> {
         let mut digest = [0; 32];
         digest[..4].copy_from_slice(&crc32c::crc32c(request).to_be_bytes());
         digest[4..8].copy_from_slice(&(self.epoch() - 1).to_be_bytes());
         Ok(Digest(digest))
     }
 
-    fn page_token_key(&self) -> Result<OpenKey, VaultError> {
+    fn page_token_key(&self) -> Result<OpenKey, CustodyError> {
         self.key()
     }
 }

@@ -14,12 +14,12 @@ use twinkeep_core::signing::Purpose;
 use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};
-use twinkeep_pipeline::ports::{KeyCustody, VaultError};
+use twinkeep_pipeline::ports::{CustodyError, KeyCustody};
 use twinkeep_raft::CommandSigner;
 
 /// Holds the node's keyring while the node is unsealed, and signs and encrypts with it.
 #[derive(Debug)]
-pub(crate) struct NodeVault {
+pub(crate) struct NodeCustody {
     slot: KeyringSlot,
     /// Held while `slot` changes, so that no keyring outlasts its epoch.
     succession: Mutex<Succession>,
@@ -28,14 +28,14 @@ pub(crate) struct NodeVault {
     node: NodeId,
 }
 
-/// What the vault knows of root key rotations.
+/// What the custody knows of root key rotations.
 #[derive(Debug, Default)]
 struct Succession {
     /// The keyring of the next epoch, and its command key. Only while unsealed.
     staged: Option<(CommandKey, Arc<Keyring>)>,
     /// The newest epoch that the state machine has reported.
     followed: Option<Epoch>,
-    /// Set when the vault seals itself, because it lacks that epoch's key.
+    /// Set when the node seals itself, because it lacks that epoch's key.
     is_outdated: bool,
 }
 
@@ -48,8 +48,8 @@ pub(crate) enum Origin {
     Fetched,
 }
 
-impl NodeVault {
-    /// Creates a sealed vault.
+impl NodeCustody {
+    /// Creates the custody of a sealed node.
     pub(crate) fn new(incarnation: Incarnation, node: NodeId) -> Self {
         Self {
             slot: KeyringSlot::default(),
@@ -79,7 +79,7 @@ impl NodeVault {
         self.slot.seal()
     }
 
-    /// Keeps the keyring of the next epoch until the switch. Returns `false` if the vault is sealed
+    /// Keeps the keyring of the next epoch until the switch. Returns `false` if the node is sealed
     /// or in another epoch, or keeps the one that it has.
     pub(crate) fn stage(&self, next: Arc<Keyring>, origin: Origin) -> bool {
         let key = next.command_key();
@@ -116,7 +116,7 @@ impl NodeVault {
         }
     }
 
-    /// Tells, once, that the vault has sealed itself because it missed a rotation.
+    /// Tells, once, that the node has sealed itself because it missed a rotation.
     pub(crate) fn take_outdated(&self) -> bool {
         std::mem::take(&mut self.succession.lock().is_outdated)
     }
@@ -127,36 +127,39 @@ impl NodeVault {
     }
 
     /// Returns the keyring. Hold it only for the duration of one call.
-    pub(crate) fn keyring(&self) -> Result<Arc<Keyring>, VaultError> {
-        self.slot.keyring().map_err(|_| VaultError::Sealed)
+    pub(crate) fn keyring(&self) -> Result<Arc<Keyring>, CustodyError> {
+        self.slot.keyring().map_err(|_| CustodyError::Sealed)
     }
 
     /// Returns the keyring for a second attempt to decrypt. A snapshot can bring records of the
-    /// next epoch just before the vault follows it.
-    fn newest(&self) -> Result<Arc<Keyring>, VaultError> {
+    /// next epoch just before the custody follows it.
+    fn newest(&self) -> Result<Arc<Keyring>, CustodyError> {
         self.staged().map_or_else(|| self.keyring(), Ok)
     }
 
     /// Reads and decrypts a record, twice if necessary: a rotation may have changed the keyring or
     /// the record between the two.
-    fn open<T>(&self, open: impl Fn(&Keyring) -> Result<T, RecordError>) -> Result<T, VaultError> {
+    fn open<T>(
+        &self,
+        open: impl Fn(&Keyring) -> Result<T, RecordError>,
+    ) -> Result<T, CustodyError> {
         let keyring = self.keyring()?;
         if let Ok(opened) = open(&keyring) {
             return Ok(opened);
         }
         let keyring = self.newest()?;
-        open(&keyring).map_err(vault_error)
+        open(&keyring).map_err(custody_error)
     }
 }
 
-impl twinkeep_audit::signed::Signer for NodeVault {
+impl twinkeep_audit::signed::Signer for NodeCustody {
     fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
         let (key, signature) = self.keyring().ok()?.sign_audit(message);
         Some((PublicKey(key), signature))
     }
 }
 
-impl KeyCustody for NodeVault {
+impl KeyCustody for NodeCustody {
     fn generation(&self) -> Option<u64> {
         (!self.is_sealed()).then(|| self.generation.load(Ordering::SeqCst))
     }
@@ -167,16 +170,18 @@ impl KeyCustody for NodeVault {
         instance: &InstanceRecord,
         key: (&KeyId, KeyVersionNumber),
         material: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
+    ) -> Result<SealedRecord, CustodyError> {
         let keyring = self.keyring()?;
-        keyring.seal_material(state, instance, key, Revision::FIRST, material).map_err(vault_error)
+        keyring
+            .seal_material(state, instance, key, Revision::FIRST, material)
+            .map_err(custody_error)
     }
 
     fn open_material(
         &self,
         state: &dyn Read,
         record: &SealedRecord,
-    ) -> Result<SecretBytes, VaultError> {
+    ) -> Result<SecretBytes, CustodyError> {
         if let Ok(material) = self.keyring()?.open_material(state, record) {
             return Ok(material);
         }
@@ -186,30 +191,30 @@ impl KeyCustody for NodeVault {
             stored.revision == record.revision && stored.blob.epoch() > record.blob.epoch()
         });
         let record = rewrapped.as_ref().unwrap_or(record);
-        self.newest()?.open_material(state, record).map_err(vault_error)
+        self.newest()?.open_material(state, record).map_err(custody_error)
     }
 
     fn seal_instance_key(
         &self,
         _: &dyn Read,
         instance: InstanceId,
-    ) -> Result<SealedRecord, VaultError> {
-        self.keyring()?.new_instance_key(&instance).map_err(vault_error)
+    ) -> Result<SealedRecord, CustodyError> {
+        self.keyring()?.new_instance_key(&instance).map_err(custody_error)
     }
 
     fn seal_bucket_secret(
         &self,
         id: DestinationId,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
-        self.keyring()?.seal_bucket_secret(id, secret).map_err(vault_error)
+    ) -> Result<SealedRecord, CustodyError> {
+        self.keyring()?.seal_bucket_secret(id, secret).map_err(custody_error)
     }
 
     fn open_bucket_secret(
         &self,
         state: &dyn Read,
         id: DestinationId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         self.open(|keyring| keyring.open_bucket_secret(state, id))
     }
 
@@ -218,15 +223,15 @@ impl KeyCustody for NodeVault {
         state: &dyn Read,
         instance: &InstanceRecord,
         credential: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
-        self.keyring()?.seal_credential(state, instance, credential).map_err(vault_error)
+    ) -> Result<SealedRecord, CustodyError> {
+        self.keyring()?.seal_credential(state, instance, credential).map_err(custody_error)
     }
 
     fn open_credential(
         &self,
         state: &dyn Read,
         instance: InstanceId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         self.open(|keyring| keyring.open_credential(state, instance))
     }
 
@@ -234,44 +239,48 @@ impl KeyCustody for NodeVault {
         &self,
         id: &AccessKeyId,
         secret: &SecretBytes,
-    ) -> Result<SealedRecord, VaultError> {
-        self.keyring()?.seal_access_key(id, secret).map_err(vault_error)
+    ) -> Result<SealedRecord, CustodyError> {
+        self.keyring()?.seal_access_key(id, secret).map_err(custody_error)
     }
 
     fn open_access_key(
         &self,
         state: &dyn Read,
         id: &AccessKeyId,
-    ) -> Result<Option<SecretBytes>, VaultError> {
+    ) -> Result<Option<SecretBytes>, CustodyError> {
         self.open(|keyring| keyring.open_access_key(state, id))
     }
 
-    fn rewrap(&self, state: &dyn Read, record: &SealedRecord) -> Result<SealedRecord, VaultError> {
-        self.keyring()?.rewrap(state, record).map_err(vault_error)
+    fn rewrap(
+        &self,
+        state: &dyn Read,
+        record: &SealedRecord,
+    ) -> Result<SealedRecord, CustodyError> {
+        self.keyring()?.rewrap(state, record).map_err(custody_error)
     }
 
-    fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {
+    fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, CustodyError> {
         Ok(self.keyring()?.request_digest(request))
     }
 
-    fn page_token_key(&self) -> Result<OpenKey, VaultError> {
+    fn page_token_key(&self) -> Result<OpenKey, CustodyError> {
         Ok(self.keyring()?.page_token_key())
     }
 }
 
-pub(crate) fn vault_error(error: RecordError) -> VaultError {
+pub(crate) fn custody_error(error: RecordError) -> CustodyError {
     match error {
-        RecordError::State(fault) => VaultError::Fault(fault),
+        RecordError::State(fault) => CustodyError::Fault(fault),
         damaged @ (RecordError::NoInstanceKey(..)
         | RecordError::NoEpochKey(_)
-        | RecordError::Damaged(_)) => VaultError::Damaged(damaged.into()),
+        | RecordError::Damaged(_)) => CustodyError::Damaged(damaged.into()),
         failed @ (RecordError::Seal(_) | RecordError::Randomness(_) | RecordError::Memory(_)) => {
-            VaultError::Failed(failed.into())
+            CustodyError::Failed(failed.into())
         }
     }
 }
 
-impl CommandSigner for NodeVault {
+impl CommandSigner for NodeCustody {
     fn sign(&self, purpose: Purpose, payload: &[u8]) -> Option<(Epoch, [u8; 64])> {
         let keyring = self.slot.keyring().ok()?;
         Some(keyring.sign(purpose, self.incarnation, self.node, payload))
@@ -317,56 +326,56 @@ mod tests {
         Keyring::generate(ClusterId::from_bytes([7; 16]), arena()).unwrap()
     }
 
-    fn unsealed() -> NodeVault {
-        let vault = NodeVault::new(Incarnation::FIRST, NodeId::FIRST);
-        assert!(vault.unseal(first()));
-        vault
+    fn unsealed() -> NodeCustody {
+        let custody = NodeCustody::new(Incarnation::FIRST, NodeId::FIRST);
+        assert!(custody.unseal(first()));
+        custody
     }
 
-    fn successor(vault: &NodeVault) -> Arc<Keyring> {
-        Arc::new(vault.keyring().unwrap().successor(arena()).unwrap())
+    fn successor(custody: &NodeCustody) -> Arc<Keyring> {
+        Arc::new(custody.keyring().unwrap().successor(arena()).unwrap())
     }
 
     #[test]
     fn switch_promotes_the_staged_keyring_and_keeps_open_keys() {
-        let vault = unsealed();
+        let custody = unsealed();
         let (old, next, generation) =
-            (vault.keyring().unwrap(), successor(&vault), vault.generation());
-        assert!(vault.stage(Arc::clone(&next), Origin::Fetched));
-        vault.follow(&old.command_key());
-        assert_eq!(vault.staged_key(), Some(next.command_key()));
+            (custody.keyring().unwrap(), successor(&custody), custody.generation());
+        assert!(custody.stage(Arc::clone(&next), Origin::Fetched));
+        custody.follow(&old.command_key());
+        assert_eq!(custody.staged_key(), Some(next.command_key()));
 
-        vault.follow(&next.command_key());
-        assert_eq!((vault.epoch(), vault.generation()), (Some(next.epoch()), generation));
-        assert!(vault.staged().is_none() && !vault.take_outdated());
-        vault.replace(&old, first());
-        assert!(!vault.unseal(first()));
-        assert_eq!(vault.epoch(), Some(next.epoch()), "an old keyring came back");
+        custody.follow(&next.command_key());
+        assert_eq!((custody.epoch(), custody.generation()), (Some(next.epoch()), generation));
+        assert!(custody.staged().is_none() && !custody.take_outdated());
+        custody.replace(&old, first());
+        assert!(!custody.unseal(first()));
+        assert_eq!(custody.epoch(), Some(next.epoch()), "an old keyring came back");
     }
 
     #[test]
-    fn switch_to_another_key_seals_the_vault() {
-        let vault = unsealed();
-        let (held, other) = (successor(&vault), successor(&vault));
-        assert!(vault.stage(held, Origin::Generated));
-        vault.follow(&other.command_key());
-        assert!(vault.is_sealed() && vault.staged().is_none());
-        assert!(vault.take_outdated() && !vault.take_outdated());
-        assert!(!vault.unseal(first()));
-        assert!(vault.unseal(Arc::into_inner(other).unwrap()));
+    fn switch_to_another_key_seals_the_node() {
+        let custody = unsealed();
+        let (held, other) = (successor(&custody), successor(&custody));
+        assert!(custody.stage(held, Origin::Generated));
+        custody.follow(&other.command_key());
+        assert!(custody.is_sealed() && custody.staged().is_none());
+        assert!(custody.take_outdated() && !custody.take_outdated());
+        assert!(!custody.unseal(first()));
+        assert!(custody.unseal(Arc::into_inner(other).unwrap()));
     }
 
     #[test]
     fn generated_key_outlasts_a_fetched_one_but_not_a_seal() {
-        let vault = unsealed();
-        let (fetched, generated) = (successor(&vault), successor(&vault));
-        assert!(vault.stage(Arc::clone(&fetched), Origin::Fetched));
-        assert!(vault.stage(Arc::clone(&generated), Origin::Generated));
-        assert!(!vault.stage(Arc::clone(&fetched), Origin::Fetched));
-        vault.drop_staged(&fetched.command_key());
-        assert_eq!(vault.staged_key(), Some(generated.command_key()));
+        let custody = unsealed();
+        let (fetched, generated) = (successor(&custody), successor(&custody));
+        assert!(custody.stage(Arc::clone(&fetched), Origin::Fetched));
+        assert!(custody.stage(Arc::clone(&generated), Origin::Generated));
+        assert!(!custody.stage(Arc::clone(&fetched), Origin::Fetched));
+        custody.drop_staged(&fetched.command_key());
+        assert_eq!(custody.staged_key(), Some(generated.command_key()));
 
-        vault.seal();
-        assert!(vault.staged().is_none() && !vault.stage(generated, Origin::Generated));
+        custody.seal();
+        assert!(custody.staged().is_none() && !custody.stage(generated, Origin::Generated));
     }
 }
