@@ -40,7 +40,7 @@ use super::objects::EncryptionCounter;
 pub struct Crypto {
     backends: Backends,
     counter: Arc<EncryptionCounter>,
-    /// CallerPermits for calls that wait until their key may be used.
+    /// Permits for calls that wait until their key may be used.
     durable_waits: Arc<Semaphore>,
     /// Bounds the work that ciphertexts with unknown versions cause on the leader.
     catch_ups: Arc<Semaphore>,
