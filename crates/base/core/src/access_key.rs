@@ -5,8 +5,8 @@ use crate::id::InstanceId;
 use crate::name::CallerName;
 pub use crate::name::access_key::AccessKeyId;
 use crate::record::index::{Indexed, name_term};
-use crate::record::{Record, RecordKind, SealedRecord};
-use crate::state::{Fault, Read, Table};
+use crate::record::{Record, RecordKind, SealedRecord, impl_record};
+use crate::state::{Fault, Read};
 
 /// An AccessKey without its secret. Row of the cluster table: `access-key/`, id.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -86,18 +86,7 @@ impl Indexed for AccessKey {
     }
 }
 
-impl Record for AccessKey {
-    const TABLE: Table = Table::Cluster;
-    type Id = AccessKeyId;
-
-    fn row(id: &AccessKeyId) -> Vec<u8> {
-        [Self::PREFIX, id.as_str().as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(AccessKey in Cluster, id: AccessKeyId => [Self::PREFIX, id.as_str().as_bytes()]);
 
 /// A change to AccessKeys. Numbers are stored and signed; they are not reused.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -16,7 +16,7 @@
 //! | 38     | 8    | incarnation                                          |
 //! | 46     | 32   | SHA-256 of the node's public key (SPKI DER)          |
 //! | 78     | 1    | role: 0x01 data, 0x02 witness                        |
-//! | 79     | 8    | until when the order holds, milliseconds since 1970  |
+//! | 79     | 8    | expiry of the order, milliseconds since 1970         |
 //! | 87     | 1    | n, length of the zone's name                         |
 //! | 88     | n    | zone                                                 |
 //!
@@ -33,7 +33,7 @@ use crate::topology::NodeRole;
 /// The kind of an order that admits a node.
 const KIND_ADMISSION: u8 = 1;
 
-/// What operators approve: that the node with this key may join as this, there, until then.
+/// The order that operators sign to let a node's key join in a role and zone, until it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdmissionOrder {
     /// The cluster.
@@ -42,7 +42,7 @@ pub struct AdmissionOrder {
     pub incarnation: Incarnation,
     /// SHA-256 of the joiner's public key (SPKI DER).
     pub spki_sha256: [u8; 32],
-    /// What it will do.
+    /// The role that the node joins in.
     pub role: NodeRole,
     /// The zone that the node must be in.
     pub zone: ZoneName,
@@ -55,7 +55,7 @@ impl AdmissionOrder {
     /// places have time to look at it. The admission that it leads to is short
     /// ([`crate::record::Admission::TTL_MAX_MS`]).
     pub const TTL_MAX_MS: u64 = 24 * 3600 * 1000;
-    /// Most approvals of an order: one of each operator, and a cluster has at most as many.
+    /// The maximum number of approvals of an order: one per operator.
     pub const APPROVALS_MAX: usize = ClusterRecord::OPERATORS_MAX;
 
     /// Returns the exact bytes that are signed.

@@ -9,7 +9,7 @@ use crate::clock::UnixMs;
 use crate::id::{DestinationId, InstanceId, NodeId, Revision};
 use crate::name::CallerName;
 use crate::record::index::Indexed;
-use crate::record::{Record, RecordKind, SealedRecord};
+use crate::record::{Record, RecordKind, SealedRecord, impl_record};
 use crate::state::{Fault, Read, RowMark, Table};
 
 /// Most disabled destinations of one scope that nodes still have records for.
@@ -57,18 +57,7 @@ impl Settings {
     }
 }
 
-impl Record for Settings {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"audit-settings".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Settings in Cluster, b"audit-settings");
 
 /// The audit settings of an instance or of the whole cluster. Needs cluster version 15.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -105,18 +94,7 @@ impl ScopeSettings {
     }
 }
 
-impl Record for ScopeSettings {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(scope: &InstanceId) -> Vec<u8> {
-        [Self::PREFIX, scope.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.scope)
-    }
-}
+impl_record!(ScopeSettings in Cluster, scope: InstanceId => [Self::PREFIX, scope.as_bytes()]);
 
 /// A bucket and how to reach it. Its secret is a sealed record.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -259,18 +237,7 @@ impl Indexed for Destination {
     }
 }
 
-impl Record for Destination {
-    const TABLE: Table = Table::Cluster;
-    type Id = DestinationId;
-
-    fn row(id: &DestinationId) -> Vec<u8> {
-        [Self::PREFIX, id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(Destination in Cluster, id: DestinationId => [Self::PREFIX, id.as_bytes()]);
 
 /// A command about audit.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

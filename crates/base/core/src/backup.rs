@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use crate::audit::Bucket;
 use crate::clock::UnixMs;
 use crate::id::{DestinationId, Epoch, Incarnation, Revision};
-use crate::record::{Record, SealedRecord};
-use crate::state::{Fault, Read, Table, Write};
+use crate::record::{Record, SealedRecord, impl_record};
+use crate::state::{Fault, Read, Write};
 
 /// A snapshot that is dated further ahead was saved under a wrong clock, and does not postpone the
 /// next snapshot.
@@ -169,18 +169,7 @@ impl Backups {
     }
 }
 
-impl Record for Backups {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"snapshot-schedule".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Backups in Cluster, b"snapshot-schedule");
 
 /// A command about scheduled snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -300,18 +289,7 @@ impl LogBackup {
     }
 }
 
-impl Record for LogBackup {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"log-backup".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(LogBackup in Cluster, b"log-backup");
 
 /// The last reported object of a chain.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -364,18 +342,7 @@ impl BackupLinks {
     }
 }
 
-impl Record for BackupLinks {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"backup-links".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(BackupLinks in Cluster, b"backup-links");
 
 /// The leader's report of how far it has shipped the log.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

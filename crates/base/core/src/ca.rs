@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::clock::{DAY_MS, UnixMs};
 use crate::id::{InstanceId, Revision};
-use crate::record::{ClusterRecord, Record, RecordKind, Roots, SealedRecord};
-use crate::state::{Fault, Read, Table};
+use crate::record::{ClusterRecord, Record, RecordKind, Roots, SealedRecord, impl_record};
+use crate::state::{Fault, Read};
 
 /// The CAs, as the record keys of their private keys name them.
 pub const NAMES: [&str; 3] = ["nodes", "callers", "endpoints"];
@@ -52,18 +52,7 @@ pub struct CaRecord {
     pub revision: Revision,
 }
 
-impl Record for CaRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"cas".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(CaRecord in Cluster, b"cas");
 
 /// A step of a CA rotation.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

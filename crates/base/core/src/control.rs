@@ -9,7 +9,7 @@
 /// A guarantee that can be switched off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guarantee {
-    /// Answers wait until a change is in every zone.
+    /// Responses wait until a change is in every zone.
     Gate,
     /// New keys are used only once they are in every zone.
     Marker,

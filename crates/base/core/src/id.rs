@@ -15,9 +15,9 @@ pub enum InvalidId {
     /// The text lacks the prefix of its kind or has not 32 lower-case hex digits.
     #[error("{what} is written `{prefix}` and 32 lower-case hex digits")]
     Text {
-        /// What was expected, for a person.
+        /// The human-readable name of the expected kind.
         what: &'static str,
-        /// The prefix that texts of this kind open with.
+        /// The prefix that texts of this kind start with.
         prefix: &'static str,
     },
     /// The text is not a 36-character lower-case UUID.
@@ -26,7 +26,7 @@ pub enum InvalidId {
     /// The number is zero or not a number.
     #[error("{what} must be a number starting at 1")]
     Zero {
-        /// What was expected, for a person.
+        /// The human-readable name of the expected kind.
         what: &'static str,
     },
 }
@@ -101,7 +101,7 @@ macro_rules! random_id {
         pub struct $name(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
 
         impl $name {
-            /// What the written form opens with.
+            /// The prefix of the text form.
             pub const PREFIX: &'static str = $prefix;
 
             /// Wraps sixteen bytes that the proposer generated or that a record holds.

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::Revision;
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The membership that a change leads to.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -46,15 +45,4 @@ pub struct MembershipRecord {
     pub revision: Revision,
 }
 
-impl Record for MembershipRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"membership".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(MembershipRecord in Cluster, b"membership");

@@ -78,6 +78,7 @@ pub enum Applied {
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+#[expect(missing_docs, reason = "the messages explain the undocumented fields")]
 pub enum Refusal {
     /// The bytes are no batch of commands.
     #[error("the batch cannot be decoded")]
@@ -134,10 +135,8 @@ pub enum Refusal {
     #[error("an instance with the id {id} or the name {name} exists")]
     #[n(9)]
     InstanceExists {
-        /// The id.
         #[n(0)]
         id: InstanceId,
-        /// The name.
         #[n(1)]
         name: InstanceName,
     },
@@ -149,10 +148,8 @@ pub enum Refusal {
     #[error("a key of spec {spec} cannot be used for {usage}")]
     #[n(11)]
     UsageMismatch {
-        /// The spec.
         #[n(0)]
         spec: KeySpec,
-        /// The usage.
         #[n(1)]
         usage: KeyUsage,
     },
@@ -172,10 +169,9 @@ pub enum Refusal {
     #[error("at most {max} {what}")]
     #[n(15)]
     LimitReached {
-        /// Of what.
+        /// The name of the limited resource.
         #[n(0)]
         what: String,
-        /// The limit.
         #[n(1)]
         max: u64,
     },
@@ -209,7 +205,7 @@ pub enum Refusal {
         /// When the order expires.
         #[n(0)]
         expires_ms: UnixMs,
-        /// The clock that it was held against.
+        /// The time that the expiry was compared with.
         #[n(1)]
         now_ms: UnixMs,
     },
@@ -226,14 +222,14 @@ pub enum Refusal {
     #[error(transparent)]
     #[n(21)]
     Misplaced(#[n(0)] Misplaced),
-    /// The members do not understand it, or it is the present one.
+    /// The members do not support the version, or the cluster already has it.
     #[error("the cluster is at version {from:?} and cannot be raised to {to:?}")]
     #[n(22)]
     VersionNotRaised {
-        /// The present one.
+        /// The current version.
         #[n(0)]
         from: ClusterVersion,
-        /// The asked one.
+        /// The requested version.
         #[n(1)]
         to: ClusterVersion,
     },
@@ -258,7 +254,7 @@ pub enum Refusal {
         /// When the order expired.
         #[n(0)]
         expires_ms: UnixMs,
-        /// The clock that it was held against.
+        /// The time that the expiry was compared with.
         #[n(1)]
         now_ms: UnixMs,
     },
@@ -301,14 +297,14 @@ pub enum Refusal {
     )]
     #[n(30)]
     InvalidOperators,
-    /// The mode does not follow from the present one, or names a zone that cannot be lost.
+    /// The mode does not follow from the current mode, or names a zone that cannot be lost.
     #[error("the replication mode is `{from}` and cannot become `{to}`")]
     #[n(31)]
     IllegalMode {
-        /// The present one.
+        /// The current mode.
         #[n(0)]
         from: Box<Mode>,
-        /// The asked one.
+        /// The requested mode.
         #[n(1)]
         to: Box<Mode>,
     },
@@ -323,7 +319,7 @@ pub enum Refusal {
         #[n(1)]
         index: u64,
     },
-    /// The members may not all understand it.
+    /// The command needs a higher cluster version.
     #[error(
         "this needs cluster version {}, and the cluster is at {}; upgrade all nodes, then run \
          `twinkeep cluster raise-version`",
@@ -332,10 +328,10 @@ pub enum Refusal {
     )]
     #[n(33)]
     VersionTooLow {
-        /// The present one.
+        /// The current version.
         #[n(0)]
         present: ClusterVersion,
-        /// The least one.
+        /// The minimum version.
         #[n(1)]
         needed: ClusterVersion,
     },
@@ -357,10 +353,10 @@ pub enum Refusal {
     )]
     #[n(36)]
     OtherZoneDrained {
-        /// The one that is drained.
+        /// The zone that is already drained.
         #[n(0)]
         drained: ZoneName,
-        /// The asked one.
+        /// The requested zone.
         #[n(1)]
         zone: ZoneName,
     },
@@ -371,10 +367,9 @@ pub enum Refusal {
     )]
     #[n(37)]
     ZoneNeeded {
-        /// The asked one.
+        /// The requested zone.
         #[n(0)]
         zone: ZoneName,
-        /// The mode.
         #[n(1)]
         mode: Box<Mode>,
     },

@@ -1,8 +1,7 @@
 //! The rate limits of control calls. They are replicated, and each node enforces them on its own.
 
 use crate::id::Revision;
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// Control calls per second that a node accepts; 0 for no limit. The default limits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -39,15 +38,4 @@ pub struct RateLimitsRecord {
     pub revision: Revision,
 }
 
-impl Record for RateLimitsRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"rate-limits".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RateLimitsRecord in Cluster, b"rate-limits");

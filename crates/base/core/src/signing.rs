@@ -23,7 +23,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// Returns the label that the signed bytes open with.
+    /// Returns the label that the signed bytes start with.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {

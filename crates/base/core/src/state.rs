@@ -138,7 +138,7 @@ pub trait Read {
     /// [`Fault`] when the store fails or the row is damaged.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
 
-    /// Returns up to `limit` rows with keys at or after `from` that open with `prefix`, in byte
+    /// Returns up to `limit` rows with keys at or after `from` that start with `prefix`, in byte
     /// order.
     ///
     /// # Errors

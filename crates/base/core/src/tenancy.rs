@@ -15,7 +15,7 @@ use crate::name::CallerName;
 use crate::pattern::ResourceKind;
 pub use crate::record::Defaults;
 use crate::record::policy::Effect;
-use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record};
+use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record, impl_record};
 use crate::state::{Fault, Read, Table};
 
 /// The start of the rows that list the callers for which [`Binding::lacks_defaults`] holds.
@@ -35,18 +35,10 @@ pub struct FormerCaller {
     pub homes: BTreeSet<InstanceId>,
 }
 
-impl Record for FormerCaller {
-    const TABLE: Table = Table::Cluster;
-    type Id = CallerName;
-
-    fn row(id: &CallerName) -> Vec<u8> {
-        [b"former-caller/", id.as_str().as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.caller)
-    }
-}
+impl_record!(
+    FormerCaller in Cluster,
+    caller: CallerName => [b"former-caller/", caller.as_str().as_bytes()]
+);
 
 /// Changes a caller's roles or default instances.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -12,8 +12,7 @@ use ipnet::IpNet;
 use crate::id::{Incarnation, NodeId, Revision};
 use crate::name::{NodeName, VpcName, VswitchName, ZoneName};
 pub use crate::record::placement::{NodeRole, Placement, Standing};
-use crate::record::{NodeRecord, Record};
-use crate::state::Table;
+use crate::record::{NodeRecord, impl_record};
 
 /// The names of nodes. No two nodes have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -26,21 +25,11 @@ pub struct NodeNames {
     pub revision: Revision,
 }
 
-impl Record for NodeNames {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"node-names".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(NodeNames in Cluster, b"node-names");
 
 /// Why a node's placement is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+#[expect(missing_docs, reason = "the messages explain the undocumented fields")]
 pub enum Misplaced {
     /// An address lies outside the node's vSwitch.
     #[error(
@@ -52,10 +41,8 @@ pub enum Misplaced {
         /// `client` or `peer`.
         #[n(0)]
         which: String,
-        /// The address.
         #[cbor(n(1), with = "crate::cbor::text")]
         address: IpAddr,
-        /// The range.
         #[cbor(n(2), with = "crate::cbor::text")]
         cidr: IpNet,
         /// The range's name.
@@ -66,7 +53,6 @@ pub enum Misplaced {
     #[error("vSwitch {vswitch} is recorded as {recorded}, but the node reports {said}")]
     #[n(2)]
     VswitchDiffers {
-        /// The vSwitch.
         #[n(0)]
         vswitch: VswitchName,
         /// Zone, VPC and CIDR as recorded.
@@ -110,7 +96,6 @@ pub enum Misplaced {
     )]
     #[n(5)]
     WitnessSharesZone {
-        /// The zone.
         #[n(0)]
         zone: ZoneName,
     },
@@ -120,7 +105,6 @@ pub enum Misplaced {
     )]
     #[n(6)]
     ThirdDataZone {
-        /// The zone.
         #[n(0)]
         zone: ZoneName,
     },
@@ -128,7 +112,6 @@ pub enum Misplaced {
     #[error("address {address} belongs to node {node}")]
     #[n(7)]
     AddressTaken {
-        /// The address.
         #[cbor(n(0), with = "crate::cbor::text")]
         address: SocketAddr,
         /// The node that has it.
@@ -142,7 +125,6 @@ pub enum Misplaced {
     )]
     #[n(8)]
     MajorityInZone {
-        /// The zone.
         #[n(0)]
         zone: ZoneName,
         /// Voters in it.

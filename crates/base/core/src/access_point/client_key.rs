@@ -9,8 +9,8 @@ use crate::id::KeyVersionId as Uuid;
 use crate::name::CallerName;
 use crate::record::index::{Indexed, has_indexes, name_term};
 use crate::record::stamp::Stamp;
-use crate::record::{ClusterRecord, ClusterVersion, Record};
-use crate::state::{Fault, Read, Table, Write};
+use crate::record::{ClusterRecord, ClusterVersion, Record, impl_record};
+use crate::state::{Fault, Read, Write};
 
 /// Names a client key. Written `KAAP.` and a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
@@ -130,18 +130,7 @@ impl Indexed for ClientKey {
     }
 }
 
-impl Record for ClientKey {
-    const TABLE: Table = Table::Cluster;
-    type Id = ClientKeyId;
-
-    fn row(id: &ClientKeyId) -> Vec<u8> {
-        [Self::PREFIX, id.0.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(ClientKey in Cluster, id: ClientKeyId => [Self::PREFIX, id.0.as_bytes()]);
 
 /// The client keys that were deleted last, so that audit records can name the owner of a key that
 /// is still in use. Row of the cluster table: `deleted-client-keys`. Needs cluster version 22.
@@ -157,15 +146,4 @@ impl DeletedClientKeys {
     pub const MAX: usize = 256;
 }
 
-impl Record for DeletedClientKeys {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"deleted-client-keys".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(DeletedClientKeys in Cluster, b"deleted-client-keys");

@@ -25,8 +25,8 @@ use crate::id::{InstanceId, Revision};
 use crate::name::{CallerName, Description, NetworkRuleName, PolicyName};
 use crate::network::Cidr;
 use crate::policy::{Condition, Effect, Glob, Policy, ResourcePattern, Statement, Test};
-use crate::record::Record;
-use crate::state::{Fault, Read, Table};
+use crate::record::{Record, impl_record};
+use crate::state::{Fault, Read};
 
 /// An application access point.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -162,15 +162,4 @@ impl Catalog {
     }
 }
 
-impl Record for Catalog {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"access-points".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Catalog in Cluster, b"access-points");

@@ -5,8 +5,8 @@ use super::statement::{Generation, Statement};
 use crate::clock::{UnixMs, now_ms};
 use crate::id::{ApprovalId, InstanceId};
 use crate::name::CallerName;
-use crate::record::{ClusterRecord, Digest, Record};
-use crate::state::{Fault, Read, Table};
+use crate::record::{ClusterRecord, Digest, Record, impl_record};
+use crate::state::{Fault, Read};
 
 const PREFIX: &[u8] = b"approval-request/";
 const DELETE_RULE: &str = "DeleteApprovalRule";
@@ -123,18 +123,7 @@ impl Request {
     }
 }
 
-impl Record for Request {
-    const TABLE: Table = Table::Cluster;
-    type Id = ApprovalId;
-
-    fn row(id: &ApprovalId) -> Vec<u8> {
-        [PREFIX, id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(Request in Cluster, id: ApprovalId => [PREFIX, id.as_bytes()]);
 
 /// Who can approve a request.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use crate::id::InstanceId;
 use crate::name::CallerName;
-use crate::record::{ClusterRecord, Operator, Record};
-use crate::state::{Fault, Read, Table};
+use crate::record::{ClusterRecord, Operator, Record, impl_record};
+use crate::state::{Fault, Read};
 
 /// A person who can approve changes.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -78,18 +78,7 @@ impl Rule {
     }
 }
 
-impl Record for Rule {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(id: &InstanceId) -> Vec<u8> {
-        [Self::PREFIX, id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.scope)
-    }
-}
+impl_record!(Rule in Cluster, scope: InstanceId => [Self::PREFIX, scope.as_bytes()]);
 
 /// Which scopes have a rule. Row of the cluster table: `approval-rules`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -112,15 +101,4 @@ impl RuleIndex {
     }
 }
 
-impl Record for RuleIndex {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"approval-rules".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RuleIndex in Cluster, b"approval-rules");

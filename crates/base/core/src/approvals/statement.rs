@@ -6,9 +6,9 @@ use crate::cbor::decode_exact;
 use crate::clock::UnixMs;
 use crate::id::{ApprovalId, ClusterId, Epoch, Incarnation, InstanceId};
 use crate::name::CallerName;
-use crate::record::{ClusterRecord, Digest, Record, to_bytes};
+use crate::record::{ClusterRecord, Digest, Record, impl_record, to_bytes};
 use crate::signing::Purpose;
-use crate::state::{Fault, Read, Table};
+use crate::state::{Fault, Read};
 
 const KIND_CHANGE: u8 = 7;
 
@@ -115,15 +115,4 @@ impl Statement {
     }
 }
 
-impl Record for Statement {
-    const TABLE: Table = Table::Cluster;
-    type Id = ApprovalId;
-
-    fn row(id: &ApprovalId) -> Vec<u8> {
-        [b"approval-statement/".as_slice(), id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(Statement in Cluster, id: ApprovalId => [b"approval-statement/", id.as_bytes()]);

@@ -6,9 +6,9 @@ use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
 use crate::name::IssuerName;
 use crate::pattern::Glob;
-use crate::record::Record;
+use crate::record::impl_record;
 use crate::record::stamp::Stamp;
-use crate::state::{Fault, Read, Table};
+use crate::state::{Fault, Read};
 
 /// All issuers. Row of the cluster table: `jwt-issuers`.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -42,18 +42,7 @@ impl JwtIssuers {
     }
 }
 
-impl Record for JwtIssuers {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"jwt-issuers".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(JwtIssuers in Cluster, b"jwt-issuers");
 
 /// A Kubernetes cluster or an OIDC provider.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -11,8 +11,8 @@ pub use self::jwt::{JwtIssuer, JwtIssuers, KeySource, Rule, RuleDefaults};
 use crate::clock::{DAY_MS, UnixMs};
 use crate::id::{Revision, TokenId, hex_into, unhex};
 use crate::name::{CallerName, Description, IssuerName};
-use crate::record::{Digest, Record};
-use crate::state::{Fault, Read, Table};
+use crate::record::{Digest, Record, impl_record};
+use crate::state::{Fault, Read};
 
 /// Most bytes of a bearer token. A JWT of Microsoft Entra ID with 200 groups has about 12,000.
 pub const BEARER_BYTES_MAX: usize = 16 << 10;
@@ -184,18 +184,7 @@ impl Credential {
     }
 }
 
-impl Record for Credential {
-    const TABLE: Table = Table::Cluster;
-    type Id = CredentialId;
-
-    fn row(id: &CredentialId) -> Vec<u8> {
-        [Self::PREFIX, id.to_string().as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(Credential in Cluster, id: CredentialId => [Self::PREFIX, id.to_string().as_bytes()]);
 
 /// The progress of the clock ticks that remove expired credentials. Needs cluster version 16. Row:
 /// `credential-sweep`.
@@ -209,18 +198,7 @@ pub struct CredentialSweep {
     pub stepped_ms: UnixMs,
 }
 
-impl Record for CredentialSweep {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"credential-sweep".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(CredentialSweep in Cluster, b"credential-sweep");
 
 /// A change to credentials. Numbers are stored and signed; they are not reused.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -25,7 +25,7 @@ pub enum HsmChange {
         /// What happens to it.
         #[n(2)]
         event: InstanceEvent,
-        /// Why, for people.
+        /// A human-readable reason.
         #[n(3)]
         reason: Option<String>,
     },
@@ -134,7 +134,7 @@ pub enum HsmChange {
 }
 
 impl HsmChange {
-    /// Says for a person what is changed, and of what.
+    /// Describes the change and its target for people.
     #[must_use]
     pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
@@ -153,6 +153,7 @@ impl HsmChange {
 
 /// Why a [`HsmChange`] changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+#[expect(missing_docs, reason = "the messages explain the undocumented fields")]
 pub enum HsmRefusal {
     /// The instance has no HSM.
     #[error(
@@ -168,10 +169,8 @@ pub enum HsmRefusal {
     )]
     #[n(2)]
     Status {
-        /// The instance.
         #[n(0)]
         instance: InstanceId,
-        /// Its status.
         #[n(1)]
         status: InstanceStatus,
     },
@@ -189,10 +188,8 @@ pub enum HsmRefusal {
     )]
     #[n(4)]
     NoVswitch {
-        /// The zone.
         #[n(0)]
         zone: ZoneName,
-        /// The vSwitch.
         #[n(1)]
         vswitch: VswitchName,
     },
@@ -203,7 +200,6 @@ pub enum HsmRefusal {
     )]
     #[n(5)]
     AddressesLacking {
-        /// The vSwitch.
         #[n(0)]
         vswitch: VswitchName,
         /// How many more it would take.
@@ -222,7 +218,6 @@ pub enum HsmRefusal {
     #[error("address {address} belongs to instance {instance}; give the node another address")]
     #[n(8)]
     AddressHeld {
-        /// The address.
         #[n(0)]
         address: IpAddr,
         /// Who holds it.

@@ -5,8 +5,8 @@ use crate::clock::now_ms;
 use crate::id::{InstanceId, KeyId};
 use crate::key::KeyState;
 use crate::lifecycle::{Hold, keys_of};
-use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
-use crate::state::{Fault, Read, Table};
+use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record, impl_record};
+use crate::state::{Fault, Read};
 
 /// How many keys of an instance are not destroyed. Row of the cluster table: `key-count/`, instance
 /// id.
@@ -51,18 +51,7 @@ impl KeyCount {
     }
 }
 
-impl Record for KeyCount {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(instance: &InstanceId) -> Vec<u8> {
-        [Self::PREFIX, instance.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.instance)
-    }
-}
+impl_record!(KeyCount in Cluster, instance: InstanceId => [Self::PREFIX, instance.as_bytes()]);
 
 impl InstanceRecord {
     /// Tells whether the release can take a step now. It waits for its time, for a hold, and for

@@ -2,7 +2,7 @@
 
 use crate::id::{InstanceId, KeyId};
 use crate::name::alias::AliasName;
-use crate::record::Record;
+use crate::record::{Record, impl_record};
 use crate::state::Table;
 
 /// The keys that have an alias of one name, in all instances. Row: the alias, with its prefix.
@@ -18,18 +18,7 @@ pub struct AliasTargets {
     pub keys: Vec<(InstanceId, KeyId)>,
 }
 
-impl Record for AliasTargets {
-    const TABLE: Table = Table::Cluster;
-    type Id = AliasName;
-
-    fn row(name: &AliasName) -> Vec<u8> {
-        name.as_str().as_bytes().to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.name)
-    }
-}
+impl_record!(AliasTargets in Cluster, name: AliasName => [name.as_str().as_bytes()]);
 
 /// An alias of one instance. Row: `aliases/`, instance id, alias.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -2,8 +2,7 @@
 //! key's record.
 
 use crate::id::{KeyId, KeyVersionNumber};
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The certificate chain of a key. Row: `key-certificate/`, key id.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -24,15 +23,4 @@ impl KeyCertificate {
     pub const PREFIX: &[u8] = b"key-certificate/";
 }
 
-impl Record for KeyCertificate {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyId;
-
-    fn row(key: &KeyId) -> Vec<u8> {
-        [Self::PREFIX, key.as_bytes().as_slice()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.key)
-    }
-}
+impl_record!(KeyCertificate in Cluster, key: KeyId => [Self::PREFIX, key.as_bytes()]);

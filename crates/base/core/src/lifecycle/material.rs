@@ -3,7 +3,7 @@
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
 use crate::key::KeySpec;
-use crate::record::{Record, SealedRecord, Token};
+use crate::record::{Record, SealedRecord, Token, impl_record};
 use crate::state::{Table, Write};
 
 /// An import into a software instance that has begun. Row: `import/`, instance id, import id.
@@ -76,18 +76,7 @@ impl Fingerprint {
     }
 }
 
-impl Record for Fingerprint {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyId;
-
-    fn row(key: &KeyId) -> Vec<u8> {
-        [Self::PREFIX, key.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.key)
-    }
-}
+impl_record!(Fingerprint in Cluster, key: KeyId => [Self::PREFIX, key.as_bytes()]);
 
 /// When a node last reported the use of a key. Row: `used/`, key id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -100,18 +89,7 @@ pub struct LastUsed {
     pub at_ms: UnixMs,
 }
 
-impl Record for LastUsed {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyId;
-
-    fn row(key: &KeyId) -> Vec<u8> {
-        [b"used/".as_slice(), key.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.key)
-    }
-}
+impl_record!(LastUsed in Cluster, key: KeyId => [b"used/", key.as_bytes()]);
 
 /// The last log entry that deleted key material. Each node removes older data from its files. Row:
 /// `erasure`.
@@ -122,18 +100,7 @@ pub struct Erasure {
     pub index: u64,
 }
 
-impl Record for Erasure {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"erasure".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Erasure in Cluster, b"erasure");
 
 /// The last log entry that asked for an erasure of whole tables. Row: `erasure-full`.
 ///
@@ -158,15 +125,4 @@ impl FullErasure {
     }
 }
 
-impl Record for FullErasure {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"erasure-full".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(FullErasure in Cluster, b"erasure-full");

@@ -5,7 +5,7 @@ use crate::clock::UnixMs;
 use crate::closed_set::closed_set;
 use crate::id::KeyId;
 use crate::key::KeyState;
-use crate::record::{Holding, InstanceRecord, KeyRecord, Record};
+use crate::record::{Holding, InstanceRecord, KeyRecord, Record, impl_record};
 use crate::state::{Fault, Read, Table, Write};
 
 closed_set! {
@@ -115,18 +115,7 @@ pub struct RotationRewind {
     pub after: Due,
 }
 
-impl Record for RotationRewind {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"rotation-rewind".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RotationRewind in Cluster, b"rotation-rewind");
 
 closed_set! {
     /// Why destruction is paused.
@@ -173,15 +162,4 @@ impl Hold {
     }
 }
 
-impl Record for Hold {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"deletion-hold".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Hold in Cluster, b"deletion-hold");

@@ -16,8 +16,8 @@ use crate::cidr::Cidr;
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision, TokenId};
 use crate::name::access_key::AccessKeyId;
-use crate::record::{Record, SealedRecord};
-use crate::state::{Fault, Read, Table};
+use crate::record::{Record, SealedRecord, impl_record};
+use crate::state::{Fault, Read};
 
 /// Longest validity period of a new or renewed token, in seconds.
 pub const TTL_S_MAX: u32 = 32 * 24 * 3600;
@@ -66,18 +66,7 @@ impl LoginUsage {
     }
 }
 
-impl Record for LoginUsage {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(id: &InstanceId) -> Vec<u8> {
-        [b"login-usage/".as_slice(), id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.instance)
-    }
-}
+impl_record!(LoginUsage in Cluster, instance: InstanceId => [b"login-usage/", instance.as_bytes()]);
 
 /// A change to logins. Each [`Revision`] is that of the instance's [`LoginUsage`].
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

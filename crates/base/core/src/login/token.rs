@@ -5,8 +5,7 @@ use crate::clock::UnixMs;
 use crate::id::{Accessor, InstanceId, Revision, TokenId};
 use crate::name::access_key::AccessKeyId;
 use crate::name::{CallerName, IssuerName};
-use crate::record::{Digest, Record};
-use crate::state::Table;
+use crate::record::{Digest, impl_record};
 
 /// What a token says. None of it is secret.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -155,15 +154,4 @@ impl TokenState {
     pub const MAX: u64 = 524_288;
 }
 
-impl Record for TokenState {
-    const TABLE: Table = Table::Cluster;
-    type Id = TokenId;
-
-    fn row(id: &TokenId) -> Vec<u8> {
-        [b"login-token/".as_slice(), id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(TokenState in Cluster, id: TokenId => [b"login-token/", id.as_bytes()]);

@@ -136,7 +136,7 @@ name! {
     EndpointServiceName, 64, "an endpoint service's name"
 }
 name! {
-    /// Names an instance for people; the id is what counts.
+    /// The display name of an instance. The id identifies the instance.
     InstanceName, 64, "an instance's name"
 }
 name! {

@@ -14,8 +14,8 @@ pub use self::service::{EndpointService, ServiceEdit};
 pub use crate::cidr::Cidr;
 use crate::id::Revision;
 use crate::name::{EndpointServiceName, RegionName, VpcName, VswitchName, ZoneName};
-use crate::record::{NodeRecord, Record};
-use crate::state::{Fault, Read, Table, Write};
+use crate::record::{NodeRecord, Record, impl_record};
+use crate::state::{Fault, Read, Write};
 use crate::topology::{Placement, Standing};
 
 /// Most VPCs of a cluster.
@@ -137,18 +137,7 @@ impl Network {
     }
 }
 
-impl Record for Network {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"network".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Network in Cluster, b"network");
 
 /// Reads the nodes that are not removed.
 ///

@@ -6,7 +6,7 @@ use std::fmt;
 use crate::id::{InstanceId, KeyId, Revision};
 use crate::name::{CallerName, PolicyName};
 use crate::record::policy::{Effect, Policy};
-use crate::record::{Binding, KeyRecord, Record};
+use crate::record::{Binding, KeyRecord, Record, impl_record};
 use crate::secret::{Secret, SecretName};
 use crate::state::{Fault, Read, Table};
 use crate::tenancy;
@@ -171,15 +171,4 @@ impl Usage {
     }
 }
 
-impl Record for Usage {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(scope: &InstanceId) -> Vec<u8> {
-        [b"access-usage/".as_slice(), scope.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.scope)
-    }
-}
+impl_record!(Usage in Cluster, scope: InstanceId => [b"access-usage/", scope.as_bytes()]);

@@ -6,9 +6,8 @@ use crate::access::{Grant, Permission, Resource, Role, Scope};
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
 use crate::name::{CallerName, PolicyName};
-use crate::record::Record;
+use crate::record::impl_record;
 use crate::record::policy::{Effect, Policy};
-use crate::state::Table;
 
 /// All grants of a caller. Row: the caller's name.
 ///
@@ -66,18 +65,7 @@ impl Binding {
     }
 }
 
-impl Record for Binding {
-    const TABLE: Table = Table::Bindings;
-    type Id = CallerName;
-
-    fn row(id: &CallerName) -> Vec<u8> {
-        id.as_str().as_bytes().to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.caller)
-    }
-}
+impl_record!(Binding in Bindings, caller: CallerName => [caller.as_str().as_bytes()]);
 
 /// What a caller's binding holds besides its roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

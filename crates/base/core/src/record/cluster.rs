@@ -5,8 +5,7 @@ use std::time::Duration;
 use crate::freshness::LEASE_DEFAULT;
 use crate::id::{ClusterId, Epoch, Incarnation, Revision};
 use crate::name::{CallerName, ZoneName};
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 use crate::timing::TimingProfile;
 use crate::version::ClusterVersion;
 
@@ -143,15 +142,4 @@ impl ClusterRecord {
     }
 }
 
-impl Record for ClusterRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"record".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(ClusterRecord in Cluster, b"record");

@@ -8,8 +8,8 @@ use crate::closed_set::closed_set;
 use crate::freshness::WhenStale;
 use crate::id::{InstanceId, InstanceKeyVersion, KeyId, Revision};
 use crate::name::{CallerName, InstanceName};
-use crate::record::Record;
 use crate::record::hsm::HsmCluster;
+use crate::record::impl_record;
 use crate::record::proxy::Proxy;
 use crate::record::settings::{Release, Settings};
 use crate::state::{RowMark, Table};
@@ -29,11 +29,11 @@ closed_set! {
 closed_set! {
     /// The connection status of an instance.
     InstanceStatus, "instance status", {
-        /// Answers.
+        /// Serves requests.
         Connected = 1, "CONNECTED";
         /// Has no HSM yet.
         Uninitialized = 2, "UNINITIALIZED";
-        /// A node tries the credential and finds out what the HSM offers.
+        /// A node is checking the credential and the HSM's capabilities.
         Connecting = 3, "CONNECTING";
         /// Has no credential and uses no key. The keys stay in the HSM.
         Disconnected = 4, "DISCONNECTED";
@@ -45,13 +45,13 @@ closed_set! {
 closed_set! {
     /// What can happen to a hardware instance.
     InstanceEvent, "instance event", {
-        /// An administrator gives a credential.
+        /// An administrator supplies a credential.
         Connect = 1, "CONNECT";
-        /// The HSM took it.
+        /// The HSM accepted the credential.
         Succeed = 2, "SUCCEED";
-        /// The HSM did not, or was not reached.
+        /// The HSM rejected the credential, or was unreachable.
         Fail = 3, "FAIL";
-        /// An administrator takes the credential away, or the HSM takes it no more.
+        /// An administrator removes the credential, or the HSM no longer accepts it.
         Disconnect = 4, "DISCONNECT";
     }
 }
@@ -63,7 +63,7 @@ impl InstanceStatus {
         use InstanceEvent::{Connect, Disconnect, Fail, Succeed};
         use InstanceStatus::{Connected, Connecting, Disconnected, Error, Uninitialized};
         Some(match (self, event) {
-            // From `Connecting` too: the node that was at it may be gone.
+            // From `Connecting` too: the node that began the attempt may have failed.
             (Uninitialized | Connecting | Disconnected | Error, Connect) => Connecting,
             // From `Connected` too: a new password replaces the old one while keys are used.
             (Connecting | Connected, Succeed) => Connected,
@@ -80,7 +80,7 @@ pub struct InstanceRecord {
     /// The instance's id.
     #[n(0)]
     pub id: InstanceId,
-    /// For people; unique in the cluster.
+    /// The display name, unique in the cluster.
     #[n(1)]
     pub name: InstanceName,
     /// Where its keys live.
@@ -108,7 +108,7 @@ pub struct InstanceRecord {
     /// The HSM cluster of a hardware instance, from its first connection on.
     #[n(9)]
     pub hsm: Option<Box<HsmCluster>>,
-    /// Why it is not connected, for people.
+    /// A human-readable reason why the instance is not connected.
     #[n(10)]
     pub reason: Option<String>,
     /// Placement, terms, tags and release.
@@ -143,7 +143,7 @@ impl InstanceRecord {
             .copied()
     }
 
-    /// Tells whether only the record is left.
+    /// Tells whether the instance was released, so that only this record remains.
     #[must_use]
     pub const fn is_released(&self) -> bool {
         matches!(self.settings.release, Some(Release::Done(_)))
@@ -175,15 +175,4 @@ impl InstanceRecord {
     }
 }
 
-impl Record for InstanceRecord {
-    const TABLE: Table = Table::Instances;
-    type Id = InstanceId;
-
-    fn row(id: &InstanceId) -> Vec<u8> {
-        id.as_bytes().to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(InstanceRecord in Instances, id: InstanceId => [id.as_bytes()]);

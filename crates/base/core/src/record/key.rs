@@ -7,8 +7,8 @@ use crate::freshness::WhenStale;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::{KeySpec, KeyState, KeyUsage};
 use crate::name::{CallerName, Description};
-use crate::record::Record;
 use crate::record::lifecycle::Lifecycle;
+use crate::record::{Record, impl_record};
 use crate::state::Table;
 
 closed_set! {
@@ -89,18 +89,7 @@ impl KeyRecord {
     }
 }
 
-impl Record for KeyRecord {
-    const TABLE: Table = Table::Keys;
-    type Id = KeyId;
-
-    fn row(id: &KeyId) -> Vec<u8> {
-        id.as_bytes().to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(KeyRecord in Keys, id: KeyId => [id.as_bytes()]);
 
 /// One version of a key. Row: key id, 16 bytes; version number, u32 big-endian.
 ///

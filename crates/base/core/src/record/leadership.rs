@@ -3,8 +3,7 @@
 use crate::clock::UnixMs;
 use crate::id::Revision;
 use crate::name::ZoneName;
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The stored leadership settings. The row does not exist before the first change.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -20,18 +19,7 @@ pub struct LeadershipRecord {
     pub revision: Revision,
 }
 
-impl Record for LeadershipRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"leadership".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(LeadershipRecord in Cluster, b"leadership");
 
 /// The preferred zone and the drained zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

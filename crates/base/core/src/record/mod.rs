@@ -13,6 +13,7 @@ mod instance_index;
 mod key;
 mod leadership;
 pub mod lifecycle;
+mod macros;
 pub mod mount;
 mod node;
 pub(crate) mod placement;
@@ -38,6 +39,7 @@ pub use instance::{InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus};
 pub use instance_index::Holding;
 pub use key::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 pub use leadership::{Leadership, LeadershipRecord};
+pub(crate) use macros::impl_record;
 pub use node::{Admission, NodeRecord};
 pub use recovery::{LastEntry, RecoveryOrder, RecoveryRecord, Survivor};
 pub use replication::{Mode, ReplicationRecord};
@@ -52,11 +54,11 @@ pub use usage::UsageCounter;
 use crate::state::{Fault, Read, Table, Write};
 pub use crate::version::ClusterVersion;
 
-/// A row of a table, with its key and encoding.
+/// A row of a table, with its key and encoding. Most records implement it with `impl_record!`.
 pub trait Record: Sized + minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()> {
     /// The table that holds the record.
     const TABLE: Table;
-    /// What finds it there.
+    /// The id from which the row's key is built.
     type Id: ?Sized;
 
     /// Returns the row's key for an id.
@@ -79,7 +81,7 @@ pub trait Record: Sized + minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()
         state.put(Self::TABLE, &self.own_row(), to_bytes(self));
     }
 
-    /// Reads up to `limit` records whose rows open with `prefix`, from the row `from` on.
+    /// Reads up to `limit` records whose rows start with `prefix`, from the row `from` on.
     ///
     /// # Errors
     /// [`Fault`] when the store fails or a row is no record of this kind.

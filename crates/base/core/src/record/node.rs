@@ -6,9 +6,8 @@ use crate::clock::UnixMs;
 use crate::id::{Incarnation, NodeId, Revision};
 use crate::name::ZoneName;
 use crate::name::host::HostName;
-use crate::record::Record;
+use crate::record::impl_record;
 use crate::record::placement::{NodeRole, Placement, Standing};
-use crate::state::Table;
 
 /// A node. Row: node id, u64 big-endian. Removed nodes stay, so that no id is given twice.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -44,18 +43,7 @@ pub struct NodeRecord {
     pub peer_host: Option<HostName>,
 }
 
-impl Record for NodeRecord {
-    const TABLE: Table = Table::Nodes;
-    type Id = NodeId;
-
-    fn row(id: &NodeId) -> Vec<u8> {
-        id.get().to_be_bytes().to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(NodeRecord in Nodes, id: NodeId => [&id.get().to_be_bytes()]);
 
 /// A node that may join until `expires_ms`. Row: SHA-256 of its public key.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -84,15 +72,4 @@ impl Admission {
     pub const OPEN_MAX: usize = 64;
 }
 
-impl Record for Admission {
-    const TABLE: Table = Table::Admissions;
-    type Id = [u8; 32];
-
-    fn row(id: &[u8; 32]) -> Vec<u8> {
-        id.to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.spki_sha256)
-    }
-}
+impl_record!(Admission in Admissions, spki_sha256: [u8; 32] => [spki_sha256]);

@@ -4,8 +4,8 @@ use crate::approval::Approval;
 use crate::clock::UnixMs;
 use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::name::ZoneName;
-use crate::record::{ClusterRecord, Record, to_bytes};
-use crate::state::{Fault, Read, Table};
+use crate::record::{ClusterRecord, Record, impl_record, to_bytes};
+use crate::state::{Fault, Read};
 
 /// The prefix of the rows. The new incarnation follows, u64 big-endian.
 const PREFIX: &[u8] = b"recovery";
@@ -46,8 +46,8 @@ impl RecoveryRecord {
         minicbor::decode(bytes).ok()
     }
 
-    /// Returns the zone that may hold a majority for good: the one that is recorded, or the one of
-    /// before where the majority is only lent.
+    /// Returns the zone that may hold a majority permanently: the recorded zone, or the previous
+    /// zone if the majority is only lent.
     ///
     /// # Errors
     /// [`Fault`] when the store fails or a row is damaged.
@@ -68,18 +68,10 @@ impl RecoveryRecord {
     }
 }
 
-impl Record for RecoveryRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = Incarnation;
-
-    fn row(id: &Incarnation) -> Vec<u8> {
-        [PREFIX, &id.get().to_be_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.begins)
-    }
-}
+impl_record!(
+    RecoveryRecord in Cluster,
+    begins: Incarnation => [PREFIX, &begins.get().to_be_bytes()]
+);
 
 /// The order that operators sign: the nodes and the log that start the next incarnation, and the
 /// lost nodes.

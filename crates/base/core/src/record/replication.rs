@@ -3,8 +3,7 @@
 use crate::clock::UnixMs;
 use crate::id::Revision;
 use crate::name::ZoneName;
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The replication mode. A cluster that never lost a zone has no such row and is in sync.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -23,18 +22,7 @@ pub struct ReplicationRecord {
     pub index: u64,
 }
 
-impl Record for ReplicationRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"replication".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(ReplicationRecord in Cluster, b"replication");
 
 /// What the cluster promises of a change that it acknowledges. Changed by commands alone, so that
 /// all nodes know under which promise an entry was acknowledged.

@@ -5,9 +5,9 @@
 
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, KeyVersionId};
-use crate::record::Record;
+use crate::record::impl_record;
 use crate::record::index::Indexed;
-use crate::state::{Fault, Read, Table};
+use crate::state::{Fault, Read};
 
 /// An object that is being created in an HSM. Row: [`Reservation::PREFIX`], version id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -31,7 +31,7 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// What all rows open with.
+    /// The prefix of all rows.
     pub const PREFIX: &[u8] = b"reserved/";
     /// Most that one instance has at a time.
     pub const OPEN_MAX: usize = 1024;
@@ -66,15 +66,4 @@ impl Indexed for Reservation {
     }
 }
 
-impl Record for Reservation {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyVersionId;
-
-    fn row(id: &KeyVersionId) -> Vec<u8> {
-        [Self::PREFIX, id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.version)
-    }
-}
+impl_record!(Reservation in Cluster, version: KeyVersionId => [Self::PREFIX, version.as_bytes()]);

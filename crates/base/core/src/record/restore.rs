@@ -4,8 +4,7 @@ use minicbor::bytes::ByteArray;
 
 use crate::clock::UnixMs;
 use crate::id::{Incarnation, NodeId, hex_into};
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The last restore. Each restore replaces it. Row of the cluster table: `last-restore`. Needs
 /// cluster version 18.
@@ -47,18 +46,7 @@ impl RestoreRecord {
     }
 }
 
-impl Record for RestoreRecord {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"last-restore".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RestoreRecord in Cluster, b"last-restore");
 
 /// What all restores that led to this state have read. Row of the cluster table: `restore-history`.
 ///
@@ -101,15 +89,4 @@ impl BranchEnd {
     }
 }
 
-impl Record for RestoreHistory {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"restore-history".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RestoreHistory in Cluster, b"restore-history");

@@ -1,8 +1,7 @@
 //! Seals: the methods that unlock the root key. Each seal has a sealed record with the root key.
 
-use crate::record::Record;
 use crate::record::hsm::HsmCiphertext;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// Names a seal or a set of shares: 8 random bytes.
 #[derive(
@@ -59,15 +58,4 @@ pub struct SealRecord {
     pub kcv: [u8; 8],
 }
 
-impl Record for SealRecord {
-    const TABLE: Table = Table::Seals;
-    type Id = SealId;
-
-    fn row(id: &SealId) -> Vec<u8> {
-        id.0.to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(SealRecord in Seals, id: SealId => [&id.0]);

@@ -91,7 +91,7 @@ pub struct SealedRecord {
 }
 
 impl SealedRecord {
-    /// Returns what all rows of a kind open with.
+    /// Returns the prefix of all rows of a kind.
     #[must_use]
     pub fn kind_prefix(kind: RecordKind) -> [u8; 2] {
         (kind as u16).to_be_bytes()

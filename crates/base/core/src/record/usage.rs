@@ -4,8 +4,7 @@
 //! suite 0x11 has the same limit.
 
 use crate::id::KeyVersionId;
-use crate::record::Record;
-use crate::state::Table;
+use crate::record::impl_record;
 
 /// The encryptions that nodes have reported for a key version. Row: `wear/`, version id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -27,15 +26,4 @@ impl UsageCounter {
     pub const ROTATE_AFTER_MAX: u64 = 1 << 30;
 }
 
-impl Record for UsageCounter {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyVersionId;
-
-    fn row(id: &KeyVersionId) -> Vec<u8> {
-        [b"wear/".as_slice(), id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.version)
-    }
-}
+impl_record!(UsageCounter in Cluster, version: KeyVersionId => [b"wear/", version.as_bytes()]);

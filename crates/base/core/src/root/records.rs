@@ -8,7 +8,7 @@ use crate::clock::{UnixMs, now_ms};
 use crate::credential::{Details, Serial};
 use crate::id::{ClusterId, Epoch};
 use crate::name::CallerName;
-use crate::record::{CommandKey, Digest, Record, SealRecord, SealedRecord, to_bytes};
+use crate::record::{CommandKey, Digest, Record, SealRecord, SealedRecord, impl_record, to_bytes};
 use crate::signing::SignatureVerifier;
 use crate::state::{Fault, Read, Table};
 
@@ -41,18 +41,7 @@ impl RootState {
     }
 }
 
-impl Record for RootState {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"root".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(RootState in Cluster, b"root");
 
 /// How far the re-wrap has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -112,18 +101,7 @@ impl Staged {
     }
 }
 
-impl Record for Staged {
-    const TABLE: Table = Table::Cluster;
-    type Id = ();
-
-    fn row((): &()) -> Vec<u8> {
-        b"root-staged".to_vec()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&())
-    }
-}
+impl_record!(Staged in Cluster, b"root-staged");
 
 /// The CAs and the one credential that replace all others after a compromise.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

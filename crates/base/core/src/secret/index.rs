@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Secret, SecretName};
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision};
-use crate::record::{Record, shared_name};
+use crate::record::{Record, impl_record, shared_name};
 use crate::state::{Fault, Read, Table};
 
 /// The instances that have a secret of one name. Row of the cluster table: `secret-name/`, name.
@@ -34,18 +34,10 @@ impl SecretInstances {
     }
 }
 
-impl Record for SecretInstances {
-    const TABLE: Table = Table::Cluster;
-    type Id = SecretName;
-
-    fn row(name: &SecretName) -> Vec<u8> {
-        [b"secret-name/", name.as_str().as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.name)
-    }
-}
+impl_record!(
+    SecretInstances in Cluster,
+    name: SecretName => [b"secret-name/", name.as_str().as_bytes()]
+);
 
 /// How many secrets an instance has. Row of the cluster table: `secret-count/`, instance id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -76,18 +68,10 @@ impl SecretCount {
     }
 }
 
-impl Record for SecretCount {
-    const TABLE: Table = Table::Cluster;
-    type Id = InstanceId;
-
-    fn row(instance: &InstanceId) -> Vec<u8> {
-        [b"secret-count/".as_slice(), instance.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.instance)
-    }
-}
+impl_record!(
+    SecretCount in Cluster,
+    instance: InstanceId => [b"secret-count/", instance.as_bytes()]
+);
 
 /// How many secrets [use](Secret::keys) a key, if any do. Row of the cluster table: `secret-key/`,
 /// key id. Kept from cluster version 15.
@@ -114,18 +98,7 @@ impl KeySecretCount {
     }
 }
 
-impl Record for KeySecretCount {
-    const TABLE: Table = Table::Cluster;
-    type Id = KeyId;
-
-    fn row(key: &KeyId) -> Vec<u8> {
-        [Self::PREFIX, key.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.key)
-    }
-}
+impl_record!(KeySecretCount in Cluster, key: KeyId => [Self::PREFIX, key.as_bytes()]);
 
 /// A scheduled deletion. Row of the cluster table: `secret-due/`, time, instance id, name.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

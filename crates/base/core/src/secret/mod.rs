@@ -36,7 +36,7 @@ use crate::record::policy::Policy;
 pub use crate::record::secret_settings::{
     SecretSettings, SettingsChange, VERSIONS_DEFAULT, VERSIONS_MAX,
 };
-use crate::record::{Record, SealedBlob};
+use crate::record::{Record, SealedBlob, impl_record};
 use crate::state::{Fault, Read, Table};
 use crate::tag::Tags;
 
@@ -325,15 +325,4 @@ impl Value {
     }
 }
 
-impl Record for Value {
-    const TABLE: Table = Table::Cluster;
-    type Id = ValueId;
-
-    fn row(id: &ValueId) -> Vec<u8> {
-        [b"secret-value/".as_slice(), id.as_bytes()].concat()
-    }
-
-    fn own_row(&self) -> Vec<u8> {
-        Self::row(&self.id)
-    }
-}
+impl_record!(Value in Cluster, id: ValueId => [b"secret-value/", id.as_bytes()]);

@@ -332,7 +332,7 @@ impl Apply<'_> {
     }
 }
 
-/// Answers a repetition: the first outcome for the same request, a refusal for another one.
+/// Handles a reused token: the first outcome for the same request, a refusal for another request.
 fn repeated(state: &dyn Read, record: TokenRecord, token: &Token) -> Result<Outcome, Fault> {
     let switched_ms = RootState::current(state)?.switch.map(|(_, at_ms)| at_ms);
     if !record.matches(token, switched_ms) {

@@ -399,7 +399,7 @@ impl Command {
         }
     }
 
-    /// Says for a person what is changed, and of what: no more than ids and names.
+    /// Describes the change and its target for people, with ids and names only.
     #[must_use]
     pub fn summary(&self) -> (&'static str, Option<String>) {
         match self {
