@@ -1,5 +1,5 @@
 //! Every ciphertext that any node returned decrypts to its plaintext at the end of the run, so no
-//! key was lost or damaged (docs/internals/architecture.md, "Durability guarantees").
+//! key was lost or damaged (docs/internals/protocol.md, "Durability guarantees").
 
 use super::Verdict;
 use crate::history::{CallKind, History, Outcome};

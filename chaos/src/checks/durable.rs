@@ -1,5 +1,5 @@
 //! No state that a caller has seen is lost, and all data nodes have the same state at the end
-//! (docs/internals/architecture.md, "Durability guarantees").
+//! (docs/internals/protocol.md, "Durability guarantees").
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Once a disable is acknowledged as effective everywhere, no node uses the key for a later call
-//! until the key is enabled again (docs/internals/architecture.md, "Freshness").
+//! until the key is enabled again (docs/internals/protocol.md, "Freshness").
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //! to have.
 //!
 //! A change may be visible from when it was first sent, whatever its outcome. Once acknowledged, it
-//! must be visible to (docs/internals/architecture.md, "Freshness"):
+//! must be visible to (docs/internals/protocol.md, "Freshness"):
 //!
 //! - a read that requires its `state_index`;
 //! - a later use, if it was `effective_everywhere`;

@@ -1,5 +1,5 @@
 //! An acknowledged write is never lost, and a response that says *every zone* means the disks of
-//! every zone (docs/internals/architecture.md, "Durability guarantees").
+//! every zone (docs/internals/protocol.md, "Durability guarantees").
 
 use std::collections::BTreeSet;
 

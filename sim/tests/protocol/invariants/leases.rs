@@ -1,4 +1,4 @@
-//! A zone with a valid sync lease holds every acknowledged write (docs/internals/architecture.md,
+//! A zone with a valid sync lease holds every acknowledged write (docs/internals/protocol.md,
 //! "Sync leases").
 
 use twinkeep_core::clock::Clock as _;

@@ -1,5 +1,5 @@
 //! Once a disable is acknowledged as effective everywhere, no node uses the key for a call that is
-//! sent later (docs/internals/architecture.md, "Freshness").
+//! sent later (docs/internals/protocol.md, "Freshness").
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! No ciphertext without a key: a version is used only once it is as durable as the replication
-//! mode requires, which in sync mode means in every zone (docs/internals/architecture.md,
+//! mode requires, which in sync mode means in every zone (docs/internals/protocol.md,
 //! "Durability guarantees").
 
 use std::collections::BTreeSet;
