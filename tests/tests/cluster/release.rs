@@ -1,6 +1,8 @@
 //! Everything that a release stored opens with this code. `scripts/release-fixture` wrote the
 //! fixtures.
 
+mod host;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -15,6 +17,8 @@ use twinkeep_tests::{Ran, eventually, faketime, in_private_network, program, too
 const HOME: &str = "/tmp/twinkeep-fixture";
 /// The dynamic loader expands `$LIB`.
 const FAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
+/// The programs that the scripts of release 0.4.0 run.
+const TOOLS_0_4_0: &[&str] = &["curl", "jq", "openssl", "pkcs11-tool", "python3"];
 const OPERATORS: &str =
     "--bundle callers/recovery-bundle --identity operator-1.age --identity operator-2.age";
 
@@ -29,6 +33,13 @@ struct Running(Child);
 
 fn path(name: &str) -> PathBuf {
     Path::new(HOME).join(name)
+}
+
+fn pkcs11_module() -> anyhow::Result<PathBuf> {
+    const NAME: &str = "libtwinkeep_pkcs11_module.so";
+    // Cargo leaves the library of a dependency beside the tests.
+    let beside = std::env::current_exe()?.with_file_name(NAME);
+    if beside.exists() { Ok(beside) } else { program(NAME) }
 }
 
 impl Fixture {
@@ -308,6 +319,7 @@ impl Shell for Fixture {
         let (tools, rest) = (tools()?.join("bin"), std::env::var("PATH")?);
         let mut bash = self.command("bash");
         bash.env("PATH", format!("{}:{}:{rest}", ours.display(), tools.display()));
+        bash.env("PKCS11_MODULE", pkcs11_module()?);
         let output = bash.args(["-e", "-c", script]).output()?;
         let code = output.status.code().with_context(|| format!("`{script}` was killed"))?;
         let err = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -387,23 +399,25 @@ fn data_of_release_0_2_0_opens_whole() -> anyhow::Result<()> {
     fixture.check_snapshot("scheduled.snapshot", "restored")
 }
 
-#[test]
-fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
-    let Some(fixture) = Fixture::unpack("0.3.0", &["curl", "jq"])? else { return Ok(()) };
+/// Checks a fixture of release 0.3.0 or later. `raise` raises the cluster version.
+fn check_release(
+    fixture: &Fixture,
+    raise: fn(&Fixture) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     fixture.check_audit_buckets()?;
     // The running cluster adds to the original.
     fixture.shell("cp -a buckets/backups released-backups")?;
 
     fixture.check_start()?;
     // The restart lost the staged key. Staging another needs the release's order and approvals.
-    let ceremony = Ceremony::rotate_root(&fixture, "pending");
+    let ceremony = Ceremony::rotate_root(fixture, "pending");
     ceremony.restage()?;
     fixture.shell(&format!("{} --cancel", ceremony.command()))?;
     fixture.check_new_node()?;
     // Callers keep their access, and gain none, at the release's cluster version and at the newest.
     fixture.check_scripts()?;
     fixture.check_refusals()?;
-    fixture.check_listed_losses()?;
+    raise(fixture)?;
     fixture.check_scripts()?;
     fixture.check_refusals()?;
     fixture.check_audit_delivery()?;
@@ -417,8 +431,21 @@ fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
 }
 
 #[test]
-fn slow_ceremony_that_release_0_3_0_staged_completes_and_keeps_the_data() -> anyhow::Result<()> {
+fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
     let Some(fixture) = Fixture::unpack("0.3.0", &["curl", "jq"])? else { return Ok(()) };
+    check_release(&fixture, Fixture::check_listed_losses)
+}
+
+#[test]
+fn data_of_release_0_4_0_opens_whole() -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack("0.4.0", TOOLS_0_4_0)? else { return Ok(()) };
+    check_release(&fixture, |fixture| {
+        eventually(|| fixture.twinkeep("cluster raise-version --yes")).map(drop)
+    })
+}
+
+fn check_staged_ceremony(version: &str, tools: &[&str]) -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack(version, tools)? else { return Ok(()) };
     fixture.twinkeep("dev up")?;
     let ceremony = Ceremony::rotate_root(&fixture, "pending");
     ceremony.restage()?;
@@ -431,6 +458,16 @@ fn slow_ceremony_that_release_0_3_0_staged_completes_and_keeps_the_data() -> any
     fixture.check_samples()?;
     fixture.check_scripts()?;
     fixture.check_refusals()
+}
+
+#[test]
+fn slow_ceremony_that_release_0_3_0_staged_completes_and_keeps_the_data() -> anyhow::Result<()> {
+    check_staged_ceremony("0.3.0", &["curl", "jq"])
+}
+
+#[test]
+fn slow_ceremony_that_release_0_4_0_staged_completes_and_keeps_the_data() -> anyhow::Result<()> {
+    check_staged_ceremony("0.4.0", TOOLS_0_4_0)
 }
 
 #[test]
@@ -488,7 +525,12 @@ fn check_restore_after_11_years(version: &str) -> anyhow::Result<()> {
 }
 
 #[test]
-fn snapshot_of_release_0_3_0_restores_after_11_years() -> anyhow::Result<()> {
+fn snapshot_of_release_0_4_0_restores_after_11_years() -> anyhow::Result<()> {
+    check_restore_after_11_years("0.4.0")
+}
+
+#[test]
+fn slow_snapshot_of_release_0_3_0_restores_after_11_years() -> anyhow::Result<()> {
     check_restore_after_11_years("0.3.0")
 }
 
@@ -522,6 +564,11 @@ fn terraform_state_of_release_0_3_0_plans_no_change() -> anyhow::Result<()> {
     check_terraform_state("0.3.0")
 }
 
+#[test]
+fn terraform_state_of_release_0_4_0_plans_no_change() -> anyhow::Result<()> {
+    check_terraform_state("0.4.0")
+}
+
 fn check_alibaba_credentials(version: &str) -> anyhow::Result<()> {
     let python = tools()?.join("alibaba/bin/python").display().to_string();
     let Some(fixture) = Fixture::unpack(version, &[&python])? else { return Ok(()) };
@@ -548,12 +595,26 @@ fn access_key_and_client_key_of_release_0_3_0_authenticate() -> anyhow::Result<(
 }
 
 #[test]
-fn encryption_sdk_message_of_release_0_3_0_decrypts() -> anyhow::Result<()> {
+fn slow_access_key_and_client_key_of_release_0_4_0_authenticate() -> anyhow::Result<()> {
+    check_alibaba_credentials("0.4.0")
+}
+
+fn check_encryption_sdk_message(version: &str) -> anyhow::Result<()> {
     let python = tools()?.join("aws/bin/python").display().to_string();
-    let Some(fixture) = Fixture::unpack("0.3.0", &[&python])? else { return Ok(()) };
+    let Some(fixture) = Fixture::unpack(version, &[&python])? else { return Ok(()) };
     fixture.twinkeep("dev up")?;
     eventually(|| fixture.twinkeep("cluster raise-version --yes"))?;
     let decrypt = format!(". aws/env; no_proxy='*' '{python}' aws/sdk.py decrypt <aws/message");
     ensure!(fixture.shell(&decrypt)? == fixture.sample("message")?);
     Ok(())
+}
+
+#[test]
+fn encryption_sdk_message_of_release_0_3_0_decrypts() -> anyhow::Result<()> {
+    check_encryption_sdk_message("0.3.0")
+}
+
+#[test]
+fn slow_encryption_sdk_message_of_release_0_4_0_decrypts() -> anyhow::Result<()> {
+    check_encryption_sdk_message("0.4.0")
 }

@@ -1,0 +1,117 @@
+//! A one-host install that a release's `twinkeep setup` created, with an approval rule.
+
+use std::fs;
+use std::process::Stdio;
+
+use anyhow::ensure;
+use twinkeep_tests::{eventually, program};
+
+use super::{Fixture, Running, check_contains, path};
+
+const SETUP: &str = "twinkeep setup --volume kms";
+const BACKUP: &str = "--bucket file://$PWD/kms/backup";
+const RECOVERY: &str = "--bundle kms/setup/recovery/recovery-bundle \
+    --identity kms/setup/recovery/operator-1.age --identity kms/setup/recovery/operator-2.age";
+
+/// The fixture's `host` directory. Dropping this stops the node that setup started.
+struct Host(Fixture);
+
+impl Host {
+    /// Runs a script that must succeed. It can use the functions in `host/env`.
+    fn shell(&self, script: &str) -> anyhow::Result<String> {
+        self.0.shell(&format!(". host/env; {script}"))
+    }
+
+    /// Starts the node as a service manager does.
+    fn start(&self) -> anyhow::Result<Running> {
+        let mut command = self.0.command(program("twinkeepd")?);
+        command.args(["run", "--config", "host/kms/twinkeepd.toml"]).stdin(Stdio::null());
+        Ok(Running(command.env("CREDENTIALS_DIRECTORY", path("host")).spawn()?))
+    }
+
+    fn check_scripts(&self) -> anyhow::Result<()> {
+        let scripts = self.0.sample("host-scripts")?;
+        ensure!(scripts.lines().count() > 4, "too few samples");
+        scripts.lines().try_for_each(|script| self.shell(script).map(drop))
+    }
+
+    fn check_list(&self, command: &str, file: &str) -> anyhow::Result<()> {
+        let current = self.shell(&format!("twinkeep {command} --output json"))?;
+        let released = fs::read_to_string(path("host").join(file))?;
+        check_contains(&serde_json::from_str(&current)?, &serde_json::from_str(&released)?, command)
+    }
+
+    /// Adds the second signature to the release's request for a grant, and makes that change.
+    fn complete_request(&self, caller: &str) -> anyhow::Result<()> {
+        let grant = format!("access grant {caller} --role KEY_USER --instance main");
+        let id = self.shell(&format!("cat {caller}.request"))?;
+        ensure!(self.shell(&format!("request {grant}"))? == id, "the request has another id");
+        self.shell(&format!("approve bob {id}"))?;
+        self.shell(&format!("twinkeep {grant}")).map(drop)
+    }
+
+    fn raise_version(&self) -> anyhow::Result<()> {
+        let script = "id=$(request cluster raise-version --yes)
+            for name in bob cy; do approve $name $id; done
+            twinkeep cluster raise-version --yes";
+        self.shell(script).map(drop)
+    }
+
+    /// Checks every snapshot and receipt, including those that declare retention's deletions.
+    fn check_backup(&self) -> anyhow::Result<()> {
+        let verify = format!("twinkeep backup verify {BACKUP} --public-key kms/setup/audit.pem");
+        let report = eventually(|| self.shell(&format!("{verify} --all --max-age 2h")))?;
+        ensure!(!report.contains("not checked"), "{report}");
+        Ok(())
+    }
+
+    /// Replaces the data directory with the release's backup, as after a lost disk.
+    fn restore(&self) -> anyhow::Result<Running> {
+        self.shell(&format!(
+            "rm -r kms/data kms/backup; mv released-backup kms/backup
+             twinkeep backup restore {BACKUP} {RECOVERY} --config kms/twinkeepd.toml"
+        ))?;
+        let node = self.start()?;
+        for share in ["share-1.txt", "share-2.txt"] {
+            let share = format!("--from kms/setup/recovery/shares/{share}");
+            let unseal = format!("twinkeep unseal --socket kms/data/admin.sock {share}");
+            eventually(|| self.shell(&unseal))?;
+        }
+        Ok(node)
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        let _ = self.shell("stop");
+    }
+}
+
+#[test]
+fn setup_of_release_0_4_0_starts_runs_again_and_keeps_its_approvals() -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack("0.4.0", &["flock"])? else { return Ok(()) };
+    let host = Host(fixture);
+    host.check_backup()?;
+    // The running node adds to the original.
+    host.shell("cp -a kms/backup released-backup")?;
+
+    let node = host.start()?;
+    eventually(|| host.check_scripts())?;
+    host.check_list("approval list-rules", "rules.json")?;
+    host.check_list("approval list", "requests.json")?;
+    host.complete_request("before")?;
+    host.shell(SETUP)?;
+    host.raise_version()?;
+    host.complete_request("after")?;
+    drop(node);
+
+    // Setup starts a stopped node with the command that the release wrote into the cluster file.
+    host.shell(SETUP)?;
+    host.check_scripts()?;
+    host.shell("stop")?;
+    host.check_backup()?;
+
+    let _node = host.restore()?;
+    eventually(|| host.shell("twinkeep secret get first | cmp - ../samples/message"))?;
+    host.check_list("approval list-rules", "rules.json")
+}
