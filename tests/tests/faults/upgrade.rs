@@ -16,7 +16,7 @@ use twinkeep_tests::{Cluster, Node, program};
 
 /// The cluster version of the release that `scripts/test-upgrade` names. It may still be the
 /// newest.
-const PREVIOUS_VERSION: u32 = 21;
+const PREVIOUS_VERSION: u32 = 25;
 const PLAINTEXT: Bytes = Bytes::from_static(b"survives the upgrade");
 /// Longest wait for a node to exit, or for the others to learn its version.
 const WAIT_MAX: Duration = Duration::from_secs(30);

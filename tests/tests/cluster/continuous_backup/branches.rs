@@ -66,12 +66,15 @@ async fn slow_later_restores_apply_the_revocations_of_an_abandoned_branch() -> a
     all([after_until, after_file, check(warns, &format!("no warning about the file: {ran:?}"))])
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the previous release: run `make test-upgrade`"]
-async fn branches_of_the_previous_release_are_restored() -> anyhow::Result<()> {
+/// Has the previous release write three incarnations, and restores the first with this one. Then
+/// `check_issuer` checks the JWT issuer `branch`, which the second incarnation removed.
+async fn check_previous_release(
+    options: &[&str],
+    check_issuer: fn(&Incident) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let previous = std::env::var_os("TWINKEEP_TEST_PREVIOUS").context("run `make test-upgrade`")?;
     let previous = PathBuf::from(previous).canonicalize()?;
-    let options = ["--topology", "1+1+1", "--timing-profile", "wide-area"];
+    let options = [&["--topology", "1+1+1", "--timing-profile", "wide-area"], options].concat();
     let mut incident = Incident::new(Cluster::start_from(Some(&previous), &options).await?)?;
     let token = incident.create_token("branch.token")?;
     incident.add_issuer("branch", "branch.jwt")?;
@@ -92,9 +95,27 @@ async fn branches_of_the_previous_release_are_restored() -> anyhow::Result<()> {
     all([
         abandoned.check_restore(&mut incident),
         check(!incident.signs_in("branch.token")?, "incarnation 2's revocation is undone"),
-        // Before cluster version 23, a removal left no record, so the issuer may only be listed.
-        check(incident.review()?.mentions("JWT issuer branch"), "the removed issuer is not listed"),
+        check_issuer(&incident),
         check(!incident.encrypts(&key)?, "incarnation 2's disable is undone"),
         incident.backup().verify("--all").map(drop),
     ])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous release: run `make test-upgrade`"]
+async fn branches_of_the_previous_release_are_restored() -> anyhow::Result<()> {
+    check_previous_release(&[], |incident| {
+        check(!incident.signs_in("branch.jwt")?, "incarnation 2's removal of an issuer is undone")
+    })
+    .await
+}
+
+/// Before cluster version 23, a removal left no record, so the issuer may only be listed.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous release: run `make test-upgrade`"]
+async fn branches_of_cluster_version_21_are_restored() -> anyhow::Result<()> {
+    check_previous_release(&["--cluster-version", "21"], |incident| {
+        check(incident.review()?.mentions("JWT issuer branch"), "the removed issuer is not listed")
+    })
+    .await
 }
