@@ -18,6 +18,7 @@ mod external;
 mod growth;
 mod hsm;
 mod indexes;
+mod layers;
 mod leadership;
 mod logins;
 mod membership;
