@@ -35,7 +35,7 @@ use twinkeep_pki::{pem, tls};
 
 pub use isolation::{in_private_network, is_in_private_network, restart_in_private_network};
 pub use process::Process;
-pub use programs::{program, tools};
+pub use programs::{pkcs11_module, program, tools};
 pub use shell::{Ran, eventually, faketime, until};
 
 /// A running cluster. Dropping it kills its processes.

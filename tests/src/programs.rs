@@ -31,6 +31,14 @@ pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
+/// Returns the path of the PKCS#11 module that applications load.
+pub fn pkcs11_module() -> anyhow::Result<PathBuf> {
+    const NAME: &str = "libtwinkeep_pkcs11_module.so";
+    // Cargo leaves the library of a dependency beside the tests.
+    let beside = std::env::current_exe()?.with_file_name(NAME);
+    if beside.exists() { Ok(beside) } else { program(NAME) }
+}
+
 fn up_to_date() -> anyhow::Result<PathBuf> {
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
     let own = std::env::current_exe()?;

@@ -11,7 +11,9 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 use twinkeep_tests::ceremony::{Ceremony, Shell};
-use twinkeep_tests::{Ran, eventually, faketime, in_private_network, program, tools, unix_ms};
+use twinkeep_tests::{
+    Ran, eventually, faketime, in_private_network, pkcs11_module, program, tools, unix_ms,
+};
 
 /// The directory in which the fixture was written. Its configuration and state contain this path.
 const HOME: &str = "/tmp/twinkeep-fixture";
@@ -33,13 +35,6 @@ struct Running(Child);
 
 fn path(name: &str) -> PathBuf {
     Path::new(HOME).join(name)
-}
-
-fn pkcs11_module() -> anyhow::Result<PathBuf> {
-    const NAME: &str = "libtwinkeep_pkcs11_module.so";
-    // Cargo leaves the library of a dependency beside the tests.
-    let beside = std::env::current_exe()?.with_file_name(NAME);
-    if beside.exists() { Ok(beside) } else { program(NAME) }
 }
 
 impl Fixture {
@@ -530,7 +525,7 @@ fn snapshot_of_release_0_4_0_restores_after_11_years() -> anyhow::Result<()> {
 }
 
 #[test]
-fn slow_snapshot_of_release_0_3_0_restores_after_11_years() -> anyhow::Result<()> {
+fn snapshot_of_release_0_3_0_restores_after_11_years() -> anyhow::Result<()> {
     check_restore_after_11_years("0.3.0")
 }
 

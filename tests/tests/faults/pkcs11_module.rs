@@ -1,7 +1,7 @@
 //! The PKCS#11 module, loaded into this process and into other projects' programs.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
@@ -11,7 +11,7 @@ use cryptoki::object::{Attribute, AttributeType, ObjectClass, ObjectHandle};
 use cryptoki::session::{Session, UserType};
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use twinkeep_tests::agent::Agent;
-use twinkeep_tests::{Cluster, in_private_network, program, tools};
+use twinkeep_tests::{Cluster, in_private_network, pkcs11_module, tools};
 
 const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/agent/pkcs11.py");
 const CONFIG: &str = "socket = 'agent.sock'
@@ -19,13 +19,6 @@ const CONFIG: &str = "socket = 'agent.sock'
         { name = 'main', keys = ['web', 'web@1', 'next', 'missing'] },
         { name = 'main', label = 'listed', token-file = 'app.token' },
     ]";
-
-fn library() -> anyhow::Result<PathBuf> {
-    const NAME: &str = "libtwinkeep_pkcs11_module.so";
-    // Cargo leaves the library of a dependency beside the tests.
-    let beside = std::env::current_exe()?.with_file_name(NAME);
-    if beside.exists() { Ok(beside) } else { program(NAME) }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_nginx_ssh_openssl_gnutls_and_jarsigner_follow_the_guide() -> anyhow::Result<()> {
@@ -40,7 +33,7 @@ async fn slow_nginx_ssh_openssl_gnutls_and_jarsigner_follow_the_guide() -> anyho
         return Ok(());
     }
     let cluster = Cluster::start_with(&["--topology", "1+1+1"]).await?;
-    let (node, library) = (cluster.node("a1")?, library()?);
+    let (node, library) = (cluster.node("a1")?, pkcs11_module()?);
     let (grpc, https) =
         (node.client_address.port(), node.https_address.context("no HTTPS")?.port());
     let ran = cluster.shell(&format!("python3 -B '{CHECKS}' {library:?} {grpc} {https}"))?;
@@ -144,7 +137,7 @@ fn load(cluster: &Cluster) -> anyhow::Result<Pkcs11> {
     fs::write(cluster.path("pkcs11.toml"), CONFIG)?;
     // SAFETY: nextest runs each test in its own process, and other threads are idle.
     unsafe { std::env::set_var("TWINKEEP_PKCS11_CONFIG", cluster.path("pkcs11.toml")) };
-    let module = Pkcs11::new(library()?)?;
+    let module = Pkcs11::new(pkcs11_module()?)?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     Ok(module)
 }
