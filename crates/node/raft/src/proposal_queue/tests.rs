@@ -85,7 +85,7 @@ async fn propose_many(queue: &ProposalQueue, count: u64) -> Vec<Result<CommandRe
     futures::future::join_all(calls).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_accumulate_while_batches_are_in_flight() {
     let leader = Arc::new(Leader::default());
     let (queue, _) = queue(&leader);
@@ -111,7 +111,7 @@ async fn a_single_command_does_not_wait() {
     assert_eq!(leader.batches.lock().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_batch_refuses_each_of_its_commands() {
     let leader = Arc::new(Leader::default());
     let refused = Outcome::Refused(Refusal::Unsigned);
@@ -133,7 +133,7 @@ async fn a_refused_batch_refuses_each_of_its_commands() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sealed_node_proposes_nothing() {
     let leader = Arc::new(Leader::default());
     let (queue, signer) = queue(&leader);
@@ -144,7 +144,7 @@ async fn a_sealed_node_proposes_nothing() {
     queue.propose(clock_command(1), soon()).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_is_reported_to_every_caller() {
     let leader = Arc::new(Leader::default());
     *leader.response.lock() = Some(Err(ProposeError::Timeout));
@@ -154,7 +154,7 @@ async fn an_unknown_outcome_is_reported_to_every_caller() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deadline_that_passes_in_flight_leaves_the_outcome_unknown() {
     let leader = Arc::new(Leader::default());
     let (queue, _) = queue(&leader);
@@ -163,7 +163,7 @@ async fn a_deadline_that_passes_in_flight_leaves_the_outcome_unknown() {
     assert_eq!(decided, Err(QueueError::Propose(ProposeError::Timeout)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn command_is_never_signed_in_another_epoch() {
     let leader = Arc::new(Leader::default());
     let (queue, signer) = queue(&leader);
@@ -184,7 +184,7 @@ async fn command_is_never_signed_in_another_epoch() {
     assert_eq!(proposed, [clock_command(3)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn panic_while_signing_fails_only_that_batch() {
     let (queue, signer) = queue(&Arc::default());
     signer.panics.store(true, Ordering::Relaxed);

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::types::LeaderId;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn each_peer_sends_one_snapshot_at_a_time() {
         let (snapshot_permits, limit) = (SnapshotPermits::default(), Duration::from_millis(20));
         let first = snapshot_permits.acquire(1, limit).await.unwrap();

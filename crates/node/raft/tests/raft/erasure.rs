@@ -104,7 +104,7 @@ async fn delete_with_a_node_down(config: Config) -> (Cluster, u64) {
     (cluster, index)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn briefly_absent_node_catches_up_from_the_log_after_an_erasure() {
     let config = Config { erasure_deadline: Duration::from_secs(120), ..config() };
     let (mut cluster, index) = delete_with_a_node_down(config).await;
@@ -120,7 +120,7 @@ async fn briefly_absent_node_catches_up_from_the_log_after_an_erasure() {
     until_erased(&cluster, &[1, 2, 3, 4, 5]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deleted_secret_leaves_all_files_despite_an_absent_node_and_restarts() {
     let config = Config { erasure_deadline: Duration::from_secs(4), ..config() };
     let (mut cluster, index) = delete_with_a_node_down(config).await;

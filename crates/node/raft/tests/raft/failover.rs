@@ -8,7 +8,7 @@ use twinkeep_raft::{ProposeError, RaftRole, ReadError, StillLeader};
 use crate::support::{Cluster, KEY, config, signed, soon};
 use twinkeep_state::command::Command;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_through_any_data_node_reaches_every_node() {
     let cluster = Cluster::five(config()).await;
     for through in [1, 2, 3, 4] {
@@ -19,7 +19,7 @@ async fn a_write_through_any_data_node_reaches_every_node() {
     assert_eq!(voters.iter().filter(|member| member.is_voter).count(), 5);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn another_data_node_leads_after_the_leader_dies_and_nothing_is_lost() {
     let mut cluster = Cluster::five(config()).await;
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
@@ -37,7 +37,7 @@ async fn another_data_node_leads_after_the_leader_dies_and_nothing_is_lost() {
     cluster.all_applied(last).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_whole_cluster_restarts_with_everything_it_acknowledged() {
     let mut cluster = Cluster::five(config()).await;
     let mut last = 0;
@@ -59,22 +59,13 @@ async fn a_whole_cluster_restarts_with_everything_it_acknowledged() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drain_hands_over_without_an_election_timeout() {
-    // A busy machine can delay one handover. An election timeout would delay each of them.
-    let mut times = Vec::new();
-    let (cluster, old) = loop {
-        let cluster = Cluster::five(config()).await;
-        let old = cluster.leader_among(&[1, 2, 3, 4]).await;
-        let begun = Instant::now();
-        cluster.node(old).drain(soon()).await.unwrap();
-        let took = begun.elapsed();
-        if took < Duration::from_millis(1_000) {
-            break (cluster, old);
-        }
-        times.push(took);
-        assert!(times.len() < 3, "{times:?}");
-    };
+    let cluster = Cluster::five(config()).await;
+    let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    let begun = Instant::now();
+    cluster.node(old).drain(soon()).await.unwrap();
+    assert!(begun.elapsed() < config().timing.election_min, "{:?}", begun.elapsed());
     let others: Vec<u64> = (1..=4).filter(|node| *node != old).collect();
     cluster.leader_among(&others).await;
     // A drained node forwards and never leads again.
@@ -83,7 +74,7 @@ async fn a_drain_hands_over_without_an_election_timeout() {
 }
 
 /// A stopping process exits anyway, at the cost of an election.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drain_that_nobody_takes_over_from_ends_at_its_deadline_and_says_so() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -92,7 +83,7 @@ async fn a_drain_that_nobody_takes_over_from_ends_at_its_deadline_and_says_so() 
     assert_eq!(drained, Ok(Err(StillLeader)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_writes_and_reads_are_refused_and_nothing_changes() {
     let mut cluster = Cluster::five(config()).await;
     cluster.tick(1).await;
@@ -115,7 +106,7 @@ async fn without_a_majority_writes_and_reads_are_refused_and_nothing_changes() {
     assert_eq!(node.read_index(deadline).await, Err(ReadError::NoLeader));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_read_index_covers_every_acknowledged_write() {
     let cluster = Cluster::five(config()).await;
     for (writer, reader) in [(1, 4), (3, 2), (4, 1)] {
@@ -129,7 +120,7 @@ async fn a_read_index_covers_every_acknowledged_write() {
     assert!(matches!(behind, Err(ReadError::Behind { wanted: u64::MAX, .. })));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_says_so() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -144,20 +135,15 @@ async fn a_node_that_stops_says_so() {
     timeout(Duration::from_secs(3), fatal).await.unwrap().unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_replicated_clock_moves_with_writes() {
     let cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
-    // The clock moves only once the first hello has brought readings of the other zone's clocks.
-    let deadline = soon();
-    loop {
-        let one = cluster.tick(leader).await;
-        tokio::time::sleep(Duration::from_millis(1_200)).await;
-        let other = cluster.tick(leader).await;
-        // The clock's own entry precedes the second write.
-        if other >= one + 2 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{one} {other}");
-    }
+    // The readings of the other zone's clocks come with the first hello.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    let one = cluster.tick(leader).await;
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    let other = cluster.tick(leader).await;
+    // The clock's own entry precedes the second write.
+    assert!(other >= one + 2, "{one} {other}");
 }

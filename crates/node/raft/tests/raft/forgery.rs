@@ -63,7 +63,7 @@ fn follower(cluster: &Cluster) -> u64 {
     (1..=4).find(|node| *node != leader).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_does_not_fit_its_certificate_is_refused() {
     let cluster = Cluster::five(config()).await;
     let to = follower(&cluster);
@@ -89,10 +89,10 @@ async fn a_message_that_does_not_fit_its_certificate_is_refused() {
 }
 
 /// The port's TLS accepts a key that was admitted but has not joined, so that it can join.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_certificate_without_a_record_is_refused() {
     let mut cluster = Cluster::five(config()).await;
-    cluster.machine(9, "a", twinkeep_core::topology::NodeRole::Data).await;
+    cluster.machine(9, "a", twinkeep_core::topology::NodeRole::Data);
     cluster.trust_everybody();
     let to = follower(&cluster);
     cluster.kill(to);
@@ -104,7 +104,7 @@ async fn a_certificate_without_a_record_is_refused() {
     assert_eq!(client.fetch_snapshot(request).await.unwrap_err().code(), Code::PermissionDenied);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn malformed_entries_and_votes_are_refused_without_harm() {
     let cluster = Cluster::five(config()).await;
     let to = follower(&cluster);
@@ -139,7 +139,7 @@ async fn malformed_entries_and_votes_are_refused_without_harm() {
 }
 
 /// The witness claims a leadership that nobody granted and sends what it likes.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_false_leader_changes_no_record() {
     let cluster = Cluster::five(config()).await;
     let to = follower(&cluster);
@@ -164,7 +164,7 @@ async fn a_false_leader_changes_no_record() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_membership_with_an_unrecorded_node_is_not_accepted() {
     let cluster = Cluster::five(config()).await;
     let to = follower(&cluster);
@@ -189,7 +189,7 @@ async fn a_membership_with_an_unrecorded_node_is_not_accepted() {
 }
 
 /// Before cluster version 24, followers checked only that the members were recorded.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_witness_that_makes_itself_the_only_voter_is_no_longer_followed() {
     let mut cluster = Cluster::five(config()).await;
     let to = follower(&cluster);
@@ -211,7 +211,7 @@ async fn a_witness_that_makes_itself_the_only_voter_is_no_longer_followed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_forwarded_batch_is_signed_by_its_sender_or_refused() {
     let cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
@@ -237,7 +237,7 @@ async fn a_forwarded_batch_is_signed_by_its_sender_or_refused() {
     assert_eq!(cluster.node(leader).status().last_index, before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_unsigned_batch_in_the_log_is_refused_on_every_node() {
     let cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
@@ -249,7 +249,7 @@ async fn an_unsigned_batch_in_the_log_is_refused_on_every_node() {
     cluster.tick(leader).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replayed_batch_changes_nothing() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", twinkeep_core::topology::NodeRole::Data).await;
@@ -269,7 +269,7 @@ async fn a_replayed_batch_changes_nothing() {
     assert_eq!(cluster.node(1).roster().records(), records);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_batch_over_the_limit_is_refused_before_it_is_proposed() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -283,7 +283,7 @@ async fn a_batch_over_the_limit_is_refused_before_it_is_proposed() {
     assert_eq!(cluster.node(1).status().last_index, before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_without_a_data_nodes_signature_is_refused() {
     let cluster = Cluster::five(config()).await;
     let to = follower(&cluster);

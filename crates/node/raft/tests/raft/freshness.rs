@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, advance, sleep};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_raft::{Freshness, Laggard, RaftRole};
+use twinkeep_raft::{Freshness, Laggard};
 use twinkeep_testkit::records::LEASE_MS;
 
 use crate::support::{Cluster, config, id, soon};
 
 const LEASE: Duration = Duration::from_millis(LEASE_MS as u64);
+
+/// Moves the paused clock off tokio's millisecond ticks, so that timers fire after their deadlines,
+/// as real timers do. At the exact instant of a lease's expiry, the barrier reports 1 ms as left.
+async fn fire_timers_late() {
+    advance(Duration::from_micros(1)).await;
+}
 
 async fn until_fresh(cluster: &Cluster, nodes: &[u64]) {
     let deadline = soon();
@@ -28,7 +34,7 @@ async fn follower(cluster: &Cluster) -> (u64, Vec<u64>) {
     (follower, (1..=5).filter(|node| *node != follower).collect())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn healthy_nodes_are_fresh_and_a_change_is_everywhere_at_once() {
     let cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
@@ -47,8 +53,9 @@ async fn healthy_nodes_are_fresh_and_a_change_is_everywhere_at_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
+    fire_timers_late().await;
     let cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let (lost, others) = follower(&cluster).await;
@@ -81,8 +88,9 @@ async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
 }
 
 /// A learner is in no quorum, but uses keys like any other data node.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_barrier_also_waits_for_a_partitioned_learner() {
+    fire_timers_late().await;
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "b", NodeRole::Data).await;
     cluster.wait_reconciled().await;
@@ -100,61 +108,41 @@ async fn the_barrier_also_waits_for_a_partitioned_learner() {
     assert!(lease_left_ms <= 0, "{lease_left_ms} ms are left");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_barrier_with_a_short_deadline_reports_the_remaining_lease() {
     let cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let (lost, others) = follower(&cluster).await;
     for through in [others[0], others[1]] {
-        // A slow disk sync can make healthy nodes miss the short deadline, or outlast the lease.
-        let give_up = soon();
-        loop {
-            cluster.partitions.between(&[lost], &others);
-            let index = cluster.tick(through).await;
-            let deadline = Instant::now() + Duration::from_millis(250);
-            let laggards = cluster.node(through).revocation_barrier(index, deadline).await;
-            cluster.partitions.heal();
-            until_fresh(&cluster, &[lost]).await;
-            if let Ok(laggards) = &laggards {
-                let partitioned = laggards.iter().find(|laggard| laggard.node == id(lost));
-                let left_ms = partitioned.expect("the partitioned node is reported").lease_left_ms;
-                assert!(left_ms <= 1_011, "{left_ms} ms are left");
-                if laggards.len() == 1 && left_ms > 0 {
-                    break;
-                }
-            }
-            assert!(Instant::now() < give_up, "{laggards:?}");
-        }
+        cluster.partitions.between(&[lost], &others);
+        let index = cluster.tick(through).await;
+        let deadline = Instant::now() + Duration::from_millis(250);
+        let laggards = cluster.node(through).revocation_barrier(index, deadline).await.unwrap();
+        let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
+        assert_eq!(node, id(lost));
+        assert!((1..=1_011).contains(&lease_left_ms), "{lease_left_ms} ms are left");
+        cluster.partitions.heal();
+        until_fresh(&cluster, &[lost]).await;
     }
 }
 
 /// A new leader does not know which leases its predecessor granted, so it waits out the longest.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
+    fire_timers_late().await;
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
-    // The last moment without a new leader. A later one would depend on when this task runs.
-    let mut before_election = Instant::now();
     cluster.kill(old);
     let others: Vec<u64> = (1..=4).filter(|node| *node != old).collect();
-    let deadline = soon();
-    let new = loop {
-        let now = Instant::now();
-        let leads = |node: &&u64| cluster.node(**node).status().role == RaftRole::Leader;
-        if let Some(new) = others.iter().find(leads) {
-            break *new;
-        }
-        assert!(now < deadline, "no new leader");
-        before_election = now;
-        sleep(Duration::from_millis(5)).await;
-    };
+    let new = cluster.leader_among(&others).await;
+    let elected = Instant::now();
     let index = cluster.tick(new).await;
     let laggards = cluster.node(new).revocation_barrier(index, soon()).await.unwrap();
     let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
     assert_eq!(node, id(old));
     assert!(lease_left_ms <= 0);
-    let waited = before_election.elapsed();
+    let waited = elected.elapsed();
     assert!(waited + Duration::from_millis(100) >= LEASE, "only {waited:?}");
 
     // After a restart, the node is fresh again once it has caught up.
@@ -163,7 +151,7 @@ async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
     assert_eq!(cluster.node(new).revocation_barrier(index, soon()).await.unwrap(), []);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn returned_lease_is_not_waited_for_even_after_a_leadership_transfer() {
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
@@ -188,7 +176,7 @@ async fn returned_lease_is_not_waited_for_even_after_a_leadership_transfer() {
     assert!(reported.is_some_and(|laggard| laggard.lease_left_ms <= 0), "{laggards:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn node_that_restarts_after_returning_its_lease_is_waited_for_again() {
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
@@ -204,7 +192,7 @@ async fn node_that_restarts_after_returning_its_lease_is_waited_for_again() {
     assert_ne!(cluster.node(restarted).freshness(), Freshness::Fresh);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_every_lease_expires_and_none_is_renewed() {
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;

@@ -72,7 +72,7 @@ async fn write(cluster: &Cluster, through: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn drained_zone_hands_over_and_leads_again_only_when_nobody_else_can() {
     let mut cluster = in_sync(config()).await;
     let old = cluster.leader_among(&ALL).await;
@@ -98,7 +98,7 @@ async fn drained_zone_hands_over_and_leads_again_only_when_nobody_else_can() {
 }
 
 /// Such a leader would accept no writes and not transfer again.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leadership_does_not_go_to_a_node_that_is_also_draining() {
     let cluster = in_sync(config()).await;
     let old = cluster.leader_among(&ALL).await;
@@ -114,7 +114,7 @@ async fn leadership_does_not_go_to_a_node_that_is_also_draining() {
     write(&cluster, left).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn leadership_goes_to_the_preferred_zone_once_it_is_stable() {
     let config = Config { fail_back_after: FAIL_BACK_AFTER, ..config() };
     let mut cluster = in_sync(config).await;

@@ -1,11 +1,13 @@
-//! Whole nodes in one process: real logs and states on disk, real TLS over loopback.
+//! Whole nodes on one thread, with real logs and states on disk, and real TLS.
+//!
+//! Cluster tests run on a paused clock (`start_paused`), so their durations are virtual time and do
+//! not depend on the machine's speed. [`network`] and [`disk`] keep that clock from running ahead
+//! of sockets and threads.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a failed unwrap is a failed test, and the nodes run by the machine's clock"
-)]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod disk;
+mod network;
 mod support;
 
 mod durability;

@@ -15,7 +15,7 @@ fn voters(cluster: &Cluster, seen_by: u64) -> Vec<u64> {
     members.into_iter().filter(|member| member.is_voter).map(|member| member.node).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_serving_learner_gets_every_entry_and_counts_in_no_quorum() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", NodeRole::Data).await;
@@ -31,27 +31,22 @@ async fn a_serving_learner_gets_every_entry_and_counts_in_no_quorum() {
 }
 
 /// Updates for a learner are held for 200 ms, unless a caller waits for them there.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_learner_gets_an_awaited_entry_at_once() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", NodeRole::Data).await;
     cluster.wait_reconciled().await;
-    let mut took = Vec::new();
     for _ in 0..21 {
         let index = cluster.tick(1).await;
         let made = Instant::now();
         cluster.node(6).wait_applied(index, soon()).await.unwrap();
-        took.push(made.elapsed());
+        assert!(made.elapsed() < Duration::from_millis(100), "{:?}", made.elapsed());
     }
-    took.sort_unstable();
-    println!("half of all changes are known to a learner within {:?}", took[10]);
-    // Use the median: on a busy machine, single samples can take arbitrarily long.
-    assert!(took[10] < Duration::from_millis(100), "{took:?}");
 }
 
 /// A voter accepts a membership once it has applied the records of all its nodes. A new leader must
 /// tell it that those records are committed, or a quorum that needs this voter never commits again.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_knows_nothing_of_a_new_node_helps_a_new_leader() {
     let mut cluster = Cluster::five(config()).await;
     let index = cluster.tick(1).await;
@@ -73,7 +68,7 @@ async fn a_voter_that_knows_nothing_of_a_new_node_helps_a_new_leader() {
 
 /// The node must query and follow voters that it has never heard of, so it needs their addresses
 /// and keys from a peer.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_comes_back_to_voters_that_joined_while_it_was_away() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -100,7 +95,7 @@ async fn a_node_comes_back_to_voters_that_joined_while_it_was_away() {
 }
 
 /// It has not restarted, so no boot handshake tells it the new leader's key.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_follows_a_leader_that_joined_during_a_partition() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -118,7 +113,7 @@ async fn a_node_follows_a_leader_that_joined_during_a_partition() {
     cluster.all_applied(index).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_is_replaced_in_one_change() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", NodeRole::Data).await;
@@ -130,7 +125,7 @@ async fn a_member_is_replaced_in_one_change() {
     cluster.all_applied(index).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removed_node_is_refused_and_gets_no_entries() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", NodeRole::Data).await;
@@ -151,7 +146,7 @@ async fn a_removed_node_is_refused_and_gets_no_entries() {
 
 /// A new leader resends old entries, including memberships that name a node which was removed
 /// since. If followers treated those as forgeries, nothing would commit again.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_removed_member_in_old_entries_stops_no_new_leader() {
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "a", NodeRole::Data).await;
@@ -172,7 +167,7 @@ async fn a_removed_member_in_old_entries_stops_no_new_leader() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_zone_never_gets_a_majority_without_saying_so() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -186,7 +181,7 @@ async fn a_zone_never_gets_a_majority_without_saying_so() {
     assert_eq!(voters(&cluster, 1), [1]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_initialized_once() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;

@@ -31,7 +31,7 @@ async fn start(cluster: &mut Cluster, numbers: &[u64]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_zone_that_restarts_with_only_the_witness_acknowledges_nothing() {
     let mut cluster = all_stopped().await;
     start(&mut cluster, &[1, 2, 5]).await;
@@ -46,7 +46,7 @@ async fn a_zone_that_restarts_with_only_the_witness_acknowledges_nothing() {
     cluster.tick(leader).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rolling_restart_in_one_zone_is_confirmed_by_the_running_peer() {
     let mut cluster = Cluster::five(config()).await;
     for number in [3, 4] {
@@ -63,7 +63,7 @@ async fn a_rolling_restart_in_one_zone_is_confirmed_by_the_running_peer() {
     cluster.tick(leader).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_manual_override_replaces_peer_confirmation() {
     let mut cluster = all_stopped().await;
     start(&mut cluster, &[1, 2, 5]).await;

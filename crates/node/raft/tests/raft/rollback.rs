@@ -11,7 +11,7 @@ use twinkeep_state::command::Command;
 use crate::support::{Cluster, KEY, config, signed, soon};
 
 /// Longest until a node with an old disk is refused.
-const REFUSAL_MAX: Duration = Duration::from_secs(30);
+const REFUSAL_MAX: Duration = Duration::from_secs(5);
 
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
@@ -106,7 +106,7 @@ async fn refuse_old_disk(cluster: &mut Cluster, number: u64, through: u64, dead:
     cluster.all_applied(last).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_old_disk_of_a_follower_is_refused_with_every_node_up_and_with_a_zone_dead() {
     let mut cluster = Cluster::five(config()).await;
     for dead in [&[][..], &[3, 4]] {
@@ -117,7 +117,7 @@ async fn an_old_disk_of_a_follower_is_refused_with_every_node_up_and_with_a_zone
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_old_disk_of_a_leader_is_refused_with_every_node_up_and_with_a_zone_dead() {
     let mut cluster = Cluster::five(config()).await;
     for zone_dies in [false, true] {
@@ -136,7 +136,7 @@ async fn an_old_disk_of_a_leader_is_refused_with_every_node_up_and_with_a_zone_d
 /// Entries are on the leader, the witness, and a node of the other zone, whose disk is then rolled
 /// back. That node still reaches the leader and the witness, but they reach neither it nor the two
 /// nodes that were down. With those two, it is a majority that has none of the entries.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_voter_with_an_old_disk_loses_nothing_that_was_acknowledged() {
     let mut cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
@@ -196,7 +196,7 @@ async fn until_confirmed(node: &Node) {
 
 /// Both disks may have been rolled back together, for example from a snapshot of their zone's
 /// storage.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn disks_of_a_zone_that_starts_alone_are_not_confirmed_before_a_quorum_responds() {
     let mut cluster = Cluster::five(config()).await;
     restart_without(&mut cluster, &[1, 2], &[3, 4, 5]).await;
@@ -210,7 +210,7 @@ async fn disks_of_a_zone_that_starts_alone_are_not_confirmed_before_a_quorum_res
     assert!(!cluster.node(1).is_participating(), "it has no peer confirmation");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn disk_is_confirmed_without_a_quorum_by_a_participating_peer() {
     let mut cluster = Cluster::five(config()).await;
     restart_without(&mut cluster, &[1], &[3, 4, 5]).await;
@@ -218,7 +218,7 @@ async fn disk_is_confirmed_without_a_quorum_by_a_participating_peer() {
 }
 
 /// Lost acknowledgements must no longer count, so the leader that counted them steps down.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_counted_lost_entries_transfers_leadership() {
     let mut cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
@@ -243,7 +243,7 @@ async fn a_leader_that_counted_lost_entries_transfers_leadership() {
     assert!(cluster.tick(others[0]).await > last);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn ordinary_restarts_succeed_one_by_one_with_a_zone_dead_and_all_at_once() {
     let mut cluster = Cluster::five(config()).await;
     write(&cluster, 1, 20).await;
@@ -284,7 +284,7 @@ async fn ordinary_restarts_succeed_one_by_one_with_a_zone_dead_and_all_at_once()
 
 /// A starting node waits for the longest log that it has heard of. If that log's tail was never
 /// acknowledged and its node is gone again, the others must not wait forever.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn group_elects_without_the_longest_log_when_its_node_is_gone_again() {
     let mut cluster = Cluster::five(config()).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;

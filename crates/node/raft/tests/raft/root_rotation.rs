@@ -96,7 +96,7 @@ async fn rotate(cluster: &Cluster) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn joiner_with_a_later_key_waits_for_a_snapshot() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
@@ -109,7 +109,7 @@ async fn joiner_with_a_later_key_waits_for_a_snapshot() {
     let refused = cluster.node(1).propose(old, soon()).await.unwrap();
     assert_eq!(refused.outcomes, [Outcome::Refused(Refusal::Unsigned)]);
 
-    cluster.machine(3, "a", NodeRole::Data).await;
+    cluster.machine(3, "a", NodeRole::Data);
     cluster.machines.get_mut(&3).unwrap().pinned_key = public(&NEXT_KEY);
     cluster.admit(3).await;
     cluster.start(3).await;

@@ -36,7 +36,7 @@ async fn until_purged(cluster: &Cluster, number: u64, index: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_fresh_learner_gets_the_state_by_snapshot() {
     let mut cluster = Cluster::five(often()).await;
     for _ in 0..80 {
@@ -57,7 +57,7 @@ async fn a_fresh_learner_gets_the_state_by_snapshot() {
     cluster.node(6).wait_applied(index, soon()).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn no_snapshot_is_built_of_entries_that_the_log_keeps_anyway() {
     let mut cluster = Cluster::new(Config { snapshot_every: 5, log_kept: 60, ..config() });
     cluster.bootstrap().await;
@@ -69,7 +69,7 @@ async fn no_snapshot_is_built_of_entries_that_the_log_keeps_anyway() {
     snapshot_of(&cluster, 1, 60).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_witness_and_a_sealed_node_keep_what_others_signed() {
     let cluster = Cluster::five(often()).await;
     cluster.machines[&2].test_signer.is_sealed.store(true, Ordering::Relaxed);
@@ -82,7 +82,7 @@ async fn the_witness_and_a_sealed_node_keep_what_others_signed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_sealed_nodes_goes_on_without_snapshots() {
     let cluster = Cluster::five(often()).await;
     for machine in cluster.machines.values() {
@@ -100,7 +100,7 @@ async fn a_cluster_of_sealed_nodes_goes_on_without_snapshots() {
     cluster.tick(1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_purged_log_without_a_snapshot_does_not_start() {
     let mut cluster = Cluster::five(often()).await;
     for _ in 0..120 {
@@ -117,7 +117,7 @@ async fn a_purged_log_without_a_snapshot_does_not_start() {
 }
 
 /// The newest snapshots are corrupt and an older one is left, with a gap between it and the log.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_ends_below_the_purged_log_is_not_enough() {
     let mut cluster = Cluster::five(often()).await;
     for _ in 0..60 {
@@ -160,7 +160,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_log_that_ends_below_the_state_does_not_start() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;

@@ -3,18 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use tempfile::TempDir;
-use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Runtime};
-use tokio::time::{Instant, sleep};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Extensions;
 use tonic::transport::{Endpoint, Server};
 use twinkeep_core::admission::Approval;
@@ -27,6 +24,7 @@ use twinkeep_core::record::{
 use twinkeep_core::signing::{Purpose, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_net::transport::network;
 use twinkeep_net::{Connector, Limits, incoming};
 use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 use twinkeep_pki::tls::PeerTls;
@@ -40,6 +38,8 @@ use twinkeep_state::apply::Trust;
 use twinkeep_state::command::{Batch, Command, Genesis, Proposal, SignedBatch, StandingChange};
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::records::cluster_record;
+
+use crate::disk;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
 
@@ -151,20 +151,33 @@ pub(crate) fn id(node: u64) -> NodeId {
     NodeId::new(node).unwrap()
 }
 
-/// The wall clock with an adjustable offset.
-#[derive(Default)]
+/// A wall clock that advances with tokio's paused clock.
 pub(crate) struct TestClock {
-    pub(crate) ahead_ms: AtomicU64,
+    started: Instant,
+    /// The real time at the start, because TLS checks certificates against the machine's clock.
+    started_unix: Duration,
+}
+
+impl TestClock {
+    #[expect(clippy::disallowed_methods, reason = "certificates must be valid in real time")]
+    fn start() -> Self {
+        let started_unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        Self { started: Instant::now(), started_unix }
+    }
+
+    /// Returns a validity that covers both the real and the virtual time of a test.
+    fn validity(&self, hours: u64) -> Validity {
+        Validity::starting(self.started_unix.as_secs(), Duration::from_secs(hours * 3600))
+    }
 }
 
 impl Clock for TestClock {
     fn unix_ms(&self) -> u64 {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        now.as_millis() as u64 + self.ahead_ms.load(Ordering::Relaxed)
+        self.elapsed().as_millis() as u64
     }
 
     fn elapsed(&self) -> Duration {
-        SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
+        self.started_unix + self.started.elapsed()
     }
 }
 
@@ -235,19 +248,13 @@ pub(crate) struct Machine {
     pub(crate) wall_clock: Arc<TestClock>,
 }
 
-/// A node that runs, on threads of its own.
+/// An open node.
 pub(crate) struct Running {
     pub(crate) node: Node,
     pub(crate) state: Arc<StateDb>,
-    runtime: Runtime,
-}
-
-/// Returns a loopback range for one cluster. Otherwise another listener on the same address could
-/// take the port of a node that is down. Clusters of processes use 127.0.0.0/16.
-fn next_range() -> u8 {
-    static MADE: AtomicU64 = AtomicU64::new(0);
-    let turn = u64::from(std::process::id()) + MADE.fetch_add(1, Ordering::Relaxed);
-    u8::try_from(1 + turn % 254).unwrap()
+    log: Arc<LogDb>,
+    /// The task that serves the peer port, once the node is started.
+    server: Option<JoinHandle<()>>,
 }
 
 /// Log, state and snapshots in a folder.
@@ -267,34 +274,16 @@ pub(crate) fn stores(folder: &Path, number: u64, test_signer: Arc<TestSigner>) -
     }
 }
 
-/// Longest that a killed node may hold its databases.
-const END_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Waits for the end of every node: a process that exits while RocksDB closes a database on another
-/// thread aborts, since its locks are gone by then.
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for number in self.running.keys().copied().collect::<Vec<_>>() {
-            self.kill(number);
-        }
-        for (_, ending) in std::mem::take(self.ending.get_mut()) {
-            let joined = ending.join();
-            assert!(joined.is_ok() || std::thread::panicking(), "a node did not end");
-        }
-    }
-}
-
 pub(crate) struct Cluster {
-    _root: TempDir,
+    root: PathBuf,
+    clock: Arc<TestClock>,
     authority: Authority<Nodes>,
     pub(crate) config: Config,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) machines: BTreeMap<u64, Machine>,
     pub(crate) running: BTreeMap<u64, Running>,
-    /// The threads that shut down killed nodes.
+    /// The tasks that shut down killed nodes.
     ending: Mutex<BTreeMap<u64, JoinHandle<()>>>,
-    /// The second octet of its addresses.
-    range: u8,
     is_trusting: bool,
 }
 
@@ -307,30 +296,22 @@ fn everybody() -> Arc<dyn PeerTrust> {
     Arc::new(|_, _, _: &[u8; 32]| true)
 }
 
-fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
-}
-
-fn validity() -> Validity {
-    Validity::starting(now_s(), Duration::from_secs(3600))
-}
-
 impl Cluster {
+    /// Creates a cluster without nodes. The test's clock must be paused.
     pub(crate) fn new(config: Config) -> Self {
-        let lifetime = Validity::starting(now_s(), Duration::from_secs(7200));
-        let authority = Authority::create(CLUSTER, lifetime).unwrap();
-        let root = TempDir::new().unwrap();
+        crate::network::install();
+        let clock = Arc::new(TestClock::start());
+        let authority = Authority::create(CLUSTER, clock.validity(2)).unwrap();
         let (machines, running, ending) = Default::default();
-        let partitions = Arc::default();
         Self {
-            _root: root,
+            root: disk::folder(),
+            clock,
             authority,
             config,
-            partitions,
+            partitions: Arc::default(),
             machines,
             running,
             ending,
-            range: next_range(),
             is_trusting: false,
         }
     }
@@ -356,16 +337,14 @@ impl Cluster {
     }
 
     /// Prepares a node that is not started.
-    pub(crate) async fn machine(&mut self, number: u64, zone: &str, role: NodeRole) {
+    pub(crate) fn machine(&mut self, number: u64, zone: &str, role: NodeRole) {
         let net = match zone {
             "a" => 1,
             "b" => 2,
             _ => 3,
         };
-        let ip = Ipv4Addr::new(127, self.range, net, u8::try_from(number).unwrap());
-        // The port stays free for this node: nobody else uses its address.
-        let listener = TcpListener::bind((ip, 0)).await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let ip = Ipv4Addr::new(127, 0, net, u8::try_from(number).unwrap());
+        let address = SocketAddr::new(ip.into(), 7401);
         let key = PrivateKey::generate().unwrap();
         let record = NodeRecord {
             id: id(number),
@@ -375,7 +354,7 @@ impl Cluster {
                 zone: format!("zone-{zone}").parse().unwrap(),
                 vpc: "vpc".parse().unwrap(),
                 vswitch: format!("vsw-{zone}").parse().unwrap(),
-                cidr: format!("127.{}.{net}.0/24", self.range).parse().unwrap(),
+                cidr: format!("127.0.{net}.0/24").parse().unwrap(),
                 client_address: SocketAddr::new(ip.into(), 1),
                 peer_address: address,
             },
@@ -385,7 +364,7 @@ impl Cluster {
             removed_ms: None,
             peer_host: None,
         };
-        let folder = self._root.path().join(number.to_string());
+        let folder = self.root.join(number.to_string());
         std::fs::create_dir_all(&folder).unwrap();
         let test_signer = TestSigner::new(number, role == NodeRole::Witness);
         let members = self.machines.values().map(|member| &member.record);
@@ -394,7 +373,7 @@ impl Cluster {
             incarnation: member.incarnation,
             spki_sha256: member.spki_sha256,
         });
-        let (pins, wall_clock) = (pins.collect(), Arc::default());
+        let (pins, wall_clock) = (pins.collect(), Arc::clone(&self.clock));
         let machine = Machine {
             number,
             role,
@@ -410,7 +389,7 @@ impl Cluster {
         self.machines.insert(number, machine);
     }
 
-    /// Opens a node on what its folder has, on a runtime of its own.
+    /// Opens a node on what its folder has.
     pub(crate) async fn open(&self, number: u64) -> Result<(Running, Arc<PeerTls>), OpenError> {
         self.wait_stopped(number).await;
         let machine = &self.machines[&number];
@@ -433,51 +412,42 @@ impl Cluster {
             trust,
             ..stores(&machine.folder, number, machine.test_signer.clone())
         };
-        let state = Arc::clone(&stores.state);
+        let (log, state) = (Arc::clone(&stores.log), Arc::clone(&stores.state));
+        tokio::spawn(disk::pace_clock(Arc::downgrade(&log)));
         let (role, config) = (machine.role, self.config.clone());
         let boot_id = [7; 16];
         let parts = Parts { role, config, stores, wire, clock, boot_id };
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        match runtime.spawn(Node::open(parts)).await.unwrap() {
-            Ok(node) => Ok((Running { node, runtime, state }, Arc::new(tls))),
-            Err(error) => {
-                self.end_runtime(number, runtime);
-                Err(error)
-            }
-        }
+        let node = Node::open(parts).await?;
+        Ok((Running { node, state, log, server: None }, Arc::new(tls)))
     }
 
     /// Starts a node on what its folder has.
     pub(crate) async fn start(&mut self, number: u64) {
-        let (running, tls) = self.open(number).await.unwrap();
-        let address = self.machines[&number].address;
-        let service = running.node.peer_service();
-        let starting = running.node.clone();
-        let started = running.runtime.spawn(async move {
-            let listener = TcpListener::bind(address).await.unwrap();
-            let connections = incoming(listener, tls.server().unwrap(), Limits::default());
-            let server = Server::builder().add_routes(service);
-            tokio::spawn(async move { server.serve_with_incoming(connections).await.unwrap() });
-            starting.run();
-        });
-        started.await.unwrap();
+        let (mut running, tls) = self.open(number).await.unwrap();
+        let listener = network().listen(self.machines[&number].address).await.unwrap();
+        let connections = incoming(listener, tls.server().unwrap(), Limits::default());
+        let server = Server::builder().add_routes(running.node.peer_service());
+        let serving = async move { server.serve_with_incoming(connections).await.unwrap() };
+        running.server = Some(tokio::spawn(serving));
+        running.node.run();
         self.running.insert(number, running);
     }
 
-    /// Kills a node abruptly, with all its tasks and connections.
+    /// Kills a node abruptly: closes its port and connections, and stops its tasks. The node
+    /// transfers no leadership and returns no lease.
     pub(crate) fn kill(&mut self, number: u64) {
-        let Running { node, runtime, state } = self.running.remove(&number).unwrap();
-        drop((node, state));
-        self.end_runtime(number, runtime);
-    }
-
-    fn end_runtime(&self, number: u64, runtime: Runtime) {
-        // Waiting blocks, which a thread of the test's own runtime may not.
-        let ending = std::thread::spawn(move || {
-            let began = Instant::now();
-            // `shutdown_timeout` does not report whether it timed out.
-            runtime.shutdown_timeout(END_TIMEOUT);
-            assert!(began.elapsed() < END_TIMEOUT, "a node did not end within {END_TIMEOUT:?}");
+        let Running { node, state, log, server } = self.running.remove(&number).unwrap();
+        server.unwrap().abort();
+        let ending = tokio::spawn(async move {
+            node.shutdown().await;
+            drop(node);
+            // This task closes the databases, after all other users have released them.
+            while Arc::strong_count(&log) > 1 || Arc::strong_count(&state) > 1 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            // The boot handshake tells a node's starts apart by their time.
+            sleep(Duration::from_millis(1)).await;
+            drop((log, state));
         });
         self.ending.lock().insert(number, ending);
     }
@@ -487,7 +457,8 @@ impl Cluster {
     pub(crate) async fn wait_stopped(&self, number: u64) {
         let ending = self.ending.lock().remove(&number);
         if let Some(ending) = ending {
-            tokio::task::spawn_blocking(move || ending.join()).await.unwrap().unwrap();
+            let ended = timeout_at(soon(), ending).await;
+            ended.unwrap_or_else(|_| panic!("node {number} still holds its databases")).unwrap();
         }
     }
 
@@ -497,7 +468,7 @@ impl Cluster {
 
     /// Initializes the cluster on node 1.
     pub(crate) async fn bootstrap(&mut self) {
-        self.machine(1, "a", NodeRole::Data).await;
+        self.machine(1, "a", NodeRole::Data);
         self.start(1).await;
         let machine = &self.machines[&1];
         let contact = Contact::new(machine.address.to_string());
@@ -534,11 +505,8 @@ impl Cluster {
         number: u64,
         commands: Vec<Command>,
     ) -> Result<Proposed, ProposeError> {
-        let node = self.node(number).clone();
         let batch = signed(self.machines[&number].test_signer.key(), number, commands);
-        // On the node's own threads, which are gone when it is.
-        let call = async move { node.propose(batch, soon()).await };
-        self.running[&number].runtime.spawn(call).await.unwrap()
+        self.node(number).propose(batch, soon()).await
     }
 
     /// Proposes a clock command through a node: the smallest write, and an idempotent one. A
@@ -556,7 +524,7 @@ impl Cluster {
 
     /// Admits, records and starts a learner.
     pub(crate) async fn join(&mut self, number: u64, zone: &str, role: NodeRole) {
-        self.machine(number, zone, role).await;
+        self.machine(number, zone, role);
         self.admit(number).await;
         self.start(number).await;
     }
@@ -616,9 +584,10 @@ impl Cluster {
 
     fn tls(&self, machine: &Machine, trust: Arc<dyn PeerTrust>) -> PeerTls {
         let (public_key, node) = (machine.key.public_key(), id(machine.number));
+        let (validity, now_s) = (self.clock.validity(1), self.clock.unix_ms() / 1_000);
         let certificate =
-            self.authority.issue_node(&public_key, node, Incarnation::FIRST, validity()).unwrap();
-        let credential = Credential::new(vec![certificate], &machine.key, now_s()).unwrap();
+            self.authority.issue_node(&public_key, node, Incarnation::FIRST, validity).unwrap();
+        let credential = Credential::new(vec![certificate], &machine.key, now_s).unwrap();
         let root = vec![self.authority.root().clone()];
         PeerTls::new(Arc::new(credential), root, CLUSTER, trust)
     }
@@ -672,12 +641,12 @@ impl Cluster {
     }
 }
 
-/// A deadline far beyond any expected wait, even on a slow and busy machine.
+/// A deadline far beyond any expected wait.
 pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
-/// Timing for a machine that runs many nodes at once.
+/// The default timing and limits.
 pub(crate) fn config() -> Config {
     Config::default()
 }

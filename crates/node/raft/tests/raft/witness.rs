@@ -3,18 +3,15 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use twinkeep_core::timing::TimingProfile;
-use twinkeep_raft::{Config, RaftRole, Timing};
+use twinkeep_raft::RaftRole;
 
 use crate::support::{Cluster, config};
 
 /// Zone b is cut off, and writes continue in zone a. When zone a then fails, only the witness has
 /// the newest entries, and zone b could never elect a leader on its own.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_newest_witness_brings_a_data_node_up_to_date_and_hands_over() {
-    // With the default timing, a busy machine takes too long to open a replication stream.
-    let timing = Timing::of(TimingProfile::WideArea);
-    let mut cluster = Cluster::five(Config { timing, ..config() }).await;
+    let mut cluster = Cluster::five(config()).await;
     let (near, far) = ([1, 2], [3, 4]);
     // If zone b reached the witness, any election could give it the entries, or leadership.
     cluster.partitions.between(&[1, 2, 5], &far);
@@ -33,7 +30,7 @@ async fn the_newest_witness_brings_a_data_node_up_to_date_and_hands_over() {
     cluster.tick(far[0]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_witness_never_stays_leader_and_never_serves() {
     let cluster = Cluster::five(config()).await;
     let end = Instant::now() + Duration::from_secs(2);

@@ -65,7 +65,7 @@ async fn propose_as_caller(cluster: &Cluster, through: u64, command: Command) ->
     cluster.node(through).propose(batch, soon()).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_response_reports_that_every_zone_holds_the_write() {
     let cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
@@ -79,7 +79,7 @@ async fn a_response_reports_that_every_zone_holds_the_write() {
 
 /// Zone b is cut off from zone a and not from the witness: Raft commits with zone a and the
 /// witness.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_waits_until_the_zone_that_lacks_it_is_marked_unavailable() {
     let cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
@@ -93,14 +93,9 @@ async fn a_write_waits_until_the_zone_that_lacks_it_is_marked_unavailable() {
     let held = cluster.node(far[0]).status().last_index;
     assert!(held < Some(done.index), "the zone that was cut off has the entry after all");
     // From now on, writes do not wait for the zone.
-    let mut times = Vec::new();
-    for _ in 0..3 {
-        let begun = Instant::now();
-        write(&cluster, near[0]).await;
-        times.push(begun.elapsed());
-    }
-    times.sort_unstable();
-    assert!(times[1] < Duration::from_millis(800), "{times:?}");
+    let begun = Instant::now();
+    write(&cluster, near[0]).await;
+    assert!(begun.elapsed() < Duration::from_millis(800), "{:?}", begun.elapsed());
     // The zone returns, catches up, and is required again.
     cluster.partitions.heal();
     until_mode(&cluster, near[0], |mode| matches!(mode, Mode::Recovering { .. })).await;
@@ -109,7 +104,7 @@ async fn a_write_waits_until_the_zone_that_lacks_it_is_marked_unavailable() {
     assert_eq!(write(&cluster, far[0]).await.durability, Some(Durability::EveryZone));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn losing_the_leaders_zone_degrades_within_a_moment_of_the_election() {
     let mut cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
@@ -132,7 +127,7 @@ async fn losing_the_leaders_zone_degrades_within_a_moment_of_the_election() {
     assert_eq!(write(&cluster, near[0]).await.durability, Some(Durability::EveryZone));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_single_voter_outside_the_leaders_zone_is_reported() {
     let mut cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
@@ -147,7 +142,7 @@ async fn a_single_voter_outside_the_leaders_zone_is_reported() {
     assert!(cluster.node(far[0]).status().last_index >= Some(done.index));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_key_is_usable_at_the_index_in_the_response_and_not_before() {
     let cluster = in_sync().await;
     propose_as_caller(&cluster, 1, create_instance("main", INSTANCE)).await;
@@ -170,7 +165,7 @@ async fn a_new_key_is_usable_at_the_index_in_the_response_and_not_before() {
 
 /// Zone a and the witness hold the key, and zone b does not. If zone a used the key now and was
 /// lost with the witness, its ciphertexts could not be decrypted.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_key_waits_while_a_zone_lacks_it() {
     let cluster = in_sync().await;
     propose_as_caller(&cluster, 1, create_instance("main", INSTANCE)).await;
@@ -200,41 +195,28 @@ async fn a_new_key_waits_while_a_zone_lacks_it() {
 }
 
 /// Markers go with the batches that follow, and the last one goes alone.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn overlapping_writes_get_their_own_outcomes_and_usable_keys() {
     let cluster = &in_sync().await;
     propose_as_caller(cluster, 1, create_instance("main", INSTANCE)).await;
     let writers = (1..=4u8).map(|writer| async move {
         let node = u64::from(writer);
-        let mut succeeded = 0;
         for number in (0..10).map(|n| writer * 10 + n) {
             let batch =
                 signed_as(&KEY, node, "admin", vec![create_key(number), create_key(number + 100)]);
-            let deadline = soon();
-            let done = match cluster.node(node).propose(batch, deadline).await {
-                // An election leaves the outcome unknown. A lost marker would last until the
-                // deadline.
-                Err(ProposeError::Timeout)
-                    if Instant::now() + Duration::from_secs(1) < deadline =>
-                {
-                    continue;
-                }
-                done => done.unwrap(),
-            };
+            let done = cluster.node(node).propose(batch, soon()).await.unwrap();
             assert_eq!(done.outcomes.len(), 2, "a marker has one outcome");
             cluster.all_applied(done.index).await;
             let version = cluster.version(node, KeyId::from_bytes([number; 16]));
             assert!(cluster.node(node).replication().usable_up_to() >= version.created_index);
-            succeeded += 1;
         }
-        assert!(succeeded > 0);
     });
     futures::future::join_all(writers).await;
 }
 
 /// Leadership is transferred while an entry is committed but may not be acknowledged yet. The
 /// waiting node gets the acknowledgement from the next leader.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_entry_that_outlives_its_leader_is_acknowledged_by_the_next() {
     let cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
@@ -259,7 +241,7 @@ async fn an_entry_that_outlives_its_leader_is_acknowledged_by_the_next() {
     cluster.node(through).wait_applied(done.index, soon()).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_sealed_leader_hands_over_to_one_that_can_sign() {
     let cluster = in_sync().await;
     let (near, _) = zones(&cluster).await;
@@ -274,7 +256,7 @@ async fn a_sealed_leader_hands_over_to_one_that_can_sign() {
     assert_ne!(cluster.leader_among(&[1, 2, 3, 4]).await, near[0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn sealed_nodes_step_down_for_the_only_unsealed_one() {
     let cluster = in_sync().await;
     let (near, _) = zones(&cluster).await;
@@ -305,7 +287,7 @@ fn now_ms(cluster: &Cluster) -> u64 {
     cluster.machines[&1].wall_clock.unix_ms()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_zone_knows_until_when_it_is_complete_and_the_witness_knows_nothing() {
     let mut cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;

@@ -122,7 +122,7 @@ async fn heartbeats_are_skipped_only_for_a_learner_that_has_just_acknowledged_on
     assert!(is_heartbeat_sent(&mut client).await, "it is about to vote");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn learner_that_becomes_a_voter_is_dialled_once_more() {
     let folder = TempDir::new().unwrap();
     let (roster, wire) =
@@ -153,7 +153,7 @@ async fn promoted_node_is_dialled_before_anything_is_sent_to_it() {
     assert_eq!(*wire.0.lock(), [Relaxed, Relaxed, Quick, Quick], "for votes and for entries");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_ends_with_a_promotion_and_not_with_a_removal() {
     use Standing::{Learner, Removed, Voter};
     let folder = TempDir::new().unwrap();
@@ -173,7 +173,7 @@ async fn session_ends_with_a_promotion_and_not_with_a_removal() {
 
 /// openraft backs off inside its request stream. A client that fails before it takes a request is
 /// called two hundred thousand times a second while a peer is down.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreachable_peer_consumes_a_request_so_that_openraft_backs_off() {
     let folder = TempDir::new().unwrap();
     let (_links, mut client) = client(folder.path(), Purpose::Entries);
@@ -193,7 +193,7 @@ async fn an_unreachable_peer_consumes_a_request_so_that_openraft_backs_off() {
 
 /// Otherwise openraft finds the match index by binary search, one round trip per step, and
 /// acknowledges nothing meanwhile.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn first_response_to_entries_includes_the_match_index_from_the_vote() {
     let folder = TempDir::new().unwrap();
     let (_links, client) = client(folder.path(), Purpose::Entries);
@@ -219,7 +219,7 @@ async fn first_response_to_entries_includes_the_match_index_from_the_vote() {
 
 /// openraft becomes leader on any response that names it as elected. The witness could use that to
 /// create two leaders.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn response_cannot_elect_the_requester() {
     let folder = TempDir::new().unwrap();
     let (_links, client) = client(folder.path(), Purpose::Votes);
