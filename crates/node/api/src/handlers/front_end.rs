@@ -1,10 +1,11 @@
 //! Support for front ends whose clients cannot send `min_state_index`, or expect the region in
 //! resource names.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::ports::Freshness;
 
 use super::Operations;
@@ -22,15 +23,15 @@ impl Operations {
     /// Waits at most `limit` until this node has applied a log index, and tells whether it has.
     pub async fn reach_state(&self, index: u64, limit: Duration) -> bool {
         index <= self.state_index()
-            || self.ports.control.wait_applied(index, Instant::now() + limit).await.is_ok()
+            || self.ports.control.wait_applied(index, deadline::after(limit)).await.is_ok()
     }
 
     /// Waits until this node has applied all committed changes. If no leader is elected in time, it
     /// gives up, and calls use the state that it has.
     pub async fn catch_up(&self) {
-        let (control, deadline) = (&self.ports.control, Instant::now() + CATCH_UP_MAX);
+        let (control, deadline) = (&self.ports.control, deadline::after(CATCH_UP_MAX));
         while control.freshness() == Freshness::Fresh
-            && Instant::now() < deadline
+            && deadline::now() < deadline
             && control.catch_up(deadline).await.is_err()
         {
             tokio::time::sleep(CATCH_UP_PAUSE).await;

@@ -1,7 +1,5 @@
 //! Scheduled work on one key. It is audited in the cluster's name.
 
-use std::time::Instant;
-
 use twinkeep_api::maintenance::{ObjectFactory, WORK_MAX, prepare_rotation, propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::clock::now_ms;
@@ -10,9 +8,9 @@ use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit, LifecycleRefusal,
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::KeyRecord;
 use twinkeep_crypto::hsm::Object;
-use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::{Actor, deadline};
 
 use super::Scheduler;
 
@@ -35,7 +33,7 @@ impl Scheduler {
                     records,
                     &key,
                     actor.clone(),
-                    Instant::now() + 2 * WORK_MAX,
+                    deadline::after(2 * WORK_MAX),
                 )
                 .await?;
                 let applied = propose(ports, command).await?;
@@ -65,10 +63,10 @@ impl Scheduler {
 
     async fn destroy_objects(&self, key: &KeyRecord, actor: Actor) -> Result<(), CallError> {
         // The HSM cannot undo this, so the deletion must survive the loss of a zone first.
-        self.ports.control.acknowledged(Instant::now() + WORK_MAX).await?;
+        self.ports.control.acknowledged(deadline::after(WORK_MAX)).await?;
         let instance = self.caches.records.instance_of(key)?;
         let factory =
-            ObjectFactory::new(&self.ports, &instance, actor, Instant::now() + WORK_MAX).await?;
+            ObjectFactory::new(&self.ports, &instance, actor, deadline::after(WORK_MAX)).await?;
         for version in self.caches.records.versions(key.id)? {
             factory.destroy(Object { key: key.id, id: version.id }).await?;
         }

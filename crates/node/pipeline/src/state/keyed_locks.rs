@@ -80,7 +80,7 @@ mod tests {
         assert!(locks.locks.lock().is_empty());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn cancelled_wait_leaves_no_entry() {
         let locks = KeyedLocks::default();
         let first = locks.take(1).await;

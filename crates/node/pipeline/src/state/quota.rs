@@ -5,11 +5,13 @@ use std::collections::HashMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
-use governor::clock::Clock as _;
-use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
+use governor::clock::Clock;
+use governor::middleware::NoOpMiddleware;
+use governor::state::{InMemoryState, NotKeyed};
+use governor::{Quota, RateLimiter};
 use parking_lot::RwLock;
 use twinkeep_core::id::InstanceId;
 
@@ -25,8 +27,20 @@ pub struct Quotas {
     meters: RwLock<HashMap<InstanceId, Arc<Meter>, RandomState>>,
 }
 
+/// Tokio's clock, which a test can pause.
+#[derive(Clone)]
+struct TokioClock;
+
+impl Clock for TokioClock {
+    type Instant = Instant;
+
+    fn now(&self) -> Instant {
+        tokio::time::Instant::now().into_std()
+    }
+}
+
 struct Meter {
-    limiter: DefaultDirectRateLimiter,
+    limiter: RateLimiter<NotKeyed, InMemoryState, TokioClock, NoOpMiddleware<Instant>>,
     /// Calls since the last tick.
     requested: AtomicU32,
     /// Calls per second on this node.
@@ -37,7 +51,7 @@ struct Meter {
 
 impl Default for Meter {
     fn default() -> Self {
-        let limiter = RateLimiter::direct(Quota::per_second(SECOND));
+        let limiter = RateLimiter::direct_with_clock(Quota::per_second(SECOND), TokioClock);
         Self {
             limiter,
             requested: AtomicU32::new(0),

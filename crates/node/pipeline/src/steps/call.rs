@@ -22,6 +22,7 @@ use super::audit::PendingRecord;
 use super::authenticate::{Authenticated, Proof};
 use super::batch::BatchState;
 use super::context::EncryptMode;
+use super::deadline;
 use super::operation::OperationSpec;
 use super::permits::Permit;
 use super::recheck::KeyDependency;
@@ -424,7 +425,7 @@ impl AdmittedCall {
                 self.caches.retries.take((self.account().clone(), self.operation.method.index));
             *guard = timeout_at(self.deadline.into(), lock).await.ok();
         }
-        guard.is_some() && Instant::now() < self.deadline
+        guard.is_some() && deadline::now() < self.deadline
     }
 
     /// Returns the deadline of a short wait: `longest` after admission, or the call's deadline if

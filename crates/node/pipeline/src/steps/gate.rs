@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, stream};
@@ -22,6 +22,7 @@ use super::authenticate::Authenticated;
 use super::batch::{self, BatchState};
 use super::call::AdmittedCall;
 use super::context::RequestContext;
+use super::deadline;
 use super::group::{Follower, Followers};
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
@@ -395,7 +396,7 @@ impl Gate {
             counted_in: Mutex::default(),
             is_rate_counted: AtomicBool::new(false),
             deadline,
-            admitted_at: Instant::now(),
+            admitted_at: deadline::now(),
             state_index,
             observed: AtomicU64::new(0),
             batch: None,

@@ -1,6 +1,6 @@
 //! DescribeCas and RotateCa.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twinkeep_core::ca::{self, CaChange, CaEdit, CaRecord, CaRefusal, CaSet};
 use twinkeep_core::clock::UnixMs;
@@ -9,7 +9,7 @@ use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::change::{Done, Effect};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::OLD_CALLERS_LISTED_MAX;
-use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, deadline, operation as op};
 use twinkeep_pki::certificate::{created_ms, end_unix};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1::{self, CaPhase, CaStep};
@@ -119,7 +119,7 @@ impl Handle<op::RotateCa> for Cluster {
             let (Done::Applied(_, reached) | Done::Refused(_, reached)) = done;
             self.changes.caught_up(call, reached).await?;
             let is_conflict = matches!(done, Done::Refused(Refusal::RevisionMismatch { .. }, _));
-            if !is_conflict || Instant::now() >= call.deadline() {
+            if !is_conflict || deadline::now() >= call.deadline() {
                 break (true, done.applied()?.1);
             }
             call.audit_record().retried();

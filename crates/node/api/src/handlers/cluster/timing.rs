@@ -1,13 +1,11 @@
 //! SetTimingProfile.
 
-use std::time::Instant;
-
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pipeline::change::Done;
 use twinkeep_pipeline::error::{CallError, Invalid};
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, deadline, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
 
@@ -40,7 +38,7 @@ impl Handle<op::SetTimingProfile> for Cluster {
             let command = Command::SetTimingProfile { to, expected: cluster.revision };
             match self.changes.propose(call, None, command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if Instant::now() < call.deadline() =>
+                    if deadline::now() < call.deadline() =>
                 {
                     call.audit_record().retried();
                     self.changes.caught_up(call, reached).await?;

@@ -15,7 +15,7 @@ use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::state::page::records_after;
 use twinkeep_pipeline::state::records::Records;
-use twinkeep_pipeline::{Actor, AdmittedCall};
+use twinkeep_pipeline::{Actor, AdmittedCall, deadline};
 
 use super::{Keys, prepare_rotation};
 use crate::handlers::material::random_id;
@@ -53,7 +53,7 @@ pub async fn rotate_exposed_secret_keys(ports: &Ports, records: &Records) -> Res
         let Some(last) = chunk.last() else { return Ok(()) };
         after = Some(last.key);
         for KeySecretCount { key, .. } in chunk {
-            match rotate_if_exposed(ports, records, key, Instant::now() + DEADLINE_DEFAULT).await {
+            match rotate_if_exposed(ports, records, key, deadline::after(DEADLINE_DEFAULT)).await {
                 Ok(()) => {}
                 // No other key would fare better.
                 Err(error @ CallError::Control(_)) => return Err(error),

@@ -19,10 +19,10 @@ use twinkeep_core::record::{
 };
 use twinkeep_core::recovery::next_key_version;
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
-use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::{CallError, ControlError};
 use twinkeep_pipeline::ports::{ControlPlane, Freshness, Ports};
 use twinkeep_pipeline::state::open_keys::template;
+use twinkeep_pipeline::{Actor, deadline};
 
 use super::counts::{Count, Counts};
 use super::factory::WORK_MAX;
@@ -181,9 +181,9 @@ async fn rotate(
         ..template(key, primary)
     };
     let actor = Actor::cluster(RequestId::from_bytes(random_id()?));
-    let factory = ObjectFactory::new(ports, instance, actor, Instant::now() + WORK_MAX).await?;
+    let factory = ObjectFactory::new(ports, instance, actor, deadline::after(WORK_MAX)).await?;
     let (change, pending) =
-        next_version(ports, factory, instance, key, next, Instant::now() + 2 * WORK_MAX).await?;
+        next_version(ports, factory, instance, key, next, deadline::after(2 * WORK_MAX)).await?;
     propose(ports, change).await?;
     pending.keep();
     tracing::info!(key = %key.id, %version, "a key was rotated for the number of its encryptions");

@@ -4,9 +4,8 @@ mod counter;
 mod counts;
 mod factory;
 
-use std::time::Instant;
-
 use twinkeep_core::outcome::{Applied, Outcome};
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::ports::Ports;
@@ -18,7 +17,7 @@ pub use self::factory::{ObjectFactory, Pending, WORK_MAX};
 
 /// Commits a change on behalf of the cluster, and waits until this node has applied it.
 pub async fn propose(ports: &Ports, change: impl Into<Command>) -> Result<Applied, CallError> {
-    let deadline = Instant::now() + DEADLINE_DEFAULT;
+    let deadline = deadline::after(DEADLINE_DEFAULT);
     let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
     let committed = ports.control.propose(proposal, deadline).await?;
     ports.control.wait_applied(committed.reached.index, deadline).await?;

@@ -1,7 +1,7 @@
 //! RotateSecret, and the status of a rotation. The leader's scheduler does the work.
 
 use std::future::ready;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::time::sleep;
 use twinkeep_core::clock::Utc;
@@ -12,7 +12,7 @@ use twinkeep_core::secret::{
 };
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, deadline, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
@@ -79,7 +79,7 @@ impl Secrets {
                 return Err(CallError::RotationFailed(failure.message.clone()));
             }
             let wait_ms = rotation.previous_kept_until_ms().saturating_sub(self.clock.unix_ms());
-            let left = call.deadline().saturating_duration_since(Instant::now());
+            let left = call.deadline().saturating_duration_since(deadline::now());
             let is_late = Duration::from_millis(wait_ms) + RESPONSE_TIME >= left;
             if is_complete
                 || is_late

@@ -1,7 +1,6 @@
 //! Encrypts and decrypts the values of secrets in the cluster's name. No value reaches a caller.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use twinkeep_core::id::{InstanceId, KeyId, RequestId, ValueId};
 use twinkeep_core::key::Algorithm;
@@ -12,6 +11,7 @@ use twinkeep_core::secret::{Secret, SecretName, SecretRefusal, Value, Version, V
 use twinkeep_crypto::{Call, KeyHandle, generate_data_key, secret_value};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::parse::database_credential::Credential;
@@ -131,7 +131,7 @@ impl<'a> SecretValues<'a> {
         if primary.backend == BackendKind::Software
             && exposed_before.is_some_and(|index| is_exposed(primary, index))
         {
-            let deadline = Instant::now() + DEADLINE_DEFAULT;
+            let deadline = deadline::after(DEADLINE_DEFAULT);
             Box::pin(rotate_if_exposed(ports, &caches.records, primary.key, deadline)).await?;
         } else if primary.created_index <= ports.control.usable_up_to() {
             return Ok(());
@@ -158,7 +158,7 @@ impl<'a> SecretValues<'a> {
             operation: "RotateSecret",
             request: self.request,
         })?;
-        let call = Call::until(Instant::now() + DEADLINE_DEFAULT);
+        let call = Call::until(deadline::after(DEADLINE_DEFAULT));
         let opened = caches.open_keys.open(call, &**backend, key, version).await?;
         Ok((backend, call, opened.handle))
     }
