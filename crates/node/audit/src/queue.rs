@@ -104,6 +104,9 @@ struct State {
     /// Set when the log is to end; says whether it was closed.
     ending: Option<bool>,
     ended: bool,
+    /// The length of each [`Queue::pause`] so far.
+    #[cfg(test)]
+    pauses: Vec<Duration>,
 }
 
 impl State {
@@ -181,6 +184,8 @@ impl Queue {
             outage: None,
             ending: None,
             ended: false,
+            #[cfg(test)]
+            pauses: Vec::new(),
         };
         Self {
             state: Mutex::new(state),
@@ -368,9 +373,16 @@ impl Queue {
     pub(crate) fn pause(&self, wait: Duration) -> bool {
         let mut state = self.state.lock();
         if state.ending.is_none() {
+            #[cfg(test)]
+            state.pauses.push(wait);
             self.work.wait_for(&mut state, wait);
         }
         state.ending.is_none()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn pauses(&self) -> Vec<Duration> {
+        self.state.lock().pauses.clone()
     }
 
     /// Asks the writer to end. The first to ask says whether the log was closed.
@@ -442,6 +454,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::until;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -491,12 +504,21 @@ mod tests {
             // Holds the commit back between its two steps.
             let published = queue.progress.borrow();
             scope.spawn(|| queue.committed(head, 1, None, Duration::ZERO..MS));
-            while queue.state.lock().in_commit > 0 {
-                std::thread::yield_now();
-            }
+            until(|| queue.state.lock().in_commit == 0);
             assert_eq!(queue.waiting_after(published.head), 1);
         });
         assert_eq!(queue.waiting_after(queue.progress().head), 0);
+    }
+
+    #[test]
+    fn request_to_stop_ends_a_pause() {
+        let queue = std::sync::Arc::new(queue());
+        let of_writer = std::sync::Arc::clone(&queue);
+        let writer = std::thread::spawn(move || of_writer.pause(Duration::from_hours(1)));
+        until(|| !queue.pauses().is_empty());
+        queue.request_stop(true);
+        until(|| writer.is_finished());
+        assert!(!writer.join().unwrap());
     }
 
     #[test]
@@ -533,7 +555,7 @@ mod tests {
         queue.await_record(sequence, 8 * MS);
         let by = queue.state.lock().awaited_by.unwrap();
         assert!((before + MS..=Instant::now() + MS).contains(&by), "an eighth of it");
-        assert_eq!(queue.state.lock().gather_until(before), by, "another call is under way");
+        assert_eq!(queue.state.lock().gather_until(by - MS), by, "another call is under way");
         queue.release(1);
         assert_eq!(gathers(&queue), Duration::ZERO, "nobody is any more");
     }

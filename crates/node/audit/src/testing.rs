@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
@@ -94,7 +94,7 @@ pub(crate) fn options() -> Options {
         segment_bytes: SEGMENT_BYTES_MIN,
         reserve_bytes: 2 * SEGMENT_BYTES_MIN,
         queue_records_max: 1000,
-        stall_limit: Duration::from_secs(20),
+        stall_limit: HANG_LIMIT,
     }
 }
 
@@ -159,6 +159,30 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
+/// Runs a future on a paused clock, which does not wait for the writer thread.
+pub(crate) fn block_on_paused<T>(future: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true).build().unwrap().block_on(future)
+}
+
+/// Tells whether a future completes without any help from another thread or a timer.
+pub(crate) fn is_ready(future: impl Future) -> bool {
+    block_on_paused(async { tokio::time::timeout(Duration::from_millis(50), future).await.is_ok() })
+}
+
+/// Fails a test that would otherwise hang. It is no claim about speed.
+pub(crate) const HANG_LIMIT: Duration = Duration::from_secs(60);
+
+/// Waits until another thread has made a condition true.
+#[track_caller]
+pub(crate) fn until(holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < HANG_LIMIT, "the condition never became true");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// Appends and waits for the disk.
 pub(crate) fn append_durably(log: &Log, call: Call) {
     block_on(log.append(call).unwrap().durable()).unwrap();
@@ -208,6 +232,7 @@ pub(crate) enum Fault {
 pub(crate) struct Disk {
     fault: Mutex<Fault>,
     changed: Condvar,
+    is_sync_hanging: AtomicBool,
     zeros: AtomicUsize,
 }
 
@@ -215,6 +240,12 @@ impl Disk {
     pub(crate) fn set(&self, fault: Fault) {
         *self.fault.lock() = fault;
         self.changed.notify_all();
+    }
+
+    /// Waits until the writer has written a commit and hangs in its sync.
+    #[track_caller]
+    pub(crate) fn until_sync_hangs(&self) {
+        until(|| self.is_sync_hanging.load(Ordering::SeqCst));
     }
 
     /// Returns how often room was written ahead.
@@ -252,8 +283,10 @@ impl Device for Disk {
     fn sync(&self, _: &File) -> io::Result<()> {
         let mut fault = self.fault.lock();
         while *fault == Fault::Hang {
+            self.is_sync_hanging.store(true, Ordering::SeqCst);
             self.changed.wait(&mut fault);
         }
+        self.is_sync_hanging.store(false, Ordering::SeqCst);
         match *fault {
             Fault::Sync => Err(io::Error::from_raw_os_error(5)),
             _ => Ok(()),

@@ -146,17 +146,16 @@ impl<F> Drop for Wait<F> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::future::join_all;
     use futures::poll;
-    use tokio::task::yield_now;
-    use tokio::time::timeout;
+    use tokio::time::sleep;
 
     use super::*;
     use crate::error::Outage;
     use crate::frame::{Chain, Head};
-    use crate::testing::block_on;
+    use crate::testing::{HANG_LIMIT, block_on, until};
 
     struct Log {
         waiters: Waiters,
@@ -190,12 +189,16 @@ mod tests {
         }
     }
 
-    /// Who is not woken fails the test and does not hang it.
+    /// Fails if `waiting` is not woken. `timeout` would poll it a last time, which hides that.
     async fn soon<T>(waiting: impl Future<Output = T>) -> T {
-        timeout(Duration::from_secs(10), waiting).await.expect("woken")
+        tokio::select! {
+            biased;
+            () = sleep(HANG_LIMIT) => panic!("not woken"),
+            output = waiting => output,
+        }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn commit_wakes_those_whose_records_it_holds() {
         let log = Log::new();
         let mut early = Box::pin(join_all((1..=30).map(|sequence| log.wait(sequence))));
@@ -209,7 +212,7 @@ mod tests {
         assert_eq!(log.waiting(), 0, "who gives up leaves nothing behind");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn outage_wakes_everybody() {
         let log = Log::new();
         let mut last = Box::pin(log.wait(u64::MAX));
@@ -227,10 +230,7 @@ mod tests {
                 let log = &log;
                 scope.spawn(move || block_on(async { soon(log.wait(sequence)).await }))
             });
-            let began = Instant::now();
-            while log.waiting() < 2 && began.elapsed() < Duration::from_secs(5) {
-                std::thread::yield_now();
-            }
+            until(|| log.waiting() == 2);
             assert_eq!(log.waiters.notifiers.lock().len(), 2);
             log.advance_to(2);
             for (thread, sequence) in threads.into_iter().zip(1..) {
@@ -240,17 +240,14 @@ mod tests {
         assert_eq!(log.waiters.notifiers.lock().len(), 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn notifier_stops_with_the_log() {
         let Log { waiters, progress } = Log::new();
         let mut wait = Box::pin(waiters.wait(1, &progress, || None::<()>));
         assert!(poll!(&mut wait).is_pending());
         drop(progress);
-        let left = async {
-            while !waiters.notifiers.lock().is_empty() {
-                yield_now().await;
-            }
-        };
-        soon(left).await;
+        // The paused clock moves only after every task has run.
+        sleep(Duration::from_millis(1)).await;
+        assert!(waiters.notifiers.lock().is_empty());
     }
 }

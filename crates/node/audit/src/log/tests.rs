@@ -136,7 +136,8 @@ fn records_gathered_during_a_sync_go_in_one_commit() {
     let log = open_on(&disk, directory.path()).unwrap();
     disk.set(Fault::Hang);
     let first = log.append(call(0)).unwrap();
-    while log.status().waiting_records == 0 {}
+    disk.until_sync_hangs();
+    let before = log.status().commits;
     let rest: Vec<_> = (1..100).map(|n| log.append(call(n)).unwrap()).collect();
     disk.set(Fault::None);
     block_on(async {
@@ -145,8 +146,7 @@ fn records_gathered_during_a_sync_go_in_one_commit() {
             ticket.durable().await.unwrap();
         }
     });
-    // The writer may have taken the first record alone or with some that followed.
-    assert!(log.status().commits <= 2 + 2, "{} commits", log.status().commits);
+    assert_eq!(log.status().commits - before, 2, "the commit that hung, and one for the rest");
     assert_eq!(log.status().records, 101);
 }
 
@@ -224,9 +224,9 @@ fn records_that_no_response_waits_for_share_commits() {
         records += 1;
         std::thread::sleep(GATHER / 20);
     }
-    while log.status().waiting_records > 0 {}
+    until(|| log.status().waiting_records == 0);
     let commits = u128::from(log.status().commits - before);
-    // A few more where a segment ends.
+    // A slow machine only raises this limit. A few more are needed where a segment ends.
     let most = began.elapsed().as_millis() / GATHER.as_millis() + 4;
     assert!(commits <= most, "{commits} commits of {records} records, at most {most} wanted");
 }

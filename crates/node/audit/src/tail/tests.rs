@@ -1,9 +1,7 @@
-use std::time::Duration;
-
 use super::*;
 use crate::testing::{
-    Disk, Fault, append_durably, block_on, call, close, directory, large_call, number, open,
-    open_on,
+    Disk, Fault, append_durably, block_on, call, close, directory, is_ready, large_call, number,
+    open, open_on,
 };
 
 #[test]
@@ -51,10 +49,8 @@ fn tail_shows_nothing_that_a_crash_could_take_back() {
     let mut tail = log.tail(3);
     disk.set(Fault::Hang);
     let ticket = log.append(call(2)).unwrap();
-    let soon = Duration::from_millis(50);
-    block_on(async {
-        assert!(tokio::time::timeout(soon, tail.ready()).await.is_err());
-    });
+    disk.until_sync_hangs();
+    assert!(!is_ready(tail.ready()));
     assert!(tail.read(10).unwrap().is_empty());
     disk.set(Fault::None);
     block_on(ticket.durable()).unwrap();

@@ -78,7 +78,8 @@ fn child_fills_its_disk() {
     std::fs::remove_file(hog).unwrap();
     let begun = std::time::Instant::now();
     while append(1_000_000).is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", log.status());
+        // Only against a hang. The unit tests check how long the writer pauses.
+        assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", log.status());
         std::thread::sleep(Duration::from_millis(50));
     }
     log.close().unwrap();

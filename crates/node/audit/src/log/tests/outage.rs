@@ -1,8 +1,9 @@
 //! Failing disks: calls are refused in time, nothing hangs, and no acknowledged record is lost.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::*;
+use crate::writer::RETRY_PAUSE;
 
 fn setup() -> (Arc<Disk>, LogDirectory, Log) {
     let disk = Arc::new(Disk::default());
@@ -21,17 +22,13 @@ fn hanging(options: &Options) -> (Arc<Disk>, Arc<ManualClock>, LogDirectory, Log
     (disk, clock, directory, log)
 }
 
-fn is_ready(ticket: &Ticket, wait: impl AsyncFnOnce(&Ticket) -> Result<(), Outage>) -> bool {
-    let soon = Duration::from_millis(50);
-    block_on(async { tokio::time::timeout(soon, wait(ticket)).await.is_ok() })
-}
-
 #[test]
 fn queued_returns_at_once_and_durable_only_after_the_sync() {
     let (disk, _clock, _directory, log) = hanging(&options());
     let ticket = log.append(call(1)).unwrap();
-    assert!(is_ready(&ticket, Ticket::queued));
-    assert!(!is_ready(&ticket, Ticket::durable));
+    assert!(is_ready(ticket.queued()));
+    disk.until_sync_hangs();
+    assert!(!is_ready(ticket.durable()));
     disk.set(Fault::None);
     block_on(ticket.durable()).unwrap();
 }
@@ -46,12 +43,13 @@ fn calls_after_the_loss_window_wait_for_the_disk() {
     let inside = log.append(call(2)).unwrap();
     clock.advance(Duration::from_millis(1));
     let outside = log.append(call(3)).unwrap();
-    assert!(is_ready(&oldest, Ticket::queued) && is_ready(&inside, Ticket::queued));
-    assert!(!is_ready(&outside, Ticket::queued));
+    assert!(is_ready(oldest.queued()) && is_ready(inside.queued()));
+    disk.until_sync_hangs();
+    assert!(!is_ready(outside.queued()));
     disk.set(Fault::None);
     block_on(outside.queued()).unwrap();
     let after = log.append(call(4)).unwrap();
-    assert!(is_ready(&after, Ticket::queued));
+    assert!(is_ready(after.queued()));
 }
 
 /// A burst is slowed down to the disk's pace before the queue is full and calls are refused.
@@ -61,11 +59,12 @@ fn calls_wait_for_the_disk_while_half_of_the_queue_is_taken() {
     let (disk, _clock, _directory, log) = hanging(&options);
     let early: Vec<_> = (1..4).map(|n| log.append(call(n)).unwrap()).collect();
     let crowded = log.append(call(4)).unwrap();
-    assert!(early.iter().all(|ticket| is_ready(ticket, Ticket::queued)));
-    assert!(!is_ready(&crowded, Ticket::queued));
+    assert!(early.iter().all(|ticket| is_ready(ticket.queued())));
+    disk.until_sync_hangs();
+    assert!(!is_ready(crowded.queued()));
     disk.set(Fault::None);
     block_on(crowded.queued()).unwrap();
-    assert!(is_ready(&log.append(call(5)).unwrap(), Ticket::queued));
+    assert!(is_ready(log.append(call(5)).unwrap().queued()));
 }
 
 #[test]
@@ -94,24 +93,27 @@ fn full_queue_refuses_and_a_dropped_permit_gives_its_place_back() {
 fn unresponsive_disk_fails_calls_without_blocking_them() {
     let options = Options { stall_limit: Duration::from_millis(200), ..options() };
     let (disk, clock, _directory, log) = hanging(&options);
-    let begun = Instant::now();
     let ticket = log.append(call(1)).unwrap();
-    assert_eq!(block_on(ticket.durable()), Err(Outage::Stalled));
+    block_on_paused(async {
+        let began = Instant::now();
+        assert_eq!(ticket.durable().await, Err(Outage::Stalled));
+        assert_eq!(began.elapsed(), options.stall_limit);
+    });
     clock.advance(Duration::from_millis(201));
     assert_eq!(log.permit().map(drop), Err(AppendError::Unavailable(Outage::Stalled)));
     assert_eq!(log.status().outage, Some(Outage::Stalled));
+    // The disk hangs until this has returned.
     assert_eq!(log.close(), Err(Outage::Stalled));
-    assert!(begun.elapsed() < Duration::from_secs(5));
     disk.set(Fault::None);
+    until(|| log.status().waiting_records == 0);
     block_on(ticket.durable()).unwrap();
 }
 
 #[test]
 fn recovered_disk_accepts_calls_again() {
-    let options = Options { stall_limit: Duration::from_millis(200), ..options() };
-    let (disk, clock, _directory, log) = hanging(&options);
+    let (disk, clock, _directory, log) = hanging(&options());
     let ticket = log.append(call(1)).unwrap();
-    clock.advance(Duration::from_secs(1));
+    clock.advance(options().stall_limit + Duration::from_secs(1));
     assert!(log.permit().is_err());
     disk.set(Fault::None);
     block_on(ticket.durable()).unwrap();
@@ -183,12 +185,14 @@ fn full_disk_warns_then_refuses_and_resumes_when_there_is_room() {
     assert!(warned && kept.len() >= 30, "{} kept", kept.len());
     assert_eq!(log.permit().map(drop), Err(AppendError::Unavailable(Outage::Full)));
 
+    let pauses = || log.shared.queue.pauses();
+    until(|| !pauses().is_empty());
     disk.set(Fault::None);
-    let begun = Instant::now();
-    while log.permit().is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", log.status());
-        thread::sleep(Duration::from_millis(20));
-    }
+    let current = pauses().len() - 1;
+    until(|| log.permit().is_ok());
+    // The current pause, and one more if a retry was just failing.
+    let waited: Duration = pauses()[current..].iter().sum();
+    assert!(waited <= 2 * RETRY_PAUSE, "{:?}", pauses());
     append_durably(&log, call(5000));
     let numbers: Vec<_> = read_all(&log).iter().filter_map(number).collect();
     assert!(kept.iter().all(|n| numbers.contains(n)) && numbers.contains(&5000));
@@ -222,9 +226,8 @@ fn closing_on_a_full_disk_says_so_and_does_not_hang() {
     let (disk, _directory, log) = setup();
     disk.set(Fault::NoRoomInside);
     assert_eq!(block_on(log.append(call(1)).unwrap().durable()), Err(Outage::Full));
-    let begun = Instant::now();
+    // A writer that kept retrying would make this `Stalled`.
     assert_eq!(log.close(), Err(Outage::Full));
-    assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
 #[test]

@@ -24,15 +24,13 @@ fn crashed() -> Crashed {
     append_durably(&log, call(2));
     disk.set(Fault::Hang);
     let first = log.append(call(3)).unwrap();
-    // The writer has taken record 3 alone once its bytes are in the file.
-    let path = segment_path(directory.path());
-    while starts(&fs::read(&path).unwrap()).len() < 4 {}
+    disk.until_sync_hangs();
     let rest: Vec<_> = (4..7).map(|n| log.append(call(n)).unwrap()).collect();
     disk.set(Fault::None);
     block_on(first.durable()).unwrap();
     block_on(rest[2].durable()).unwrap();
     drop(log);
-    let bytes = fs::read(&path).unwrap();
+    let bytes = fs::read(segment_path(directory.path())).unwrap();
     let starts = starts(&bytes);
     Crashed { directory, bytes, starts }
 }
@@ -241,10 +239,8 @@ fn deleted_open_segment_is_replaced_and_the_gap_is_reported() {
                 fs::remove_file(entry.path()).unwrap();
             }
         }
-        let began = Instant::now();
-        while is_idle && log.status().segments_lost == 0 {
-            assert!(began.elapsed() < Duration::from_secs(30), "an idle log does not notice");
-            thread::sleep(Duration::from_millis(10));
+        if is_idle {
+            until(|| log.status().segments_lost > 0);
         }
         append_durably(&log, call(777));
         assert_eq!(log.status().segments_lost, 1);
