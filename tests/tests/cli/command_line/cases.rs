@@ -602,7 +602,8 @@ pub(crate) const CASES: &[Case] = &[
     ),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
-    one("cluster set-timing", "default").refuses("wan", 2, "wide-area"),
+    // The fixture's profile, which nodes must keep when the `dev` commands restart them.
+    one("cluster set-timing", "wide-area").refuses("wan", 2, "wide-area"),
     one("cluster rate-limits", "--as admin --defaults --caller-writes 150").refuses(
         "--caller-writes 0",
         2,

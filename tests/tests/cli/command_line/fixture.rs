@@ -37,7 +37,9 @@ impl Drop for Fixture {
 impl Fixture {
     /// Starts a cluster and creates the resources.
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let cluster = Cluster::start().await?;
+        // With the default timeouts, a busy machine causes elections, which leave the outcome of a
+        // command unknown.
+        let cluster = Cluster::start_with(&["--timing-profile", "wide-area"]).await?;
         let folder = tempfile::tempdir()?;
         let mut own = Self { cluster, folder, things: BTreeMap::new(), fresh: Vec::new() };
         own.keys()?;

@@ -18,7 +18,6 @@ use twinkeep_tests::program;
 
 /// The most lines of an error: the problem, and the hint.
 const ERROR_LINES_MAX: usize = 3;
-const OUTCOME_UNKNOWN: i32 = 6;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<()> {
@@ -44,12 +43,7 @@ async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<
             if !case.path.starts_with("dev ") {
                 fixture.until_caught_up().await?;
             }
-            let mut output = fixture.run(case, format)?;
-            // The client does not retry calls such as CreateToken during an election.
-            if output.status.code() == Some(OUTCOME_UNKNOWN) {
-                fixture.until_caught_up().await?;
-                output = fixture.run(case, format)?;
-            }
+            let output = fixture.run(case, format)?;
             let text = String::from_utf8(output.stdout)?;
             let printed = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.success(), "`{}` as {format}: {printed}{text}", case.path);
@@ -106,6 +100,7 @@ fn subcommands(help: &str) -> Vec<String> {
 /// With invalid arguments, a command exits with the expected code, and prints a one-line error and
 /// a hint.
 fn refused(fixture: &Fixture, case: &Case) -> anyhow::Result<()> {
+    const OUTCOME_UNKNOWN: i32 = 6;
     let run = || fixture.twinkeep(&fixture.arguments(case.path, case.wrong));
     let mut output = run()?;
     // If a node is slow, a refusal may follow an attempt whose outcome is unknown.
