@@ -11,12 +11,14 @@ use serde_json::Value;
 
 /// How the program ends where processes cannot be given a share.
 const SKIPPED: i32 = 77;
-/// The share of a core that each node gets here.
-const QUOTA: f64 = 0.15;
+/// Percent of a core for each node. On a slow machine an idle debug leader uses 13%, and needs room
+/// above that to send its heartbeats under load.
+const QUOTA_PERCENT: u32 = 30;
 
 fn learners(reports: &Path) -> anyhow::Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_twinkeep-learners"));
-    command.args(["--rounds", "1", "--seconds", "1", "--quota", "15", "--reports"]).arg(reports);
+    command.args(["--rounds", "1", "--seconds", "1", "--quota", &QUOTA_PERCENT.to_string()]);
+    command.arg("--reports").arg(reports);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let ours = format!("twinkeep-learners-{}", child.id());
     let output = child.wait_with_output()?;
@@ -73,15 +75,13 @@ fn check(sample: &Value) -> anyhow::Result<()> {
     let of_learners = nodes.iter().filter(|node| node["part"] == "learner").count();
     ensure!(nodes.len() == 4 + of_learners && of_learners as u64 == learners, "other nodes");
     let seconds = number(taken, "/crypto/leader/seconds")?;
-    // On a slow machine an idle debug build uses most of its quota, so the load can cost the leader
-    // its term. Nodes may then refuse calls, which the benchmark reports against its own target.
-    let had_election = number(taken, "/elections/0")? > 0.0;
+    let quota = f64::from(QUOTA_PERCENT) / 100.0;
     for node in nodes {
         ensure!(number(node, "/items")? >= 100.0, "{node} hardly serves");
-        ensure!(had_election || number(node, "/refused")? == 0.0, "{node} refuses calls");
+        ensure!(number(node, "/refused")? == 0.0, "{node} refuses calls");
         let used = number(node, "/cpu-s")? / seconds;
         // The kernel gives a tick at a time and takes back later what was too much.
-        ensure!(used <= QUOTA * 1.3, "{node} used {used} of a core");
+        ensure!(used <= quota * 1.3, "{node} used {used} of a core");
         ensure!(number(node, "/periods/1")? >= 1.0, "{node} never used up its quota");
     }
     for part in ["/idle", "/crypto/leader", "/writer/with/one-by-one/leader"] {
@@ -90,8 +90,7 @@ fn check(sample: &Value) -> anyhow::Result<()> {
         ensure!(sent.len() as u64 == 4 + learners, "{part}: {sent:?}");
         let bytes: Vec<_> = sent.iter().map(|to| number(to, "/bytes")).collect::<Result<_, _>>()?;
         let reached = bytes.iter().filter(|bytes| **bytes > 0.0).count();
-        // A saturated leader with 15 % of a core can take longer than the window to reach every
-        // node.
+        // A saturated leader can take longer than the window to reach every node.
         let expected = if part == "/crypto/leader" { 1 } else { sent.len() };
         ensure!(reached >= expected, "{part}: the leader sent nothing to some of {sent:?}");
         let used = taken.pointer(&format!("{part}/leader-cpu-s")).and_then(Value::as_f64);
