@@ -9,6 +9,7 @@ use twinkeep_pipeline::ports::Freshness;
 use twinkeep_proto::v1;
 
 use crate::node::{MAIN, OTHER, TestNode, on_instance};
+use crate::time::assert_waits;
 
 const CSR: &str = "-----BEGIN CERTIFICATE REQUEST-----\n";
 
@@ -149,7 +150,7 @@ async fn grants_of_one_revision_are_not_written_over_another() {
     assert_eq!(access.grant_roles(request).await.unwrap().into_inner().binding, given);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn isolated_node_makes_no_change_and_issues_no_certificate() {
     let node = TestNode::start().await;
     let age = Some(Duration::from_secs(60));
@@ -165,27 +166,16 @@ async fn isolated_node_makes_no_change_and_issues_no_certificate() {
         request
     };
     let mut access = node.access("admin");
-    // The node responds 30 ms before the deadline, which a busy machine can miss.
-    let mut attempts = 0;
-    let refused = loop {
-        let refused = access.issue_caller_certificate(within(Duration::from_millis(300))).await;
-        let refused = refused.unwrap_err();
-        attempts += 1;
-        if !matches!(refused.code(), Code::Cancelled | Code::DeadlineExceeded) || attempts == 20 {
-            break refused;
-        }
-    };
+    let refused = access.issue_caller_certificate(within(Duration::from_millis(300))).await;
+    let refused = refused.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
     assert!(refused.message().starts_with("no leader is accepting writes"), "{refused:?}");
 
     // One that is new again goes on.
-    let waiting = tokio::spawn(async move {
-        access.issue_caller_certificate(within(Duration::from_secs(10))).await
-    });
-    tokio::time::sleep(Duration::from_millis(20)).await;
-    assert!(!waiting.is_finished());
+    let mut waiting = Box::pin(access.issue_caller_certificate(within(Duration::from_secs(10))));
+    assert_waits(&mut waiting, Duration::from_secs(1)).await;
     node.control.set_freshness(Freshness::Fresh);
-    waiting.await.unwrap().unwrap();
+    waiting.await.unwrap();
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The audit record of a call: written before the answer, whatever becomes of the call.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tonic::Code;
 use twinkeep_audit::Log;
@@ -11,6 +11,7 @@ use v1::hsm_service_client::HsmServiceClient;
 use v1::{KeySpec, KeyState};
 
 use crate::node::TestNode;
+use crate::time::{assert_waits, until, until_value};
 
 #[tokio::test]
 async fn record_of_a_crypto_call_has_key_version_context_and_sizes() {
@@ -69,16 +70,16 @@ async fn no_key_is_used_when_its_use_cannot_be_recorded() {
     node.clusters("operator").seal(v1::SealRequest::default()).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_whose_client_went_away_leaves_a_record() {
     let node = TestNode::start().await;
     let before = node.recorded().len();
     let key_id = "key-00000000000000000000000000000000".to_owned();
     let request = v1::DescribeKeyRequest { key_id, min_state_index: 1 << 40, ..Default::default() };
     let mut keys = node.keys("auditor");
-    // Long enough for the call to arrive on a busy machine.
-    let gone = tokio::time::timeout(Duration::from_secs(1), keys.describe_key(request)).await;
-    assert!(gone.is_err());
+    let mut call = Box::pin(keys.describe_key(request));
+    assert_waits(&mut call, Duration::from_millis(100)).await;
+    drop(call);
     let record = record_after(&node, before).await;
     assert_eq!((record.outcome.as_str(), record.decision), ("UNANSWERED", Decision::Deny));
     assert_eq!(record.principal.name.as_str(), "auditor");
@@ -86,7 +87,7 @@ async fn call_whose_client_went_away_leaves_a_record() {
 
 /// A client sends a slow change to a second node too and leaves the slower one. That one wrote
 /// `CANCELLED`, and an auditor read that a key had not been disabled which was.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn change_whose_caller_left_is_not_recorded_as_cancelled_and_is_found_by_its_trace() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -102,14 +103,9 @@ async fn change_whose_caller_left_is_not_recorded_as_cancelled_and_is_found_by_i
     let (before, applied) = (node.recorded().len(), node.control.applied());
     let mut keys = node.keys("key-admin");
     node.control.hides_effect.store(true, Ordering::Relaxed);
-    let made = async {
-        while node.control.applied() == applied {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
     tokio::select! {
         response = keys.disable_key(disable()) => panic!("answered: {response:?}"),
-        () = made => {}
+        () = until(|| node.control.applied() > applied) => {}
     }
     let left = record_after(&node, before).await;
     assert_eq!((left.outcome.as_str(), left.decision), ("UNANSWERED", Decision::Allow));
@@ -128,13 +124,7 @@ async fn change_whose_caller_left_is_not_recorded_as_cancelled_and_is_found_by_i
 
 /// Waits for the record of a call that nobody waits for: the one after the first `count`.
 async fn record_after(node: &TestNode, count: usize) -> Call {
-    for _ in 0..500 {
-        if let Some(record) = node.recorded().into_iter().nth(count) {
-            return record;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("no record");
+    until_value(|| node.recorded().into_iter().nth(count), Option::is_some).await.unwrap()
 }
 
 #[tokio::test]
@@ -172,24 +162,17 @@ async fn tail_shows_the_records_in_order_and_follows_new_ones() {
     assert!(operations.contains(&"TailAudit".to_owned()), "{operations:?}");
 }
 
-/// The test has one thread: when it sees the record queued, the handler has gone as far as it can.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hsm_is_not_called_until_the_attempt_is_synced() {
     let node = TestNode::with_log(Log::open_by_hand).await;
     node.audit.write_queued();
     let mut hsm = HsmServiceClient::new(node.channel_as("operator"));
-    let call =
-        tokio::spawn(async move { hsm.set_hsm_seal(v1::SetHsmSealRequest::default()).await });
-    let until = async |holds: &dyn Fn() -> bool| {
-        let began = Instant::now();
-        while !holds() {
-            assert!(began.elapsed() < Duration::from_secs(30), "the call does not get on");
-            assert!(!call.is_finished(), "the call has ended");
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    until(&|| node.audit.status().waiting_records > 0).await;
+    let mut call = Box::pin(hsm.set_hsm_seal(v1::SetHsmSealRequest::default()));
+    assert_waits(&mut call, Duration::from_secs(1)).await;
+    assert!(node.audit.status().waiting_records > 0);
     assert!(!node.hsms.was_asked());
     node.audit.write_queued();
-    until(&|| node.hsms.was_asked()).await;
+    // It now waits for the record of its result.
+    assert_waits(&mut call, Duration::from_millis(1)).await;
+    assert!(node.hsms.was_asked());
 }

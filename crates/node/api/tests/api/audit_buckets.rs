@@ -12,6 +12,7 @@ use twinkeep_outbound::AllowList;
 use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::{Json, MAIN, MemoryControl, OTHER, START_MS, on_instance};
+use crate::time::freeze_clock;
 
 const ENABLE: &str = "EnableAuditDelivery";
 const DISABLE: &str = "DisableAuditDelivery";
@@ -155,7 +156,7 @@ async fn overlap_that_appears_during_the_call_is_refused() {
 }
 
 /// All scopes shared one revision, so a tenant that kept changing its delivery could starve others.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn change_does_not_conflict_with_that_of_another_scope() {
     let node = Json::start().await;
     node.control.is_slow.store(true, Ordering::Relaxed);
@@ -168,6 +169,7 @@ async fn change_does_not_conflict_with_that_of_another_scope() {
 #[tokio::test]
 async fn unresponsive_bucket_does_not_block_the_test_write_of_another_scope() {
     let (node, root) = start().await;
+    let _frozen = freeze_clock();
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap();
     let rules = vec![address.to_string().parse().unwrap()];

@@ -580,7 +580,7 @@ async fn refused_decrypt_names_the_key_and_instance_of_its_ciphertext() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_that_is_shed_before_its_role_check_is_not_recorded_as_allowed() {
     let node = TestNode::start().await;
     let mut request =

@@ -10,6 +10,7 @@ use twinkeep_proto::v1::KeySpec;
 use twinkeep_testkit::tier::sized;
 
 use crate::node::{Json, MAIN, OTHER, base64};
+use crate::time::until;
 
 /// The base point of P-256, as a public key.
 const JWKS: &str = concat!(
@@ -319,7 +320,7 @@ async fn record_has_all_of_the_longest_tags() {
     assert_eq!(last_call(&node).all("tag"), expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn access_point_policy_is_recorded_in_full_although_its_caller_left() {
     let node = Json::start().await;
     let resources: Vec<_> = (10..74).map(|n| format!("secret/{}{n}", "s".repeat(254))).collect();
@@ -327,16 +328,11 @@ async fn access_point_policy_is_recorded_in_full_although_its_caller_left() {
         json!({"name": "p", "instanceId": "main", "permissions": [2], "resources": resources});
     let applied = node.control.applied();
     node.control.hides_effect.store(true, Ordering::Relaxed);
-    let is_applied = async {
-        while node.control.applied() == applied {
-            tokio::task::yield_now().await;
-        }
-    };
     tokio::select! {
         response = node.call("admin", "PutAccessPointPolicy", json!({
             "policy": policy,
         })) => panic!("{response}"),
-        () = is_applied => {}
+        () = until(|| node.control.applied() > applied) => {}
     }
     assert_eq!(node.recorded().pop().unwrap().outcome.as_str(), "UNANSWERED");
     let call = last_call(&node);

@@ -1,6 +1,6 @@
 //! Batches: each item is authorised, done, recorded and answered on its own.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use tonic::Code;
@@ -138,7 +138,7 @@ async fn items_beyond_the_cost_of_a_batch_fail_alone() {
     assert!(failed[0].message.starts_with("cost of the batch"), "{}", failed[0].message);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_item_counts_once_against_the_quota_and_names_its_token_once() {
     let node = Json::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -163,7 +163,7 @@ async fn each_item_counts_once_against_the_quota_and_names_its_token_once() {
     assert_eq!(resources, [2; 100], "the token and the key");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn quota_that_runs_out_within_a_group_throttles_its_other_items() {
     let node = Json::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -171,13 +171,9 @@ async fn quota_that_runs_out_within_a_group_throttles_its_other_items() {
     node.ok("admin", "UpgradeInstance", upgrade).await;
     let batch =
         v1::EncryptBatchRequest { items: vec![item(&key_id, b"x"); 40], min_state_index: 0 };
-    let started = Instant::now();
     let results = node.crypto("key-user").encrypt_batch(batch).await.unwrap().into_inner().results;
-    // The burst, and what accrues while the batch runs.
-    let most = 5 * (2 + started.elapsed().as_secs() as usize);
     let count = |wanted| results.iter().filter(|result| code(result) == wanted).count();
-    assert!((5..=most).contains(&count(Code::Ok)), "{}", count(Code::Ok));
-    assert_eq!(count(Code::Ok) + count(Code::ResourceExhausted), 40);
+    assert_eq!((count(Code::Ok), count(Code::ResourceExhausted)), (5, 35));
 }
 
 #[tokio::test]

@@ -250,7 +250,7 @@ async fn wrong_share_is_refused_and_never_echoed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reflection_lists_public_services_and_not_those_of_peers() {
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;

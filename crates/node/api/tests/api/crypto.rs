@@ -7,6 +7,7 @@ use twinkeep_proto::v1;
 use v1::{Algorithm, KeySpec, KeyUsage, MessageType};
 
 use crate::node::{MAIN, TestNode};
+use crate::time::assert_waits;
 
 fn pair(key: &str, value: &str) -> v1::ContextPair {
     v1::ContextPair { key: key.to_owned(), value: value.to_owned() }
@@ -250,7 +251,7 @@ async fn wrong_key_usage_error_names_the_usage() {
     assert!(status.message().contains("no public key"), "{}", status.message());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_key_is_used_for_nothing_before_it_is_durable_in_every_zone() {
     let node = TestNode::start().await;
     node.control.mark_durable(node.control.applied());
@@ -277,7 +278,7 @@ async fn new_key_is_used_for_nothing_before_it_is_durable_in_every_zone() {
     crypto.get_public_key(public_key).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn use_of_a_key_waits_a_moment_for_it_to_be_durable() {
     let node = TestNode::start().await;
     node.control.mark_durable(node.control.applied());
@@ -285,12 +286,10 @@ async fn use_of_a_key_waits_a_moment_for_it_to_be_durable() {
     let mut crypto = node.crypto("key-user");
     let encrypt =
         v1::EncryptRequest { key_id, plaintext: b"hello"[..].into(), ..Default::default() };
-    let mark = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        node.control.mark_durable(node.control.applied());
-    };
-    let (response, ()) = tokio::join!(crypto.encrypt(encrypt), mark);
-    response.unwrap();
+    let mut waiting = Box::pin(crypto.encrypt(encrypt));
+    assert_waits(&mut waiting, Duration::from_millis(50)).await;
+    node.control.mark_durable(node.control.applied());
+    waiting.await.unwrap();
 }
 
 #[tokio::test]

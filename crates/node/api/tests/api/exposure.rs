@@ -19,6 +19,7 @@ use twinkeep_proto::v1::KeySpec;
 
 use crate::lifecycle::pass_days;
 use crate::node::{Json, MAIN, START_MS, base64};
+use crate::time::assert_waits;
 
 /// Returns a node and a key, under which `app` has written the secret `db`.
 async fn start() -> (Json, String) {
@@ -156,20 +157,17 @@ async fn exposed_key_is_rotated_once_before_it_encrypts_a_secret() {
 }
 
 /// Other encryptions use the previous version until a rotation is durable.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn secret_waits_until_the_rotation_of_its_exposed_key_is_durable() {
     let (node, _) = start().await;
     compromise(&node);
     let before = node.control.applied();
     node.control.mark_durable(before);
-    let mark = async {
-        while node.control.applied() == before {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        node.control.mark_durable(u64::MAX);
-    };
-    tokio::join!(node.ok("app", "PutSecretValue", new_value()), mark);
+    let mut waiting = Box::pin(node.ok("app", "PutSecretValue", new_value()));
+    assert_waits(&mut waiting, Duration::from_millis(100)).await;
+    assert!(node.control.applied() > before, "the key is rotated");
+    node.control.mark_durable(u64::MAX);
+    waiting.await;
     assert_eq!(wrapping_version(&node, "db"), 2);
 }
 

@@ -19,6 +19,7 @@ use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, MAIN, OTHER, on_instance, principal};
+use crate::time::until;
 
 /// A node, and an AccessKey of one caller.
 pub(crate) struct Site {
@@ -372,15 +373,14 @@ async fn rate_limited_request_gets_429_and_a_retry_delay() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn openapi_action_that_has_begun_waits_for_the_rate_limit() {
     let (site, main) = (rate_limited(1).await, MAIN.to_string());
     let params =
         [("DKMSInstanceId", main.as_str()), ("Tags", r#"[{"TagKey":"team","TagValue":"a"}]"#)];
     let refill_after_refusal = async {
-        while !site.node.recorded().iter().any(|record| record.operation.as_str() == "TagKey") {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let calls = || site.node.recorded().into_iter();
+        until(|| calls().any(|call| call.operation.as_str() == "TagKey")).await;
         site.node.clock.advance(Duration::from_secs(1));
         std::future::pending::<Value>().await
     };

@@ -19,6 +19,7 @@ use twinkeep_outbound::AllowList;
 use twinkeep_pipeline::parse::jwt::{KeySet, Unverified, check_template};
 
 use crate::node::{Json, START_MS};
+use crate::time::freeze_clock;
 
 const NOW: u64 = START_MS / 1000;
 const INVALID: &str = "INVALID_CREDENTIAL";
@@ -404,6 +405,7 @@ impl Provider {
 async fn keys_are_discovered_follow_rotation_and_outlast_an_outage() {
     let (node, provider, old, new) =
         (Json::start().await, Provider::start().await, Signer::new("old"), Signer::new("new"));
+    let _frozen = freeze_clock();
     let put = || issuer(json!({"issuer": provider.url, "caCertificatePem": provider.ca_pem}));
     node.fails("admin", "PutJwtIssuer", put(), "JWKS_UNAVAILABLE", "allow").await;
     node.outbound.set(AllowList {

@@ -9,6 +9,7 @@ use twinkeep_proto::v1;
 use v1::{KeySpec, KeyState, KeyUsage};
 
 use crate::node::{MAIN, OTHER, TestNode};
+use crate::time::assert_waits;
 
 fn create(spec: KeySpec) -> v1::CreateKeyRequest {
     v1::CreateKeyRequest {
@@ -228,7 +229,7 @@ async fn change_without_a_leader_says_so_and_names_the_last_one() {
     assert!(status.metadata().get(twinkeep_proto::metadata::REQUEST_ID).is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_waits_for_the_state_that_its_caller_has_seen_and_no_longer_than_its_deadline() {
     let node = TestNode::start().await;
     let key = node.key(KeySpec::Aes256).await;
@@ -242,14 +243,13 @@ async fn call_waits_for_the_state_that_its_caller_has_seen_and_no_longer_than_it
     let mut late = Request::new(request.clone());
     late.set_timeout(Duration::from_millis(50));
     let status = keys.describe_key(late).await.unwrap_err();
-    let codes = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
-    assert!(codes.contains(&status.code()), "{status:?}");
+    // The client's own timeout would be `Cancelled`.
+    assert_eq!(status.code(), Code::Unavailable, "{status:?}");
 
-    let waiting = tokio::spawn(async move { keys.describe_key(request).await });
-    tokio::time::sleep(Duration::from_millis(20)).await;
-    assert!(!waiting.is_finished());
+    let mut waiting = Box::pin(keys.describe_key(request));
+    assert_waits(&mut waiting, Duration::from_secs(1)).await;
     node.control.move_key(&key.key_id, KeyEvent::Disable);
-    let response = waiting.await.unwrap().unwrap().into_inner();
+    let response = waiting.await.unwrap().into_inner();
     assert_eq!(response.key.unwrap().state(), KeyState::Disabled);
     assert!(response.state_index >= next);
 }

@@ -12,6 +12,7 @@ use twinkeep_proto::v1::{self, KeySpec, KeyState};
 use twinkeep_state::command::Command;
 
 use crate::node::TestNode;
+use crate::time::until_value;
 
 fn record(node: &TestNode, key_id: &str) -> KeyRecord {
     KeyRecord::load(&*node.control.view(), &key_id.parse::<KeyId>().unwrap()).unwrap().unwrap()
@@ -183,7 +184,7 @@ async fn destruction_waits_for_its_time_and_for_the_confirmation_of_the_latest_h
     assert!(edit(&node, &key_id, LifecycleEdit::Destroy));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_schedulers_acting_as_leader_do_each_task_once() {
     let node = TestNode::start().await;
     let (doomed, _) = key_in_state(&node, KeyState::PendingDeletion).await;
@@ -207,12 +208,7 @@ async fn two_schedulers_acting_as_leader_do_each_task_once() {
         names.sort();
         names
     };
-    let both = async {
-        while done().len() < 2 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), both).await.unwrap();
+    until_value(&done, |names| names.len() >= 2).await;
     // Each scheduler looks once more.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert_eq!(done(), ["ScheduledDeletion", "ScheduledRotation"]);

@@ -124,7 +124,7 @@ async fn no_call_takes_an_iv_from_its_caller() {
 
 /// What an overloaded node answers: soon, without the work, with a time to come back, and on
 /// record.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_that_waited_too_long_is_refused_and_control_is_not() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -152,7 +152,7 @@ async fn call_that_waited_too_long_is_refused_and_control_is_not() {
 }
 
 /// A caller's deadline runs while its call waits for a turn.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_whose_deadline_passed_in_the_queue_is_not_worked_on() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;

@@ -1,11 +1,12 @@
 //! The leader ships the log to a directory. The fake cluster's payloads hold no entries.
+//!
+//! These tests use the real clock, because a thread uploads the snapshots.
 
-use std::fmt::Debug;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -20,6 +21,7 @@ use twinkeep_outbound::AllowList;
 use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::{CLUSTER, Json, MAIN, on_instance};
+use crate::time::until_value;
 
 const SET: &str = "SetSnapshotSchedule";
 
@@ -27,19 +29,6 @@ const SET: &str = "SetSnapshotSchedule";
 struct Backup {
     node: Json,
     root: TempDir,
-}
-
-/// Waits until a value is as wanted, and returns it.
-async fn until<T: Debug>(read: impl Fn() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let value = read();
-        if is_wanted(&value) {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out; last seen: {value:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 impl Backup {
@@ -62,7 +51,7 @@ impl Backup {
             NodeId::FIRST,
             &Default::default(),
         ));
-        until(|| (self.snapshot(), self.record()), |(snapshot, _)| snapshot.is_some()).await;
+        until_value(|| (self.snapshot(), self.record()), |(snapshot, _)| snapshot.is_some()).await;
         task
     }
 
@@ -100,7 +89,7 @@ impl Backup {
 
     async fn until_shipped(&self, index: u64) -> Vec<(u64, u64)> {
         let spans = |(after, last): &(u64, u64)| (*after..=*last).contains(&index);
-        until(|| self.objects(), |objects| objects.iter().any(spans)).await
+        until_value(|| self.objects(), |objects| objects.iter().any(spans)).await
     }
 
     /// Commits a change, and returns its index.
@@ -114,7 +103,7 @@ impl Backup {
     async fn pass(&self, seconds: u64) -> LogBackup {
         self.node.clock.advance(Duration::from_secs(seconds));
         let now_ms = self.node.clock.unix_ms();
-        until(|| self.record().unwrap(), |record| record.complete_ms == now_ms).await
+        until_value(|| self.record().unwrap(), |record| record.complete_ms == now_ms).await
     }
 
     /// Returns the resources of each audit record of an operation.
@@ -162,7 +151,7 @@ async fn idle_cluster_uploads_every_two_minutes() {
     backup.node.clock.stop();
     backup.lead().await;
     let index = backup.snapshot().unwrap().index;
-    until(|| backup.record().unwrap().head.unwrap(), |head| head.last >= index).await;
+    until_value(|| backup.record().unwrap().head.unwrap(), |head| head.last >= index).await;
     let settled = backup.objects();
     backup.pass(50).await;
     assert_eq!(backup.objects(), settled);
@@ -177,7 +166,7 @@ async fn missing_entry_begins_a_chain_and_a_snapshot() {
     backup.lead().await;
     let lost = backup.change();
     backup.node.cluster.purged.store(lost, Ordering::Relaxed);
-    until(|| backup.record().unwrap(), |record| record.gap.is_some()).await;
+    until_value(|| backup.record().unwrap(), |record| record.gap.is_some()).await;
 
     let LogBackup { head, gap, .. } = backup.pass(10).await;
     let (start, gap) = (head.unwrap().start, gap.unwrap());
@@ -206,7 +195,7 @@ async fn emptied_bucket_begins_a_chain_and_a_snapshot() {
             backup.node.clock.advance(Duration::from_secs(300));
         }
 
-        let saved = until(|| backup.snapshot().unwrap(), |snapshot| *snapshot != lost).await;
+        let saved = until_value(|| backup.snapshot().unwrap(), |snapshot| *snapshot != lost).await;
         let LogBackup { head, gap, .. } = backup.record().unwrap();
         let (start, gap) = (head.unwrap().start, gap.unwrap());
         assert_eq!((gap.after, gap.until, gap.from_ms), (lost.index, start, lost.saved_ms()));
@@ -225,7 +214,7 @@ async fn root_rotation_begins_a_snapshot_and_a_chain() {
         let backup = Backup::with(json!({"continuous": continuous})).await;
         backup.lead().await;
         backup.node.cluster.rotate_root();
-        until(|| backup.snapshot().unwrap(), |snapshot| snapshot.root.is_some()).await;
+        until_value(|| backup.snapshot().unwrap(), |snapshot| snapshot.root.is_some()).await;
         backup
     };
     let (snapshots_only, continuous) =
@@ -243,7 +232,7 @@ async fn next_leader_continues_the_chain_after_a_bucket_outage() {
     let first_leader = backup.lead().await;
     fs::remove_file(backup.path("mount")).unwrap();
     let written = backup.change();
-    let failing = until(|| backup.record().unwrap(), |record| record.failure.is_some()).await;
+    let failing = until_value(|| backup.record().unwrap(), |record| record.failure.is_some()).await;
     assert!(failing.head.as_ref().unwrap().last < written, "{failing:?}");
     let log = backup.schedule().await["log"].clone();
     assert!(log["lastError"].as_str().unwrap().contains("cannot ship the log"), "{log}");
@@ -251,7 +240,7 @@ async fn next_leader_continues_the_chain_after_a_bucket_outage() {
     first_leader.abort();
     symlink("disk", backup.path("mount")).unwrap();
     backup.lead().await;
-    let record = until(|| backup.record().unwrap(), |record| record.failure.is_none()).await;
+    let record = until_value(|| backup.record().unwrap(), |record| record.failure.is_none()).await;
     let (before, head) = (failing.head.unwrap(), record.head.unwrap());
     assert!(head.start == before.start && head.last >= written && record.gap.is_none(), "{head:?}");
     assert!(backup.objects().contains(&(before.last, head.last)), "{:?}", backup.objects());
@@ -264,7 +253,8 @@ async fn retention_deletes_the_log_with_its_snapshot() {
     let next_day = async || {
         let index = backup.change();
         backup.node.clock.advance(Duration::from_secs(86_400));
-        let saved = until(|| backup.snapshot().unwrap(), |snapshot| snapshot.index >= index).await;
+        let saved =
+            until_value(|| backup.snapshot().unwrap(), |snapshot| snapshot.index >= index).await;
         saved.index
     };
     let first = backup.until_shipped(backup.snapshot().unwrap().index).await;
@@ -273,10 +263,10 @@ async fn retention_deletes_the_log_with_its_snapshot() {
     next_day().await;
 
     let is_gone = |objects: &Vec<(u64, u64)>| !first.iter().any(|old| objects.contains(old));
-    until(|| backup.objects(), is_gone).await;
+    until_value(|| backup.objects(), is_gone).await;
     // The oldest snapshot that is left still has its log.
     backup.until_shipped(second).await;
     assert_eq!(backup.names(&format!("snapshots/{CLUSTER}")).len(), 2);
     let names_index = |all: &Vec<String>| all.concat().contains(&format!("before/{second} "));
-    until(|| backup.recorded("BackupLogDeletion"), names_index).await;
+    until_value(|| backup.recorded("BackupLogDeletion"), names_index).await;
 }

@@ -1,4 +1,4 @@
-//! The API over ports in memory, called through real gRPC on loopback.
+//! The API over ports in memory, called through real gRPC. See `time` for tests with timers.
 
 #![recursion_limit = "512"]
 #![expect(clippy::unwrap_used, reason = "an unwrap that fails is a test that fails")]
@@ -87,6 +87,7 @@ mod stale;
 mod stream;
 mod tag_changes;
 mod tenancy;
+mod time;
 mod times;
 mod transit_keys;
 mod transport;

@@ -1,7 +1,5 @@
 //! A cluster after a restore: version numbers, its audit record, and lost nodes.
 
-use std::time::{Duration, Instant};
-
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
@@ -18,6 +16,7 @@ use twinkeep_state::command::Command;
 use twinkeep_testkit::memory::Memory;
 
 use crate::node::{CLUSTER, Json, MAIN, OTHER, on_instance};
+use crate::time::until_value;
 
 const ACKNOWLEDGE: &str = "AcknowledgeLostNode";
 
@@ -92,7 +91,7 @@ async fn follower_that_missed_the_jump_does_not_call_the_ciphertext_invalid() {
     assert_eq!(decrypt(node, &newer).await, "KEY_VERSION_NOT_READY");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn version_before_the_jump_encrypts_until_the_rotation_is_durable() {
     let node = &Json::start().await;
     let key = create_key(node).await;
@@ -162,17 +161,13 @@ fn store_restore(node: &Json) {
     write(node, |state| restore.store(state));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_writes_the_audit_record_of_a_restore() {
     let node = &Json::start().await;
     store_restore(node);
     tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST, &Default::default()));
     let stored = || RestoreRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !stored().is_recorded {
-        assert!(Instant::now() < deadline, "not recorded: {:?}", stored());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_value(stored, |restore| restore.is_recorded).await;
     let mut records = node.recorded();
     records.retain(|call| call.operation.as_str() == "ClusterRestored");
     let [record] = records.as_slice() else { panic!("{records:?}") };

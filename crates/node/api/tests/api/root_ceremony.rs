@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twinkeep_audit::call::{PrincipalKind, Resource};
@@ -24,6 +23,7 @@ use twinkeep_proto::v1::KeySpec;
 use twinkeep_state::command::Command;
 
 use crate::node::{FORGED, Json, MAIN, OPERATORS, TestCustody, base64, caller};
+use crate::time::until_value;
 
 const STATE: &str = "CEREMONY_STATE";
 const NOT_YOURS: &str = "CEREMONY_NOT_YOURS";
@@ -85,11 +85,7 @@ pub(crate) fn run_scheduler(node: &Json) {
 }
 
 async fn until_progress(node: &Json, expected: Option<Progress>) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while progress(node) != expected {
-        assert!(Instant::now() < deadline, "{:?}, not {expected:?}", progress(node));
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_value(|| progress(node), |progress| *progress == expected).await;
 }
 
 /// Stores records under the first epoch, without keys that they belong to.
@@ -254,7 +250,7 @@ async fn invalid_requests_and_older_clusters_change_nothing() {
     assert_eq!(node.control.applied(), applied);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rewrap_leaves_no_outdated_record() {
     let node = start().await;
     let key = node.key(KeySpec::Aes256).await.key_id;
@@ -312,7 +308,7 @@ async fn rewrap_leaves_no_outdated_record() {
     assert_eq!(retired, Some((PrincipalKind::Cluster, InstanceId::CLUSTER)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn damaged_record_blocks_retirement_but_not_the_other_records() {
     let node = start().await;
     store_records(&node, 5, 32);
@@ -326,7 +322,7 @@ async fn damaged_record_blocks_retirement_but_not_the_other_records() {
     assert!(node.recorded().iter().all(|call| call.operation.as_str() != "RetireRoot"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn second_switch_voids_the_scan_that_would_have_permitted_retirement() {
     let node = start().await;
     node.cluster.rotate_root();

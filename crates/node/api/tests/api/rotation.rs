@@ -98,7 +98,7 @@ async fn only_enabled_aes_keys_are_rotated() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parallel_changes_of_one_key_average_two_proposals_at_most() {
     let node = &TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;

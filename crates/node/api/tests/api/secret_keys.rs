@@ -164,7 +164,7 @@ async fn re_encryption_changes_nothing_unless_both_keys_are_enabled() {
     assert_eq!(value(&node, "v1").await, base64("one"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn put_that_races_with_a_re_encryption_ends_under_the_new_key() {
     for put_starts_first in [true, false] {
         let (node, old, new) = start().await;

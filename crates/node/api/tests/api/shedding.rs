@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::select;
 use futures::{StreamExt as _, stream};
 use tokio::time::sleep;
 use tonic::Request;
@@ -14,6 +15,7 @@ use v1::crypto_stream_response::Result as CallResult;
 use v1::{ErrorReason, KeySpec, KeyUsage};
 
 use crate::node::{MAIN, TestNode, reason_of};
+use crate::time::assert_waits;
 
 fn may_shed<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
@@ -40,7 +42,7 @@ async fn blocked_node() -> (TestNode, v1::SignRequest) {
     (node, v1::SignRequest { key_id: key.key_id, message, ..Default::default() })
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn blocked_disk_sheds_calls_batches_and_stream_messages_and_records_each() {
     let (node, sign) = blocked_node().await;
     let before = node.recorded().len();
@@ -74,14 +76,14 @@ async fn blocked_disk_sheds_calls_batches_and_stream_messages_and_records_each()
     assert!(records.iter().all(|call| call.principal.name.as_str() == "key-user"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn batch_is_shed_as_a_whole_when_its_items_find_the_disk_blocked() {
     let (node, sign) = blocked_node().await;
     let batch = v1::SignBatchRequest { items: vec![sign; 40], min_state_index: 0 };
     assert_eq!(reason_of(&node.crypto("key-user").sign_batch(may_shed(batch)).await), "NODE_SLOW");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_call_of_a_group_waits_for_the_disk_and_is_shed_or_cancelled_by_its_own_choice() {
     let (node, sign) = blocked_node().await;
     node.clock.stop();
@@ -110,7 +112,7 @@ async fn every_call_of_a_group_waits_for_the_disk_and_is_shed_or_cancelled_by_it
     assert_eq!(late, BTreeMap::from([(2, None), (3, None)]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_and_calls_that_do_not_allow_shedding_wait_for_the_disk() {
     let (node, sign) = blocked_node().await;
     let create = v1::CreateKeyRequest {
@@ -119,21 +121,15 @@ async fn writes_and_calls_that_do_not_allow_shedding_wait_for_the_disk() {
         ..Default::default()
     };
     let (mut crypto, mut keys) = (node.crypto("key-user"), node.keys("key-admin"));
-    let signing = tokio::spawn(async move { reason_of(&crypto.sign(sign).await) });
-    let writing = tokio::spawn(async move { reason_of(&keys.create_key(may_shed(create)).await) });
-    while node.audit.status().waiting_records < 2
-        && !signing.is_finished()
-        && !writing.is_finished()
-    {
-        sleep(Duration::from_millis(1)).await;
-    }
-    sleep(2 * LOSS_WINDOW).await;
-    assert!(!signing.is_finished() && !writing.is_finished());
-    assert_eq!(unblocked(&node, signing).await.unwrap(), "OK");
-    assert_eq!(unblocked(&node, writing).await.unwrap(), "OK");
+    let mut signing = Box::pin(crypto.sign(sign));
+    let mut writing = Box::pin(keys.create_key(may_shed(create)));
+    assert_waits(&mut select(&mut signing, &mut writing), 20 * LOSS_WINDOW).await;
+    assert!(node.audit.status().waiting_records >= 2, "both calls wait for their records");
+    assert_eq!(reason_of(&unblocked(&node, signing).await), "OK");
+    assert_eq!(reason_of(&unblocked(&node, writing).await), "OK");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_is_shed_when_the_state_that_it_needs_is_not_applied() {
     let node = TestNode::start().await;
     let mut crypto = node.crypto("key-user");

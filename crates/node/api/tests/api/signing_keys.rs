@@ -16,8 +16,9 @@ use twinkeep_pipeline::{Scheme, Signature, SignatureError};
 
 use crate::aws_sts::{self, Keys, UNKNOWN, WORKS, has, send};
 use crate::front_ends::signed_uri;
-use crate::node::{Json, LONG_TIMEOUT, MAIN, on_instance};
+use crate::node::{Json, MAIN, on_instance};
 use crate::root_ceremony::run_scheduler;
+use crate::time::until;
 
 const MISMATCH: &str = "InvalidSignatureException";
 
@@ -109,18 +110,13 @@ async fn long_scopes_count_against_the_size_of_the_cache() {
     assert!((100..520).contains(&cached(&node)), "{}", cached(&node));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn revocation_refuses_the_next_request_and_drops_the_keys() {
     let (node, stored, session) = start().await;
     node.ok("admin", "RevokeAccessKey", json!({"accessKeyId": stored.id})).await;
     all_respond(&node, &stored, &session, "revoked").await;
     run_scheduler(&node);
-    let dropped = async {
-        while cached(&node) > 0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(LONG_TIMEOUT, dropped).await.expect("the scheduler drops the keys");
+    until(|| cached(&node) == 0).await;
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ async fn encrypt(node: &TestNode, key_id: &str) -> Result<v1::EncryptResponse, t
     node.crypto("key-user").encrypt(request).await.map(tonic::Response::into_inner)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stale_node_uses_a_key_for_an_hour_and_reports_its_state_age() {
     let node = TestNode::start().await;
     let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
@@ -61,7 +61,7 @@ async fn stale_node_uses_a_key_for_an_hour_and_reports_its_state_age() {
     assert!(refused.message().contains("since it started"), "{}", refused.message());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stale_node_never_uses_a_fail_closed_key() {
     let node = TestNode::start().await;
     let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
@@ -74,7 +74,7 @@ async fn stale_node_never_uses_a_fail_closed_key() {
     assert_eq!(encrypt(&node, &short).await.unwrap_err().code(), Code::Unavailable);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unconfirmed_disk_reveals_no_key_and_operators_still_see_the_node() {
     let node = TestNode::start().await;
     let known = node.key(v1::KeySpec::Aes256).await.key_id;
@@ -96,7 +96,7 @@ async fn unconfirmed_disk_reveals_no_key_and_operators_still_see_the_node() {
 
 /// As where the process is stopped between reading the key's state and the result, and the key is
 /// disabled meanwhile.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lease_that_expires_during_a_call_gives_no_result() {
     let node = TestNode::start().await;
     let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
@@ -109,7 +109,7 @@ async fn lease_that_expires_during_a_call_gives_no_result() {
 /// The lease was read after the key was compared. A node that was cut off, and heard of a disable
 /// and got a lease between the two, gave a result for a call that was sent after
 /// `effective_everywhere`.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lease_that_comes_with_a_disable_does_not_vouch_for_the_key_as_it_was_before() {
     let node = TestNode::start().await;
     let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
@@ -123,7 +123,7 @@ async fn lease_that_comes_with_a_disable_does_not_vouch_for_the_key_as_it_was_be
     assert_eq!(refused.code(), Code::FailedPrecondition, "{}", refused.message());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn missing_or_excessive_stale_policy_is_refused_by_its_field() {
     let node = TestNode::start().await;
     let create = |choice| {
@@ -156,7 +156,7 @@ fn laggard(lease_left_ms: i64) -> Vec<Laggard> {
     vec![Laggard { node: NodeId::FIRST, lease_left_ms }]
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn disable_says_where_the_key_may_still_be_used_and_until_when() {
     let node = TestNode::start().await;
     let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;

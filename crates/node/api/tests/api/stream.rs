@@ -15,6 +15,7 @@ use v1::crypto_stream_response::Result as CallResult;
 use v1::{KeySpec, KeyUsage};
 
 use crate::node::{MAIN, TestNode};
+use crate::time::{assert_waits, until};
 
 /// Longest time that any answer here may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,7 +81,7 @@ fn code(response: &CallResult) -> Code {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_crypto_call_works_on_the_stream() {
     let node = TestNode::start().await;
     let aes = node.key(KeySpec::Aes256).await.key_id;
@@ -140,7 +141,7 @@ async fn every_crypto_call_works_on_the_stream() {
     assert_eq!(drawn.data.len(), 16);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_that_arrive_together_share_a_recheck_and_keep_their_own_ids_and_salts() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -169,7 +170,7 @@ async fn calls_that_arrive_together_share_a_recheck_and_keep_their_own_ids_and_s
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_that_needs_newer_state_does_not_join_the_call_before_it() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -185,6 +186,8 @@ async fn call_that_needs_newer_state_does_not_join_the_call_before_it() {
     assert_eq!(code(&calls.response().await.1), Code::FailedPrecondition);
 }
 
+/// On the real clock: a paused node syncs no audit record while a worker signs, so the signatures
+/// would come last even if the quick call waited for the workers.
 #[tokio::test]
 async fn quick_call_does_not_wait_behind_a_slow_one() {
     let node = TestNode::start().await;
@@ -192,7 +195,7 @@ async fn quick_call_does_not_wait_behind_a_slow_one() {
     let quick = node.key(KeySpec::Aes256).await.key_id;
     let mut calls = Calls::open(&node, "key-user").await.unwrap();
     for call_id in 0..100 {
-        calls.send(call_id, 0, sign(&slow)).await;
+        calls.send(call_id, 60_000, sign(&slow)).await;
     }
     calls.send(100, 0, encrypt(&quick)).await;
     let mut order = Vec::new();
@@ -205,7 +208,7 @@ async fn quick_call_does_not_wait_behind_a_slow_one() {
     assert!(place < 90, "the quick call was response {place} of {order:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_call_demands_its_own_permission_and_leaves_its_own_record() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -233,7 +236,7 @@ async fn each_call_demands_its_own_permission_and_leaves_its_own_record() {
     assert_eq!(records[2].request.as_bytes()[..], allowed.request_id[..]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn caller_without_key_use_cannot_open_a_stream() {
     let node = TestNode::start().await;
     for (caller, expected) in [("admin", Code::PermissionDenied), ("", Code::Unauthenticated)] {
@@ -247,7 +250,7 @@ async fn caller_without_key_use_cannot_open_a_stream() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cancelled_call_ends_as_cancelled_and_is_recorded_as_unanswered() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -266,7 +269,7 @@ async fn cancelled_call_ends_as_cancelled_and_is_recorded_as_unanswered() {
     assert_eq!(node.recorded().pop().unwrap().outcome.as_str(), "UNANSWERED");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_call_has_its_own_deadline() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -277,7 +280,7 @@ async fn each_call_has_its_own_deadline() {
     assert_eq!((call_id, code(&response)), (2, Code::Unavailable));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_reads_no_further_than_the_calls_it_works_on() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -286,8 +289,8 @@ async fn node_reads_no_further_than_the_calls_it_works_on() {
         calls.send(call_id, 1500, waiting(&key_id)).await;
     }
     calls.send(1000, 0, encrypt(&key_id)).await;
-    let early = timeout(Duration::from_millis(300), calls.responses.message()).await;
-    assert!(early.is_err(), "a call beyond the bound was read");
+    // A response would mean that the node has read a call beyond the bound.
+    assert_waits(&mut Box::pin(calls.responses.message()), Duration::from_millis(300)).await;
     let mut answered = Vec::new();
     for _ in 0..257 {
         answered.push(calls.response().await.0);
@@ -297,7 +300,7 @@ async fn node_reads_no_further_than_the_calls_it_works_on() {
 }
 
 /// Calls that are given up make room for others, also when as many are open as may be.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_stream_still_reads_cancellations() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -319,7 +322,7 @@ async fn full_stream_still_reads_cancellations() {
     assert_eq!(ended[256], (1000, Code::Ok));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reused_call_id_ends_the_stream_after_pending_responses() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -332,7 +335,7 @@ async fn reused_call_id_ends_the_stream_after_pending_responses() {
     assert!(ended.message().contains("call_id 1"), "{}", ended.message());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn message_without_a_call_is_refused_alone() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -343,7 +346,7 @@ async fn message_without_a_call_is_refused_alone() {
     assert_eq!(code(&calls.exchange(encrypt(&key_id)).await), Code::Ok);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stream_ends_when_the_certificate_does() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -354,7 +357,7 @@ async fn stream_ends_when_the_certificate_does() {
     assert_eq!(calls.next().await.unwrap_err().code(), Code::Unauthenticated);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_stream_ends_when_the_certificate_does() {
     let node = TestNode::start().await;
     let mut calls = Calls::open(&node, "key-user").await.unwrap();
@@ -362,7 +365,7 @@ async fn idle_stream_ends_when_the_certificate_does() {
     assert_eq!(calls.next().await.unwrap_err().code(), Code::Unauthenticated);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopping_node_finishes_received_calls_and_ends_the_stream() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -382,7 +385,7 @@ async fn stopping_node_finishes_received_calls_and_ends_the_stream() {
     assert!(ended.message().contains("shutting down"), "{}", ended.message());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_that_goes_away_leaves_a_record_of_each_open_call() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -394,16 +397,13 @@ async fn client_that_goes_away_leaves_a_record_of_each_open_call() {
     assert_eq!(calls.response().await.0, 10);
     let before = node.recorded().len();
     drop(calls);
-    let began = std::time::Instant::now();
-    while node.recorded().len() < before + 10 && began.elapsed() < TIMEOUT {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until(|| node.recorded().len() >= before + 10).await;
     let records = node.recorded().split_off(before);
     assert!(records.iter().all(|call| call.outcome.as_str() == "UNANSWERED"));
     assert_eq!(records.len(), 10);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_callers_open_calls_are_bounded_over_all_streams_and_others_are_served() {
     let node = TestNode::start().await;
     let key_id = node.key(KeySpec::Aes256).await.key_id;
@@ -445,7 +445,7 @@ async fn one_callers_open_calls_are_bounded_over_all_streams_and_others_are_serv
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn open_stream_follows_a_deny_a_revocation_and_the_end_of_its_token() {
     use serde_json::json;
     let node = crate::node::Json::start().await;

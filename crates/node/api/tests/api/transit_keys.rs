@@ -355,7 +355,7 @@ async fn cut_off_node_does_not_deny_that_a_newer_version_exists() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_envelopes_use_the_previous_version_until_a_rotation_is_durable() {
     let node = &start("AES_256", false).await;
     node.control.mark_durable(node.control.applied());

@@ -130,7 +130,7 @@ async fn unary_call_runs_once_and_only_if_its_whole_body_is_valid() {
     assert_eq!(records.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wait_for_the_body_is_not_queue_time() {
     let node = TestNode::start().await;
     let request = encrypt_request(&node).await;
@@ -162,7 +162,7 @@ fn encrypt_within(timeout: &str, body: Body) -> http::Request<Body> {
     request.header("grpc-timeout", timeout).body(body).unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn server_ends_an_unfinished_request_at_its_deadline() {
     let node = TestNode::start().await;
     let mut client = plain_client(connect(&node, &node.stop).0).await;

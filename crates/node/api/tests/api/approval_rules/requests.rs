@@ -36,7 +36,7 @@ async fn identical_call_succeeds_once_and_is_audited_with_its_approvers() {
     assert_ne!(gated(node, OWNER, rpc, &body("eve", 4)).await, id);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parallel_calls_share_one_request_and_one_success() {
     let node = &start().await;
     enable(node, "").await;

@@ -53,7 +53,7 @@ fn seeds(default_count: u64) -> Range<u64> {
     first..first + number("TWINKEEP_SEEDS").unwrap_or(default_count)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restricted_caller_never_obtains_the_owners_data() {
     let seeds = seeds(sized(SWEEP_SEEDS, 40));
     let mut succeeded = BTreeSet::new();
@@ -77,7 +77,7 @@ async fn restricted_caller_never_obtains_the_owners_data() {
     assert!(succeeded.iter().any(|one| (one.0, one.2) == (EVE, "GrantRoles")), "{succeeded:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn aws_key_policies_and_sts_never_yield_the_owners_data() {
     for seed in seeds(sized(2, 16)) {
         let (role, mut statements) = match seed % 2 {
@@ -93,7 +93,7 @@ async fn aws_key_policies_and_sts_never_yield_the_owners_data() {
 }
 
 /// The negative control of the test above.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_reading_through_a_key_policy_and_an_sts_session_is_found() {
     let allow = json!({"Principal": {"AWS": iam("role/team/Dev")}, "Action": "kms:Decrypt"});
     let run =
@@ -108,7 +108,7 @@ async fn slow_reading_through_a_key_policy_and_an_sts_session_is_found() {
 }
 
 /// The negative control. A new RPC changes what each seed does, so the test searches for seeds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_known_leaks_are_found_at_cluster_version_21() {
     // The leak, whether `dev` has a Deny, and whose call shows the leak.
     let mut missing = vec![
@@ -130,7 +130,7 @@ async fn slow_known_leaks_are_found_at_cluster_version_21() {
 }
 
 /// Shows that the requests and the oracle work in each front end.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_reading_is_found_in_every_front_end() {
     let mut missing = vec![(Leak::Export, Api::Json), (Leak::Export, Api::Alibaba)];
     missing.extend(

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::{
@@ -9,10 +10,14 @@ use twinkeep_crypto::{
     Material, Message, Peer, PublicKey, Reply, SharedSecret, SoftwareBackend, Verdict,
 };
 use twinkeep_envelope::{Context, SecretBytes};
+use twinkeep_pipeline::deadline;
 use zeroize::Zeroizing;
+
+use crate::time::{ClockHold, is_paused};
 
 pub(crate) struct TestBackend {
     software: SoftwareBackend,
+    is_clock_paused: bool,
     /// While this is set, the last bit of each ciphertext is flipped.
     pub(crate) corrupts: AtomicBool,
     /// If set, each new RSA-2048 key is this PKCS#8 key, which saves the time to generate one.
@@ -22,7 +27,34 @@ pub(crate) struct TestBackend {
 impl TestBackend {
     pub(super) fn new() -> Self {
         let software = SoftwareBackend::with_niceness(0).unwrap();
-        Self { software, corrupts: AtomicBool::new(false), rsa_key: OnceLock::new() }
+        Self {
+            software,
+            is_clock_paused: is_paused(),
+            corrupts: AtomicBool::new(false),
+            rsa_key: OnceLock::new(),
+        }
+    }
+
+    /// Runs an operation of the software backend, which has its own threads and reads the real
+    /// clock. On a paused clock, the operation takes no time.
+    fn run<'a, T: Send + Unpin + 'a>(
+        &self,
+        call: Call,
+        operation: impl FnOnce(Call) -> Reply<'a, T>,
+    ) -> Reply<'a, T> {
+        if !self.is_clock_paused {
+            return operation(call);
+        }
+        let (paused_now, real_now) = (deadline::now(), Instant::now());
+        let is_late = call.deadline() <= paused_now;
+        let until = if is_late { real_now } else { real_now.max(paused_now) + Call::BUDGET_MAX };
+        match operation(Call::until(until).of(call.caller())).now() {
+            Ok(result) => Reply::ready(result),
+            Err(reply) => Reply::later(async move {
+                let _hold = ClockHold::new();
+                reply.await
+            }),
+        }
     }
 }
 
@@ -36,7 +68,7 @@ macro_rules! forward {
             call: Call,
             $($name: $type),*
         ) -> Reply<$lifetime, $output> {
-            self.software.$method(call, $($name),*)
+            self.run(call, |call| self.software.$method(call, $($name),*))
         }
     )*};
 }
@@ -47,14 +79,16 @@ impl KeyBackend for TestBackend {
     }
 
     fn probe(&self, call: Call) -> Reply<'_, Health> {
-        self.software.probe(call)
+        self.run(call, |call| self.software.probe(call))
     }
 
     fn generate<'a>(&'a self, call: Call, template: &'a KeyTemplate) -> Reply<'a, Generated> {
-        match self.rsa_key.get().filter(|_| template.spec == KeySpec::Rsa2048) {
-            Some(key) => self.software.import(call, template, SecretBytes::copy_of(key)),
-            None => self.software.generate(call, template),
-        }
+        self.run(call, |call| {
+            match self.rsa_key.get().filter(|_| template.spec == KeySpec::Rsa2048) {
+                Some(key) => self.software.import(call, template, SecretBytes::copy_of(key)),
+                None => self.software.generate(call, template),
+            }
+        })
     }
 
     fn encrypt<'a>(
@@ -65,7 +99,8 @@ impl KeyBackend for TestBackend {
         plaintext: &'a [u8],
         context: &'a Context<'a>,
     ) -> Reply<'a, Vec<u8>> {
-        let reply = self.software.encrypt(call, key, algorithm, plaintext, context);
+        let reply =
+            self.run(call, |call| self.software.encrypt(call, key, algorithm, plaintext, context));
         if !self.corrupts.load(Ordering::Relaxed) {
             return reply;
         }

@@ -21,6 +21,7 @@ use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Read, RowMark};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
+use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::ports::{
     Committed, ControlError, ControlPlane, Freshness, KeyCustody as _, Laggard, Leader, Reached,
     ReplicationStatus,
@@ -391,7 +392,7 @@ impl ControlPlane for MemoryControl {
 
     async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ControlError> {
         while self.applied_index() < index {
-            if Instant::now() >= deadline {
+            if deadline::now() >= deadline {
                 let applied = self.applied_index();
                 return Err(ControlError::Lagging { wanted: index, applied });
             }
@@ -411,7 +412,7 @@ impl ControlPlane for MemoryControl {
 
     async fn wait_usable(&self, index: u64, deadline: Instant) -> bool {
         while self.usable_up_to() < index {
-            if Instant::now() >= deadline {
+            if deadline::now() >= deadline {
                 return false;
             }
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -4,6 +4,9 @@
 //! by the real software backend; the audit log is a real one in a temporary directory. What is
 //! missing is what the API does not know: Raft, RocksDB, the keyring and TLS. Who calls is said by
 //! a header that this test server turns into the identity that TLS would have proven.
+//!
+//! A paused clock does not wait for sockets or threads. On it, the connection is therefore in
+//! memory, a task writes the audit log, and the backend holds the clock while its workers run.
 
 mod backend;
 mod cluster;
@@ -14,20 +17,24 @@ mod hsms;
 mod json;
 mod root;
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) use cluster::FakeCluster;
 pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
 pub(crate) use custody::TestCustody;
+use futures::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite, duplex};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, advance, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -58,6 +65,7 @@ use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
 
 pub(crate) use self::json::{Json, base64};
+use crate::time::is_paused;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0x10; 16]);
 /// The instance that keys are made in unless a test says otherwise.
@@ -95,7 +103,18 @@ impl TestNode {
 
     /// The same with [`MAIN`] alone.
     pub(crate) async fn with_one_instance() -> Self {
-        Self::with_log(Log::open).await
+        if !is_paused() {
+            return Self::with_log(Log::open).await;
+        }
+        let node = Self::with_log(Log::open_by_hand).await;
+        let audit = Arc::clone(&node.audit);
+        tokio::spawn(async move {
+            loop {
+                sleep(Duration::from_millis(1)).await;
+                audit.write_queued();
+            }
+        });
+        node
     }
 
     /// The same with an audit log that is opened so.
@@ -109,8 +128,12 @@ impl TestNode {
             node: NodeId::FIRST,
             zone: ZoneName::parse("zone-a").unwrap(),
         };
-        let options =
-            Options { segment_bytes: 1 << 20, reserve_bytes: 1 << 20, ..Options::default() };
+        let options = Options {
+            segment_bytes: 1 << 20,
+            reserve_bytes: 1 << 20,
+            stall_limit: LONG_TIMEOUT,
+            ..Options::default()
+        };
         // Not the temporary directory itself: its mode is the system's.
         let path = directory.path().join("audit");
         let log_clock: Arc<dyn Clock> = clock.clone();
@@ -254,8 +277,10 @@ impl TestNode {
         let mut tail = self.audit.tail(0);
         let mut calls = Vec::new();
         // What was answered is queued, not necessarily on the disk yet.
-        let settled = Instant::now() + Duration::from_secs(5);
-        while self.audit.status().waiting_records > 0 && Instant::now() < settled {
+        self.audit.write_queued();
+        let began = std::time::Instant::now();
+        while self.audit.status().waiting_records > 0 {
+            assert!(began.elapsed() < LONG_TIMEOUT, "{:?}", self.audit.status());
             std::thread::sleep(Duration::from_millis(1));
         }
         loop {
@@ -284,13 +309,26 @@ pub(crate) fn on_key(role: Role, key_id: &str) -> Grant {
 }
 
 async fn serve(operations: &Arc<Operations>) -> Channel {
+    let server = Arc::new(Server::for_callers(Arc::clone(operations)).with_reflection());
+    if is_paused() { serve_in_memory(server).await } else { serve_on_loopback(server).await }
+}
+
+async fn serve_in_memory(server: Arc<Server>) -> Channel {
+    let connector = tower::service_fn(move |_: http::Uri| {
+        let (client, socket) = duplex(1 << 20);
+        serve_connection(Arc::clone(&server), socket, ([127, 0, 0, 1], 4000).into());
+        std::future::ready(Ok::<_, std::io::Error>(TokioIo::new(client)))
+    });
+    Endpoint::from_static("http://node").connect_with_connector(connector).await.unwrap()
+}
+
+async fn serve_on_loopback(server: Arc<Server>) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = Arc::new(Server::for_callers(Arc::clone(operations)).with_reflection());
     tokio::spawn(async move {
-        while let Ok((socket, _)) = listener.accept().await {
+        while let Ok((socket, remote)) = listener.accept().await {
             socket.set_nodelay(true).unwrap();
-            serve_connection(Arc::clone(&server), socket);
+            serve_connection(Arc::clone(&server), socket, remote);
         }
     });
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
@@ -300,7 +338,7 @@ async fn serve(operations: &Arc<Operations>) -> Channel {
 pub(crate) type As = InterceptedService<Channel, Header>;
 
 const HEADER: &str = "x-test-caller";
-/// How many milliseconds a call waits for its turn.
+/// How many milliseconds a call waits for its turn. Needs a paused clock.
 pub(crate) const WAITS: &str = "x-test-waits-ms";
 
 /// Says who calls: nobody at all (empty), a caller of this cluster, an identity as a URI, or
@@ -323,15 +361,21 @@ impl Interceptor for Header {
 }
 
 /// Serves each request as if the caller that it names had its own connection.
-fn serve_connection(server: Arc<Server>, socket: TcpStream) {
-    let remote = socket.peer_addr().ok();
+fn serve_connection(
+    server: Arc<Server>,
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    remote: SocketAddr,
+) {
     let service = service_fn(move |request: http::Request<Incoming>| {
         let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap());
-        let waits = Duration::from_millis(header(WAITS).map_or(0, |ms| ms.parse().unwrap()));
+        let waits = header(WAITS).map(|ms| Duration::from_millis(ms.parse().unwrap()));
         let principal = principal(header(HEADER).unwrap_or_default());
-        let peer = Peer { remote, principal, ..Peer::default() };
+        let peer = Peer { remote: Some(remote), principal, ..Peer::default() };
         let responding = Connection::new(Arc::clone(&server), peer, None).respond(request);
-        std::thread::sleep(waits);
+        if let Some(waits) = waits {
+            // The first poll moves the clock. As on a busy thread, no task runs meanwhile.
+            advance(waits).now_or_never();
+        }
         responding
     });
     let mut http2 = http2::Builder::new(TokioExecutor::new());
@@ -376,7 +420,7 @@ pub(crate) fn reason_of<T>(result: &Result<T, Status>) -> String {
         .map_or_else(|| "OK".to_owned(), |status| status.get_details_error_info().unwrap().reason)
 }
 
-/// A clock that tests turn.
+/// A clock that tests turn. Its monotonic time follows tokio's clock until it is stopped.
 pub(crate) struct TestClock {
     began: Instant,
     offset_ms: AtomicU64,

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::node::{MAIN, OTHER, on_instance};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn administrator_credential_goes_only_to_an_assigned_address() {
     let node = start().await;
     node.bind("tenant", &[on_instance(Role::Admin, MAIN)]);
@@ -39,7 +39,7 @@ async fn administrator_credential_goes_only_to_an_assigned_address() {
     assert_eq!(list("new").await["connections"][0]["name"], "pg");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_connection_is_refused_with_its_cause() {
     let node = start().await;
     node.ok("app", "CreateSecret", json!({"name": "weak", "value": value("app")})).await;
@@ -58,7 +58,7 @@ async fn wrong_connection_is_refused_with_its_cause() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tenant_learns_nothing_of_other_connections_and_a_cluster_admin_is_warned() {
     let node = start().await;
     node.bind("eve", &[on_instance(Role::Admin, OTHER)]);
@@ -92,7 +92,7 @@ async fn tenant_learns_nothing_of_other_connections_and_a_cluster_admin_is_warne
     assert!(logs_in(&node, "ACSCurrent").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writer_gets_only_listed_and_free_accounts_whose_passwords_it_has() {
     let node = start().await;
     let second = |account, password| {
@@ -123,7 +123,7 @@ async fn writer_gets_only_listed_and_free_accounts_whose_passwords_it_has() {
     assert_eq!(read(&node, "ACSCurrent").await["username"], "billing");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn setup_needs_both_permissions_and_the_cluster_version() {
     let node = start().await;
     let setup = json!({"name": "root", "rotation": {"connection": "pg"}});
@@ -144,7 +144,7 @@ async fn setup_needs_both_permissions_and_the_cluster_version() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_rotation_changes_the_versions_in_use() {
     let node = start_rotating(json!({})).await;
     rotate(&node, json!({})).await;
@@ -170,7 +170,7 @@ async fn only_rotation_changes_the_versions_in_use() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn connection_account_and_administrator_stay_while_they_are_used() {
     let node = start_rotating(json!({"twoAccounts": true})).await;
     let delete = || {
@@ -201,7 +201,7 @@ async fn connection_account_and_administrator_stay_while_they_are_used() {
     node.ok("app", "DeleteSecret", json!({"name": "root"})).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn release_of_the_instance_leaves_no_row() {
     use twinkeep_core::instance::{InstanceChange, InstanceEdit};
 
@@ -221,7 +221,7 @@ async fn release_of_the_instance_leaves_no_row() {
     assert_eq!(rows(), [0, 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moving_a_connection_needs_read_access_to_its_secrets() {
     let node = start_rotating(json!({})).await;
     node.bind("blind", &[Grant { role: Role::Admin, scope: Scope::Cluster }]);
@@ -230,7 +230,7 @@ async fn moving_a_connection_needs_read_access_to_its_secrets() {
     node.ok("admin", PUT, moved).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn database_that_accepts_any_password_is_refused() {
     let node = start().await;
     node.database.0.lock().trusts_all = true;

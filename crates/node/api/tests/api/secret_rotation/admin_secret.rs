@@ -24,7 +24,7 @@ async fn start_at(is_protected: bool) -> Json {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn current_version_cannot_be_removed() {
     for is_protected in [false, true] {
         let node = start_at(is_protected).await;
@@ -44,7 +44,7 @@ async fn current_version_cannot_be_removed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn version_expires_only_after_it_is_replaced() {
     for is_protected in [false, true] {
         let node = start_at(is_protected).await;
@@ -65,7 +65,7 @@ async fn version_expires_only_after_it_is_replaced() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn audit_search_finds_a_rotation_by_both_secrets_and_their_keys() {
     let node = start_rotating(json!({})).await;
     node.bind("app", &[on_instance(Role::KeyAdmin, MAIN), on_instance(Role::KeyUser, MAIN)]);

@@ -77,7 +77,7 @@ fn restore(node: &Json) {
     take_log(node);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_accounts_alternate_and_the_audit_log_has_no_password() {
     let node = start_rotating(json!({"twoAccounts": true})).await;
     for account in ["app_clone", "app", "app_clone"] {
@@ -96,7 +96,7 @@ async fn two_accounts_alternate_and_the_audit_log_has_no_password() {
     assert_eq!(outcomes, ["ATTEMPTED", "OK"].repeat(3));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repeated_token_or_version_id_rotates_once() {
     let node = start_rotating(json!({})).await;
     for (request, version) in
@@ -109,7 +109,7 @@ async fn repeated_token_or_version_id_rotates_once() {
     assert_eq!((rotation(&node).completed, rotation(&node).request), (2, None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn interval_rotates_unless_the_secret_is_being_deleted() {
     let node = start_rotating(json!({"intervalSeconds": 60})).await;
     advance(&node, 59);
@@ -122,7 +122,7 @@ async fn interval_rotates_unless_the_secret_is_being_deleted() {
     assert_eq!(rotation(&node).next_rotation_ms(), Some(START_MS + 120_000));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rotation_completes_once_after_a_fault_in_any_database_operation() {
     let run = async |(admin, two_accounts, operations): (&str, bool, usize), fault| {
         let node = start_rotating(json!({"twoAccounts": two_accounts})).await;
@@ -160,7 +160,7 @@ async fn rotation_completes_once_after_a_fault_in_any_database_operation() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deposed_leader_sets_no_password_after_another_leaders_step() {
     let node = start_rotating(json!({})).await;
     in_phase(&node.control, Phase::Stored, step_of_other_leader);
@@ -176,7 +176,7 @@ async fn deposed_leader_sets_no_password_after_another_leaders_step() {
     assert!(logs_in(&node, "ACSCurrent").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_zone_pauses_a_rotation_unless_its_password_is_set() {
     let node = start_rotating(json!({})).await;
     in_phase(&node.control, Phase::Stored, |control| set_zone_down(control, true));
@@ -195,7 +195,7 @@ async fn lost_zone_pauses_a_rotation_unless_its_password_is_set() {
     assert!(logs_in(&node, "ACSCurrent").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn previous_account_outlasts_a_stale_node_and_the_minimum_interval() {
     let node = start_rotating(json!({"twoAccounts": true, "minIntervalSeconds": 100})).await;
     // The lease has expired, but the grace period has not.
@@ -218,7 +218,7 @@ async fn previous_account_outlasts_a_stale_node_and_the_minimum_interval() {
     assert_eq!(rotate(&node, json!({"force": true})).await["completed"], true);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn password_changed_elsewhere_is_reported_with_backoff_and_reset_only_by_force() {
     let node = start_rotating(json!({})).await;
     node.database.set("app", "changed");
@@ -245,7 +245,7 @@ async fn password_changed_elsewhere_is_reported_with_backoff_and_reset_only_by_f
     assert!(problems(&node, "admin").await[0].is_null());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restore_pauses_and_adopts_a_pending_password_that_logs_in() {
     let node = start_rotating(json!({"intervalSeconds": 60})).await;
     node.database.0.lock().locks.insert("app".to_owned());
@@ -263,7 +263,7 @@ async fn restore_pauses_and_adopts_a_pending_password_that_logs_in() {
     until(&node, |rotation| rotation.completed == 2).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hanging_database_delays_no_other() {
     let node = start_rotating(json!({})).await;
     let names: Vec<_> = (0..40).map(|number| format!("a{number}")).collect();
@@ -281,7 +281,7 @@ async fn hanging_database_delays_no_other() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rotation_follows_the_key_the_settings_and_a_rotating_administrator() {
     let node = start_rotating(json!({})).await;
     let settings = json!({"maxVersions": 1, "casRequired": true, "deleteVersionsAfterSeconds": 60});
@@ -302,7 +302,7 @@ async fn rotation_follows_the_key_the_settings_and_a_rotating_administrator() {
     assert_eq!(stored(&node.control).versions.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn first_rotation_resumes_before_the_second_account_exists() {
     let node = start_rotating(json!({"twoAccounts": true})).await;
     take_log(&node);
@@ -311,7 +311,7 @@ async fn first_rotation_resumes_before_the_second_account_exists() {
     assert_eq!(rotate(&node, json!({})).await["versionId"], "v2");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rotation_cannot_be_removed_while_a_retry_sets_the_password() {
     let node = start_rotating(json!({})).await;
     take_log(&node);
@@ -330,7 +330,7 @@ async fn rotation_cannot_be_removed_while_a_retry_sets_the_password() {
 }
 
 /// Drivers parse bytes from a tenant's database, and a panic there used to end all scheduled work.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn panic_in_a_driver_fails_only_that_attempt() {
     let node = start_rotating(json!({})).await;
     take_log(&node);

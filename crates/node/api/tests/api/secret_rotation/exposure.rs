@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{FIRST_PASSWORD, UPDATE, db, rotate, start, start_rotating, value};
 use crate::exposure::{assert_listed, compromise};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_accounts_need_two_rotations_after_the_recovery() {
     for earlier_rotations in [0, 2] {
         let node = start_rotating(json!({"twoAccounts": true})).await;
@@ -25,7 +25,7 @@ async fn two_accounts_need_two_rotations_after_the_recovery() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn setting_up_rotation_on_a_rewritten_password_resolves_nothing() {
     let node = start().await;
     node.ok("app", "CreateSecret", db(json!({"value": value("app")}))).await;

@@ -32,7 +32,7 @@ async fn problem(node: &Json) -> Value {
     node.ok("admin", "Diagnose", json!({})).await["rotationProblems"][0]["kind"].clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_password_is_reported_and_not_tried_again() {
     let node = start_checking().await;
     node.database.set("app", "older");
@@ -47,7 +47,7 @@ async fn lost_password_is_reported_and_not_tried_again() {
     assert!(!pass_tries_login(&node).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopped_check_continues_after_each_remedy() {
     let run = async |(rpc, request): (&str, Value)| {
         let node = start_checking().await;
@@ -63,7 +63,7 @@ async fn stopped_check_continues_after_each_remedy() {
     futures::future::join_all(remedies.map(|remedy| Box::pin(run(remedy)))).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_failure_is_stored_once_and_clears_itself() {
     let node = start_checking().await;
     node.database.0.lock().is_replica = true;
@@ -75,7 +75,7 @@ async fn other_failure_is_stored_once_and_clears_itself() {
     assert!(pass_tries_login(&node).await && rotation(&node).login_failure.is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn result_of_a_check_needs_the_same_password_and_the_cluster_version() {
     let node = start_rotating(json!({})).await;
     let applies = |expected| {
@@ -92,7 +92,7 @@ async fn result_of_a_check_needs_the_same_password_and_the_cluster_version() {
     assert!(!applies(rotation(&node).index));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn replica_is_refused_everywhere() {
     let node = start_rotating(json!({})).await;
     node.database.0.lock().is_replica = true;
@@ -106,7 +106,7 @@ async fn replica_is_refused_everywhere() {
     assert_eq!(node.database.0.lock().passwords["app"], FIRST_PASSWORD);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn interval_cannot_grow_beyond_the_lifetime_of_a_password() {
     let node = start_rotating(json!({"intervalSeconds": 600})).await;
     node.database.0.lock().lifetime = Some(std::time::Duration::from_secs(1000));
@@ -115,7 +115,7 @@ async fn interval_cannot_grow_beyond_the_lifetime_of_a_password() {
     node.ok("admin", UPDATE, interval(900)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn change_of_address_checks_only_new_accounts() {
     let node = start().await;
     node.database.0.lock().unfit = Some("billing");
@@ -124,7 +124,7 @@ async fn change_of_address_checks_only_new_accounts() {
     node.fails("admin", PUT, connection(json!({})), "DATABASE_REJECTED", "unfit").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn retry_does_not_switch_to_a_second_account_that_failed_its_proof() {
     let node = start_rotating(json!({"twoAccounts": true})).await;
     node.database.0.lock().unfit = Some("app_clone");
@@ -134,7 +134,7 @@ async fn retry_does_not_switch_to_a_second_account_that_failed_its_proof() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_rotation_locks_out_an_administrator() {
     let node = start().await;
     let refused = async |rpc, request, words| {

@@ -19,6 +19,7 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, MemoryControl, base64};
+use crate::time::until_value;
 
 const FIRST_PASSWORD: &str = "canary-first";
 const PUT: &str = "PutDatabaseConnection";
@@ -104,13 +105,7 @@ fn rotation(node: &Json) -> SecretRotation {
 }
 
 async fn until(node: &Json, holds: impl Fn(&SecretRotation) -> bool) {
-    for _ in 0..6000 {
-        if holds(&rotation(node)) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("{:?}", rotation(node));
+    until_value(|| rotation(node), holds).await;
 }
 
 fn advance(node: &Json, seconds: u64) {
