@@ -158,7 +158,7 @@ fn laggard(laggard: pb::Laggard) -> Result<Laggard, BarrierError> {
 fn signed_ms(to: Instant, from: Instant) -> i64 {
     let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
     match to.checked_duration_since(from) {
-        Some(left) => ms(left).saturating_add(1),
+        Some(left) => ms(left.saturating_add(Duration::from_nanos(999_999))),
         None => -ms(from - to),
     }
 }

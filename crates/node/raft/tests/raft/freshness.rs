@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, advance, sleep};
+use tokio::time::{Instant, sleep};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_raft::{Freshness, Laggard};
 use twinkeep_testkit::records::LEASE_MS;
@@ -10,12 +10,6 @@ use twinkeep_testkit::records::LEASE_MS;
 use crate::support::{Cluster, config, id, soon};
 
 const LEASE: Duration = Duration::from_millis(LEASE_MS as u64);
-
-/// Moves the paused clock off tokio's millisecond ticks, so that timers fire after their deadlines,
-/// as real timers do. At the exact instant of a lease's expiry, the barrier reports 1 ms as left.
-async fn fire_timers_late() {
-    advance(Duration::from_micros(1)).await;
-}
 
 async fn until_fresh(cluster: &Cluster, nodes: &[u64]) {
     let deadline = soon();
@@ -55,7 +49,6 @@ async fn healthy_nodes_are_fresh_and_a_change_is_everywhere_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
-    fire_timers_late().await;
     let cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let (lost, others) = follower(&cluster).await;
@@ -90,7 +83,6 @@ async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
 /// A learner is in no quorum, but uses keys like any other data node.
 #[tokio::test(start_paused = true)]
 async fn the_barrier_also_waits_for_a_partitioned_learner() {
-    fire_timers_late().await;
     let mut cluster = Cluster::five(config()).await;
     cluster.join(6, "b", NodeRole::Data).await;
     cluster.wait_reconciled().await;
@@ -129,7 +121,6 @@ async fn a_barrier_with_a_short_deadline_reports_the_remaining_lease() {
 /// A new leader does not know which leases its predecessor granted, so it waits out the longest.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
-    fire_timers_late().await;
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
