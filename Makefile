@@ -6,7 +6,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/twinkeep/target
 RUNS ?= 100
 MINUTES ?= 3
 # CPU minutes of `make run` with an empty target directory, on 2 GHz cores. The build keeps at most eight cores busy.
-BUILD_CPU_MINUTES := 26
+BUILD_CPU_MINUTES := 25
 BIN := $(CARGO_TARGET_DIR)/release
 DEV := $(CARGO_TARGET_DIR)/debug
 # twinkeep-workspace-hack gives the programs the same dependency features as the tests, so both share one build.
