@@ -1,8 +1,8 @@
 //! The file of finished runs, so that a measurement can be interrupted at any time and goes on
 //! where it stopped.
 //!
-//! Each line says what it rests on: programs, machine and parameters. Lines that rest on something
-//! else are kept and not looked at.
+//! Each line records its programs, machine and parameters. Lines with other values are kept but
+//! ignored.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};

@@ -12,8 +12,8 @@ pub(crate) struct Step {
     pub(crate) number: u32,
 }
 
-/// Returns the runs that are not finished. Losses are made in turns, so that what drifts, drifts
-/// for all of them, and the lead moves from zone to zone by itself.
+/// Returns the runs that are not finished. The kinds of loss alternate, so that drift affects all
+/// of them equally, and leadership moves between the zones by itself.
 pub(crate) fn left(runs: u32, only: Option<&str>, ledger: &Ledger<Record>) -> Vec<Step> {
     let steps = all(runs).into_iter();
     let chosen = steps.filter(|step| only.is_none_or(|only| is_chosen(step.kind, only)));

@@ -1,5 +1,5 @@
 //! What the leader has sent to each other node, as it counts it itself:
-//! `twinkeep_raft_sent_bytes_total`, which goes on where a connection breaks and is made anew.
+//! `twinkeep_raft_sent_bytes_total`, which keeps counting across reconnections.
 
 use std::collections::BTreeMap;
 
