@@ -54,6 +54,9 @@ impl Fixture {
         ensure!(
             Command::new("mount").arg("--bind").arg(files.path()).arg(HOME).status()?.success()
         );
+        // libfaketime names a semaphore after the process id, and a killed process leaves it
+        // behind. A later process with that id then fails to start.
+        ensure!(Command::new("mount").args(["-t", "tmpfs", "shm", "/dev/shm"]).status()?.success());
         ensure!(Command::new("tar").args(["-xzf", &archive, "-C", HOME]).status()?.success());
         let resume_at: i64 = fs::read_to_string(path("resume-at"))?.trim().parse()?;
         let clock_offset = format!("{:+}", resume_at - i64::try_from(unix_ms() / 1000)?);
