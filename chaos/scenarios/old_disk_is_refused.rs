@@ -53,8 +53,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Partitions a node from the other zones, and pauses its zone's other node, which it reaches
-/// without the router.
+/// Partitions a node from the other zones, and pauses its zone's other node.
 fn without_peers(node: Node) -> impl Iterator<Item = FaultSpec> {
     let cut = Link::between(Place::Node(node), node.zone().others(), Effect::Drop);
     let neighbours = node.zone().nodes().filter(move |one| *one != node);

@@ -29,8 +29,16 @@ pub(crate) enum Manual {
         /// Reset their connections instead.
         #[arg(long)]
         refuse: bool,
+        /// Drop only IP packets larger than this, without an ICMP error: an MTU black hole.
+        #[arg(
+            long,
+            value_name = "BYTES",
+            conflicts_with = "refuse",
+            value_parser = value_parser!(u16).range(68..1500)
+        )]
+        mtu: Option<u16>,
     },
-    /// Delay, drop, reorder or duplicate the packets between two targets.
+    /// Delay, drop, reorder, duplicate or throttle the packets between two targets.
     Delay {
         #[command(flatten)]
         ends: LinkEnds,
@@ -80,10 +88,10 @@ pub(crate) enum Manual {
     Stop(Targets),
     /// Shut nodes down gracefully (SIGTERM).
     Drain(Targets),
-    /// Make a node's disk slow, full or failing.
+    /// Make a node's disk slow, hung, full or failing.
     Disk {
         node: Node,
-        /// `full`, `failing`, or how long each sync takes, such as 200ms.
+        /// `hung`, `full`, `failing`, or how long each sync takes, such as 200ms.
         #[arg(value_parser = disk_fault)]
         fault: MachineFault,
     },
@@ -118,7 +126,7 @@ pub(crate) enum Manual {
 pub(crate) struct LinkEnds {
     /// A zone, a node or `clients`.
     from: Place,
-    /// A second target, in another network.
+    /// A second target.
     to: Place,
     /// Leave the reverse direction unaffected.
     #[arg(long)]
@@ -136,7 +144,8 @@ pub(crate) struct Targets {
 impl Manual {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            Self::Cut { ends, refuse } => {
+            Self::Cut { ends, mtu: Some(mtu), .. } => ends.hold(Effect::DropOver(mtu))?,
+            Self::Cut { ends, refuse, mtu: None } => {
                 ends.hold(if refuse { Effect::Refuse } else { Effect::Drop })?
             }
             Self::Delay { ends, delay, jitter, loss, reorder, duplicate, rate } => {
@@ -179,11 +188,7 @@ impl Manual {
 impl LinkEnds {
     fn hold(self, effect: Effect) -> anyhow::Result<()> {
         let Self { from, to, one_way } = self;
-        ensure!(
-            from.zone() != to.zone(),
-            "{from} and {to} are in the same network, so their packets do not pass the router: \
-             name targets in two networks"
-        );
+        ensure!(from != to, "both ends are {from}: name two different targets");
         FaultSpec::Link(Link { is_one_way: one_way, ..Link::between(from, vec![to], effect) })
             .hold(own_id())?;
         let way = if one_way { "from" } else { "between" };
@@ -223,7 +228,8 @@ fn heal_all() -> anyhow::Result<()> {
     std::thread::sleep(START_MAX);
     println!(
         "every fault is released; `twinkeep testbed cli cluster status` should show a healthy \
-         cluster within seconds"
+         cluster within seconds\nif a zone stays degraded after repeated faults, run `twinkeep \
+         testbed cli zone undrain ZONE`"
     );
     for node in Node::ALL {
         if !testbed::look(node)?.runs {
@@ -256,11 +262,12 @@ fn flip(node: Node, part: Part) -> anyhow::Result<()> {
 
 fn disk_fault(text: &str) -> Result<MachineFault, &'static str> {
     match text {
+        "hung" => Ok(MachineFault::HungDisk),
         "full" => Ok(MachineFault::FullDisk),
         "failing" => Ok(MachineFault::FailingSyncs),
         time => humantime::parse_duration(time)
             .map(MachineFault::SlowDisk)
-            .map_err(|_| "write full, failing or a time such as 200ms"),
+            .map_err(|_| "write hung, full, failing or a time such as 200ms"),
     }
 }
 

@@ -98,11 +98,21 @@ impl Node {
             Self::W => Zone::W,
         }
     }
+
+    /// Returns the other node of its zone. The witness has none.
+    pub(crate) fn neighbour(self) -> Option<Self> {
+        self.zone().nodes().find(|node| *node != self)
+    }
+
+    /// Returns the other four nodes.
+    pub(crate) fn peers(self) -> Vec<Place> {
+        Self::ALL.into_iter().filter(|node| *node != self).map(Place::Node).collect()
+    }
 }
 
 impl Place {
     /// Returns the zone, or `None` for the clients.
-    pub(crate) fn zone(self) -> Option<Zone> {
+    fn zone(self) -> Option<Zone> {
         match self {
             Self::Zone(zone) => Some(zone),
             Self::Node(node) => Some(node.zone()),

@@ -85,6 +85,8 @@ pub(crate) enum MachineFault {
     Stopped,
     /// Each sync takes this long.
     SlowDisk(Duration),
+    /// Syncs block until the fault is released.
+    HungDisk,
     FullDisk,
     FailingSyncs,
     /// The wall clock is ahead by this many milliseconds. Takes effect within a second.
@@ -101,7 +103,7 @@ pub(crate) struct NodeStatus {
 
 /// Runs a node's machine until the container stops. The node starts only on request.
 pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
-    testbed::route_through(plan, Some(node.zone()))?;
+    testbed::route_through(plan, Some(node))?;
     let buckets = testbed::path(BUCKETS);
     for folder in [Path::new(DATA), Path::new("/etc/twinkeep"), &testbed::path("logs"), &buckets] {
         fs::create_dir_all(folder)?;
@@ -197,9 +199,10 @@ impl Machine {
 
     fn hold(&mut self, fault: FaultId, fault_kind: MachineFault) -> anyhow::Result<()> {
         self.faults.insert(fault, fault_kind);
-        // A paused process cannot handle SIGTERM.
+        // A process cannot shut down while it is paused or its disk hangs.
+        let is_stuck = self.has(MachineFault::Stopped) || self.has(MachineFault::HungDisk);
         let signal = match fault_kind {
-            MachineFault::Drained if !self.has(MachineFault::Stopped) => Signal::TERM,
+            MachineFault::Drained if !is_stuck => Signal::TERM,
             MachineFault::Drained | MachineFault::Killed | MachineFault::PowerCut => Signal::KILL,
             _ => return self.follow_faults(),
         };
@@ -211,10 +214,15 @@ impl Machine {
     }
 
     fn end(&mut self, signal: Signal) -> anyhow::Result<()> {
-        if let Some(process) = self.process.take() {
-            self.ends.extend(process.end(signal)?);
+        let Some(process) = self.process.take() else { return Ok(()) };
+        if self.has(MachineFault::HungDisk) {
+            // A killed process exits only when its syncs return. They fail, so that they make
+            // nothing durable, and only after the signal, so that the node never sees the error.
+            process.signal(Signal::KILL)?;
+            self.disk.set_faults(DiskFaults { syncs_fail: true, ..DiskFaults::default() });
         }
-        Ok(())
+        self.ends.extend(process.end(signal)?);
+        self.follow_faults()
     }
 
     /// Applies the held faults to the disk, the clock and the running process.
@@ -223,6 +231,7 @@ impl Machine {
         for fault_kind in self.faults.values() {
             match *fault_kind {
                 MachineFault::SlowDisk(takes) => disk_faults.sync_takes += takes,
+                MachineFault::HungDisk => disk_faults.syncs_hang = true,
                 MachineFault::FullDisk => disk_faults.is_full = true,
                 MachineFault::FailingSyncs => disk_faults.syncs_fail = true,
                 MachineFault::ClockAhead(ms) => ahead_ms += ms,

@@ -1,5 +1,4 @@
-//! The container that routes between the networks, and injects link faults. Nodes of one zone reach
-//! each other without it.
+//! The container that routes all packets, also within a zone, and injects link faults.
 //!
 //! Each fault is an iptables chain. The kernel drops or rejects packets itself; delayed packets go
 //! to [`shaper`], because not every kernel has netem. The router's default route is a black hole,
@@ -45,6 +44,9 @@ pub(crate) struct Link {
 pub(crate) enum Effect {
     /// The packet is dropped.
     Drop,
+    /// The packet is dropped if it has more bytes than this, including its IP header. No ICMP error
+    /// tells the sender: an MTU black hole.
+    DropOver(u16),
     /// The connection is reset.
     Refuse,
     /// The packet may be delayed, duplicated or lost.
@@ -72,7 +74,11 @@ impl Link {
 
 /// Routes until the container stops.
 pub(crate) fn serve(plan: Plan) -> anyhow::Result<()> {
-    shell("ip route replace blackhole default")?;
+    // A redirect would let the nodes of a zone bypass the router.
+    shell(
+        "ip route replace blackhole default
+         iptables -A OUTPUT -p icmp --icmp-type redirect -j DROP",
+    )?;
     let router = Router { plan, shaper: Shaper::start()?, faults: Mutex::default() };
     wire::serve(&testbed::socket("router"), |request| router.handle(request))
 }
@@ -118,6 +124,7 @@ fn chain(fault: FaultId, ways: &[(Ipv4Net, Ipv4Net)], effect: Effect) -> String 
     // come first.
     let (target, place) = match effect {
         Effect::Drop => ("-j DROP", "-I"),
+        Effect::DropOver(mtu) => (&*format!("-m length ! --length 0:{mtu} -j DROP"), "-I"),
         Effect::Refuse => ("-p tcp -j REJECT --reject-with tcp-reset", "-I"),
         Effect::Shape(_) => ("-j NFQUEUE --queue-num 0 --queue-bypass", "-A"),
     };
@@ -144,7 +151,7 @@ fn packets_of(fault: FaultId, saved: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Zone;
+    use crate::plan::{Node, Zone};
 
     #[test]
     fn one_way_cut_leaves_the_reverse_direction_open() {
@@ -157,6 +164,15 @@ mod tests {
             "-N F7\n-A F7 -s 10.66.1.0/24 -d 10.66.0.0/24 -j DROP\n-I FORWARD -j F7\n"
         );
         assert_eq!(rules(both).replace(back, ""), one_way);
+    }
+
+    #[test]
+    fn black_hole_passes_packets_up_to_its_size() {
+        let (from, to) = (Place::Node(Node::A1), vec![Place::Node(Node::A2)]);
+        let link = Link::between(from, to, Effect::DropOver(1420));
+        let rules = chain(7, &link.ways(Plan::new(0)), link.effect);
+        let rule = "-s 10.66.1.11/32 -d 10.66.1.12/32 -m length ! --length 0:1420 -j DROP\n";
+        assert!(rules.contains(rule) && rules.ends_with("-I FORWARD -j F7\n"), "{rules}");
     }
 
     #[test]

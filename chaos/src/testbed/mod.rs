@@ -16,7 +16,7 @@ pub(crate) use self::ceremony::{FRESHNESS_LEASE_MS, heal, main_instance};
 pub(crate) use self::root::{BUNDLE, Progress, RootCeremony, share_files};
 use crate::load::caller_in;
 use crate::machine::{self, MachineFault, NodeStatus};
-use crate::plan::{Node, Plan, Zone};
+use crate::plan::{Node, Plan};
 use crate::router::{self, Link};
 use crate::wire::{self, shell};
 
@@ -162,10 +162,16 @@ pub(crate) fn poll<T>(
     }
 }
 
-/// Routes all traffic out of this container's network through the router, and none through the
-/// host.
-pub(crate) fn route_through(plan: Plan, zone: Option<Zone>) -> anyhow::Result<()> {
-    shell(&format!("ip route replace default via {}", plan.router(zone))).map(drop)
+/// Routes all traffic of a node's or the clients' container through the router, and none through
+/// the host.
+pub(crate) fn route_through(plan: Plan, node: Option<Node>) -> anyhow::Result<()> {
+    let router = plan.router(node.map(Node::zone));
+    // With segmentation offload, the router would see many segments as one large packet.
+    shell(&format!("ip link set eth0 gso_max_segs 1 && ip route replace default via {router}"))?;
+    if let Some(neighbour) = node.and_then(Node::neighbour) {
+        shell(&format!("ip route replace {} via {router}", plan.address(neighbour)))?;
+    }
+    Ok(())
 }
 
 /// Tells whether this process runs in a container of a testbed.
