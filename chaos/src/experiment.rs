@@ -34,7 +34,7 @@ pub struct Summary {
 impl Experiment {
     /// Waits until the cluster is healthy, and starts the workload on this runtime. `callers` is a
     /// directory with `endpoint-root.pem`, and with `app.pem` and `app.key` of a caller that may
-    /// create and use keys and read the status.
+    /// create and use keys, read the status and undrain zones.
     ///
     /// # Errors
     /// When the history cannot be written, the cluster does not become healthy, or the first key
@@ -82,8 +82,8 @@ impl Experiment {
         self.history.add(&Event::Promise(Promise { at: self.now(), what, broken }));
     }
 
-    /// Ends a round whose faults are over: waits until the cluster is healthy, and returns how long
-    /// that took.
+    /// Ends a round whose faults are over: ends any probation by undraining a zone, waits until the
+    /// cluster is healthy, and returns how long that took.
     ///
     /// # Errors
     /// What was still unhealthy at the deadline. The caller should then abort the run without
@@ -94,7 +94,7 @@ impl Experiment {
         is_zone_loss_alone: bool,
     ) -> Result<Micros, String> {
         let mended = self.now();
-        let whole = self.until_healthy().await.map(|_| self.now());
+        let whole = self.until_recovered().await.map(|_| self.now());
         let took = whole.clone().map(|at| at - mended);
         self.history.add(&Event::Round(Round { began, mended, whole, is_zone_loss_alone }));
         took
@@ -110,6 +110,11 @@ impl Experiment {
     pub async fn close(&self) {
         let read = load::close(&self.app, &self.load.shared).await;
         self.note_promise("every node responds at the end".to_owned(), &read);
+    }
+
+    /// See [`Watch::until_recovered`].
+    pub(crate) async fn until_recovered(&self) -> Result<u64, String> {
+        self.watch.until_recovered().await
     }
 
     /// See [`Watch::until_healthy`].

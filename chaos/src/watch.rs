@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 
 use crate::history::{Event, Lead, Recorder};
 use crate::load::App;
-use crate::plan::Node;
+use crate::plan::{Node, Zone};
 
 /// Time for the cluster to become healthy after the faults end.
 const HEALTHY_MAX: Duration = Duration::from_secs(30);
@@ -46,7 +46,30 @@ impl Watch {
     /// nodes are unsealed and fresh. Returns the log index that they have reached, or the last
     /// unmet condition.
     pub(crate) async fn until_healthy(&self) -> Result<u64, String> {
-        let (began, mut mark) = (Instant::now(), None);
+        self.until_healthy_since(Instant::now()).await
+    }
+
+    /// Undrains a zone, as an operator does after a repair, and then waits like
+    /// [`Self::until_healthy`]. After repeated faults, a zone or a former leader would otherwise be
+    /// on probation for up to ten minutes. Undraining any zone ends all probations.
+    pub(crate) async fn until_recovered(&self) -> Result<u64, String> {
+        let began = Instant::now();
+        let request = v1::UndrainZoneRequest { zone: Zone::A.to_string(), ..Default::default() };
+        for (node, client) in self.clients.iter().cycle() {
+            match client.with_deadline(SLOW_POLL_MAX).undrain_zone(request.clone()).await {
+                Ok(_) => break,
+                Err(_) if began.elapsed() < HEALTHY_MAX => sleep(POLL_INTERVAL / 2).await,
+                Err(error) => {
+                    self.until_healthy_since(began).await?;
+                    return Err(format!("{node} cannot undrain a zone: {error}"));
+                }
+            }
+        }
+        self.until_healthy_since(began).await
+    }
+
+    async fn until_healthy_since(&self, began: Instant) -> Result<u64, String> {
+        let mut mark = None;
         loop {
             let outcome = match check_healthy(self.poll(SLOW_POLL_MAX).await, &mut mark) {
                 Ok(mark) => self.are_fresh().await.map(|()| mark),

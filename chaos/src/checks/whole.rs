@@ -1,4 +1,5 @@
-//! Liveness: within 30 s after the faults end, five voters follow one leader in sync mode.
+//! Liveness: within 30 s after the faults end, and with one `zone undrain`, five voters follow one
+//! leader in sync mode.
 
 use super::Verdict;
 use crate::history::History;

@@ -95,6 +95,8 @@ def restore_zone_a():
     shell("twinkeep testbed heal")
     for address in nodes():
         eventually(lambda address=address: request(f"https://{address}:7103", "/readyz")[0] == 200)
+    # Ends zone a's probation after repeated faults. Zone b cannot be drained during it.
+    eventually(lambda: shell(f"{APP} zone undrain a"))
     eventually(lambda: shell(f"{APP} zone drain b"))
     eventually(lambda: json.loads(shell(f"{APP} cluster status --output json"))["leader_node_id"] in (1, 2))
     eventually(lambda: shell(f"{APP} zone undrain b"))
