@@ -1,5 +1,5 @@
-//! A zone's packets, including those of clients, are delayed, lost, reordered, duplicated or
-//! rate-limited.
+//! A zone's packets, including those of clients, are delayed, lost, reordered, duplicated,
+//! rate-limited, or dropped above a size.
 //!
 //! Guarantee: calls may be slow or fail, but none gets a wrong response or is applied twice.
 
@@ -11,21 +11,26 @@ use crate::run::Runner;
 use crate::testbed::FaultSpec;
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
-    let (zone, none) = (runner.one_of(&Zone::ALL), Shape::default());
+    let (zone, (what, effect)) = (runner.one_of(&Zone::ALL), sample_effect(runner));
+    runner.begin(format!("{zone} {what}"));
+    let link = Link::between(Place::Zone(zone), zone.world(), effect);
+    runner.inject_until_end([FaultSpec::Link(link)])
+}
+
+/// Returns a random fault that lets some packets pass, and its description.
+pub(super) fn sample_effect(runner: &mut Runner<'_>) -> (String, Effect) {
+    let none = Shape::default();
     let (delay, percent) = (runner.time(1..200), runner.random.random_range(1..=30));
-    let kbit_s = runner.random.random_range(200..2_000);
-    let (what, shape) = match runner.random.random_range(0..6) {
+    let kbit_s = runner.one_of(&[64, 200, 500, 1_000, 2_000]);
+    let mtu = runner.random.random_range(500..1_500);
+    let (what, shape) = match runner.random.random_range(0..7) {
         0 => (format!("{} ms late", delay.as_millis()), Shape { delay, ..none }),
         1 => (format!("jitters by {} ms", delay.as_millis()), Shape { jitter: delay, ..none }),
         2 => (format!("loses {percent} %"), Shape { loss_percent: percent, ..none }),
         3 => (format!("reorders {percent} %"), Shape { reorder_percent: percent, ..none }),
         4 => (format!("doubles {percent} %"), Shape { duplicate_percent: percent, ..none }),
-        _ => (format!("at {kbit_s} kbit/s"), Shape { kbit_s, ..none }),
+        5 => (format!("at {kbit_s} kbit/s"), Shape { kbit_s, ..none }),
+        _ => return (format!("drops over {mtu} bytes"), Effect::DropOver(mtu)),
     };
-    runner.begin(format!("{zone} {what}"));
-    runner.inject_until_end([FaultSpec::Link(Link::between(
-        Place::Zone(zone),
-        zone.world(),
-        Effect::Shape(shape),
-    ))])
+    (what, Effect::Shape(shape))
 }

@@ -4,6 +4,7 @@
 //! most scenarios only describe their fault. Afterwards the cluster has 30 s to become healthy.
 
 mod bad_link_changes_no_answer;
+mod broken_link_splits_no_history;
 mod busy_node_checks_again;
 mod connected_majority_writes;
 mod crash_loop_loses_nothing;
@@ -15,6 +16,7 @@ mod failed_sync_ends_the_node;
 mod flapping_link_loses_nothing;
 mod flipped_bit_is_never_served;
 mod full_disk_loses_nothing;
+mod hung_disk_loses_nothing;
 mod killed_node_loses_nothing;
 mod lost_hsm_fails_no_call;
 mod lost_proxy_fails_no_call;
@@ -28,6 +30,11 @@ mod root_rotation_survives_faults;
 mod silent_zone_fails_no_call;
 mod slow_disk_counts_for_what_it_has;
 mod stopped_node_answers_nothing_stale;
+mod writes_survive_hung_leader;
+mod writes_survive_hung_zone;
+mod writes_survive_leader_black_hole;
+mod writes_survive_witness_black_hole;
+mod writes_survive_zone_black_hole;
 mod wrong_clock_breaks_no_lease;
 
 use anyhow::Context;
@@ -55,8 +62,8 @@ pub(crate) enum Class {
     /// Runs only as the first scenario of a round: two damaged disks and a lost zone exceed the
     /// guarantees, and a certificate's expiry cannot be checked with skewed clocks.
     Leading,
-    /// Removes a zone itself. A second zone loss would hide that zone from its clients, or remove
-    /// the majority that disables keys.
+    /// Removes a zone or a voter itself. A further zone loss would hide that zone from its
+    /// clients, or remove the majority that accepts writes.
     Solo,
 }
 
@@ -84,9 +91,16 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     parted_zones_split_no_history, Passing, "a and b apart";
     cut_off_zone_uses_no_disabled_key, Solo, "zone cut off";
     connected_majority_writes, Solo, "a and b apart, node lost";
+    writes_survive_hung_leader, Solo, "leader's disk hangs";
+    writes_survive_hung_zone, Solo, "zone's disks hang";
+    writes_survive_zone_black_hole, Solo, "black hole, a to b";
+    writes_survive_witness_black_hole, Solo, "black hole at witness";
+    writes_survive_leader_black_hole, Solo, "black hole at leader";
+    broken_link_splits_no_history, Passing, "one link broken";
     flapping_link_loses_nothing, Passing, "flapping link";
     bad_link_changes_no_answer, Passing, "bad link";
     slow_disk_counts_for_what_it_has, Passing, "slow disk";
+    hung_disk_loses_nothing, Passing, "hung disk";
     full_disk_loses_nothing, Leading, "full disk";
     failed_sync_ends_the_node, Leading, "failing syncs";
     flipped_bit_is_never_served, Leading, "flipped bits";
@@ -101,11 +115,15 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     lost_proxy_fails_no_call, Solo, "key proxy lost, then its zone";
 };
 
-pub(crate) fn named(name: &str) -> anyhow::Result<&'static Scenario> {
+/// Returns the scenarios in a comma-separated list of names.
+pub(crate) fn named(list: &str) -> anyhow::Result<Vec<&'static Scenario>> {
     let names = || ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ");
-    ALL.iter()
-        .find(|scenario| scenario.name == name)
-        .with_context(|| format!("no scenario is called {name}; there are {}", names()))
+    let find = |name| {
+        ALL.iter()
+            .find(|scenario| scenario.name == name)
+            .with_context(|| format!("no scenario is called {name}; there are {}", names()))
+    };
+    list.split(',').map(find).collect()
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ pub(crate) struct Chaos {
     /// The seed of the schedule. Default: a random seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run only this scenario, in addition to zone losses: the name of a file in chaos/scenarios.
+    /// Run only these scenarios, in addition to zone losses: names of files in chaos/scenarios,
+    /// separated by commas.
     #[arg(long)]
     only: Option<String>,
     /// The directory in which the run creates its own subdirectory.
@@ -66,8 +67,8 @@ pub(crate) fn down() -> anyhow::Result<()> {
 
 impl Chaos {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
-        if let Some(name) = &self.only {
-            crate::scenarios::named(name)?;
+        if let Some(names) = &self.only {
+            crate::scenarios::named(names)?;
         }
         let drawn = RandomState::new().hash_one(0);
         let seed = self.seed.unwrap_or(drawn % 1_000_000);

@@ -1,7 +1,8 @@
 //! A chaos run, in the clients' container: rounds of faults under load. After each round, the
-//! cluster must become healthy without help. The run only records events; [`crate::checks`]
-//! evaluates them.
+//! cluster must become healthy with no help but `zone undrain`. The run only records events;
+//! [`crate::checks`] evaluates them.
 
+mod partial;
 mod runner;
 mod schedule;
 

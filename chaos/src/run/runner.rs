@@ -124,11 +124,13 @@ impl<'a> Runner<'a> {
         self.opening.get_or_init(|| ());
     }
 
-    /// Waits until every node has acknowledged entries beyond the current end of the log.
+    /// Ends any probation, and waits until every node has acknowledged entries beyond the current
+    /// end of the log.
     pub(crate) fn until_all_advance(&self) -> anyhow::Result<()> {
         let mark =
             || self.block_on(self.stage.experiment.until_healthy()).map_err(anyhow::Error::msg);
-        let first = mark()?;
+        let first = self.block_on(self.stage.experiment.until_recovered());
+        let first = first.map_err(anyhow::Error::msg)?;
         until(EXIT_MAX, || {
             (mark()? > first + ADVANCE_ENTRIES).then_some(()).context("nothing is changed")
         })
@@ -214,6 +216,11 @@ impl<'a> Runner<'a> {
             outcome = outcome.and(spec.release(fault).map(|packets| self.packets += packets));
         }
         outcome
+    }
+
+    /// Returns how many packets the released faults have affected.
+    pub(crate) fn packets(&self) -> u64 {
+        self.packets
     }
 
     /// Waits, but not beyond the scenario's time budget.

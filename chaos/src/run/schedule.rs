@@ -24,7 +24,7 @@ const OFF_MS: u64 = 1_000;
 /// order.
 pub(super) struct Schedule {
     random: StdRng,
-    only: Option<&'static Scenario>,
+    only: Option<Vec<&'static Scenario>>,
     deck: Vec<&'static Scenario>,
 }
 
@@ -39,16 +39,16 @@ pub(super) struct Part {
 }
 
 impl Schedule {
-    pub(super) fn new(seed: u64, only: Option<&'static Scenario>) -> Self {
+    pub(super) fn new(seed: u64, only: Option<Vec<&'static Scenario>>) -> Self {
         Self { random: StdRng::seed_from_u64(seed), only, deck: Vec::new() }
     }
 
     fn deal(&mut self) -> Option<&'static Scenario> {
         if self.deck.is_empty() {
-            self.deck = ALL.iter().collect();
+            self.deck = self.only.clone().unwrap_or_else(|| ALL.iter().collect());
             self.deck.shuffle(&mut self.random);
         }
-        self.only.or(self.deck.pop())
+        self.deck.pop()
     }
 
     fn companion(&mut self, class: Class, first: &Scenario, lasts_ms: u64) -> Option<Part> {
@@ -99,6 +99,17 @@ mod tests {
         };
         assert_eq!(drawn(1), drawn(1));
         assert_ne!(drawn(1), drawn(2));
+    }
+
+    #[test]
+    fn selected_scenarios_take_turns() {
+        let names = ["writes_survive_hung_leader", "writes_survive_hung_zone"];
+        let only = crate::scenarios::named(&names.join(",")).unwrap();
+        let rounds: Vec<_> = Schedule::new(1, Some(only)).take(6).flatten().collect();
+        for pair in rounds.chunks(2) {
+            let drawn: BTreeSet<_> = pair.iter().map(|part| part.scenario.name).collect();
+            assert_eq!(drawn, names.into());
+        }
     }
 
     #[test]
