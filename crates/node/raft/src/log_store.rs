@@ -247,7 +247,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 /// Starts a write and waits until it is on disk.
-async fn synced(start: impl FnOnce(Done) -> Result<(), WriteError>) -> io::Result<()> {
+pub(crate) async fn synced(start: impl FnOnce(Done) -> Result<(), WriteError>) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     let done: Done = Box::new(move |result| {
         // The receiver is gone when Raft is stopping.

@@ -25,6 +25,7 @@ use twinkeep_storage::{LogDb, StateDb};
 use crate::blocking::blocking;
 use crate::changes::{Changes, Touched};
 use crate::codec::Applied;
+use crate::log_store::synced;
 use crate::replication::Replication;
 use crate::roster::Roster;
 use crate::signing::{CommandSigner, current_key};
@@ -163,10 +164,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let Some((last, _)) = run.last() else { return Ok(()) };
             let last = last.log_id.index;
-            blocking(|| {
-                self.log.wait_synced(last).map_err(io::Error::other)?;
-                self.apply_run(run).map_err(io::Error::other)
-            })?;
+            let wait = |done| {
+                self.log.when_synced(last, done);
+                Ok(())
+            };
+            synced(wait).await?;
+            blocking(|| self.apply_run(run)).map_err(io::Error::other)?;
         }
     }
 

@@ -27,9 +27,13 @@ async fn committed_entry_is_applied_once_this_disk_has_it() {
     let (release, released) = mpsc::channel::<()>();
     let row = |index| vec![(index, encode_entry(&blank(index)).into())];
     // The writer runs callbacks in order: while it blocks here, it syncs nothing else.
-    let stall = Box::new(move |_| released.recv().unwrap());
+    let (report, stalled) = mpsc::channel();
+    let stall = Box::new(move |_| {
+        report.send(()).unwrap();
+        released.recv().unwrap();
+    });
     stores.log.append(row(0), stall).unwrap();
-    stores.log.wait_synced(0).unwrap();
+    stalled.recv().unwrap();
     stores.log.append(row(1), Box::new(|_| ())).unwrap();
 
     let applying = tokio::spawn(async move {

@@ -318,15 +318,12 @@ impl LogDb {
         self.queue.lock().view.notes[note as usize].clone()
     }
 
-    /// Waits until every entry up to `index` is on disk. Call this before applying those entries. A
-    /// majority may have committed an entry that this disk does not have yet, and a crash after
-    /// applying it would leave the state ahead of the log, which is treated as corruption.
-    ///
-    /// # Errors
-    /// [`WriteError::Failed`] after a failure.
-    pub fn wait_synced(&self, index: u64) -> Result<(), WriteError> {
-        self.write_queued();
-        self.queue.wait_synced(index)
+    /// Calls `done` once every entry up to `index` is on disk, which may be at once, or when the
+    /// log has failed. Wait for this before applying those entries. A majority may have committed
+    /// an entry that this disk does not have yet, and a crash after applying it would leave the
+    /// state ahead of the log, which is treated as corruption.
+    pub fn when_synced(&self, index: u64, done: Done) {
+        self.queue.when_synced(index, done);
     }
 
     /// Checks the log against the last entry that the state holds. Call it once both are open.
@@ -383,6 +380,14 @@ impl LogDb {
     #[must_use]
     pub fn span(&self) -> Option<(u64, u64)> {
         self.queue.lock().view.entries
+    }
+
+    /// Returns the last index, and the size of all entries that were appended since the log was
+    /// opened. Both include unsynced entries.
+    #[must_use]
+    pub fn appended(&self) -> (Option<u64>, u64) {
+        let inner = self.queue.lock();
+        (inner.view.last(), inner.view.appended_bytes)
     }
 
     /// Returns the index up to which all entries are synced; `None` if no entry is.

@@ -5,6 +5,7 @@
 //! entries that are not yet in RocksDB, and `recent` caches the synced entries just before them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -115,8 +116,6 @@ pub(super) struct Queue {
     inner: Mutex<Inner>,
     work: Condvar,
     room: Condvar,
-    /// Notified after each sync, and on failure.
-    settled: Condvar,
     /// Called after each change is queued, if there is no writer thread.
     queued: Option<Box<dyn Fn() + Send + Sync>>,
 }
@@ -128,6 +127,8 @@ pub(super) struct Inner {
     next_ticket: u64,
     closing: bool,
     failure: Option<WriteError>,
+    /// The callbacks that wait for a sync, each with the last entry that it needs.
+    waiting: Vec<(u64, Done)>,
 }
 
 /// What readers see.
@@ -148,12 +149,18 @@ pub(super) struct View {
     /// Counts truncations and purges, so that a reader can distinguish a removed entry from a lost
     /// one.
     pub(super) removals: u64,
+    /// The size of all entries that were appended since the log was opened.
+    pub(super) appended_bytes: u64,
 }
 
 impl View {
     /// Returns the last index, including purged entries.
     pub(super) fn last(&self) -> Option<u64> {
         self.entries.map(|(_, last)| last).max(self.purged_upto())
+    }
+
+    fn is_synced(&self, index: u64) -> bool {
+        self.tail.first_key_value().is_none_or(|(unsynced, _)| *unsynced > index)
     }
 
     pub(super) fn purged_upto(&self) -> Option<u64> {
@@ -166,7 +173,7 @@ impl View {
     }
 
     pub(super) fn take_committed(&mut self) -> Option<(u64, Bytes)> {
-        std::mem::take(&mut self.committed_moved).then(|| self.committed.clone()).flatten()
+        take(&mut self.committed_moved).then(|| self.committed.clone()).flatten()
     }
 
     /// Appends entries, whose indexes must continue the log without a gap.
@@ -183,6 +190,7 @@ impl View {
         let (Some((first, _)), Some(last)) = (entries.first(), last) else { return Ok(()) };
         self.entries = Some((self.entries.map_or(*first, |(first, _)| first), last));
         self.tail.extend(entries.iter().map(|(index, entry)| (*index, (ticket, entry.clone()))));
+        self.appended_bytes += entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
         Ok(())
     }
 
@@ -233,6 +241,7 @@ impl Queue {
             tail: BTreeMap::new(),
             recent: BTreeMap::new(),
             removals: 0,
+            appended_bytes: 0,
         };
         let inner = Inner {
             view,
@@ -241,12 +250,12 @@ impl Queue {
             next_ticket: 0,
             closing: false,
             failure: None,
+            waiting: Vec::new(),
         };
         Self {
             inner: Mutex::new(inner),
             work: Condvar::new(),
             room: Condvar::new(),
-            settled: Condvar::new(),
             queued: None,
         }
     }
@@ -388,20 +397,22 @@ impl Queue {
                 | Change::Notes(_) => {}
             }
         }
+        let Inner { view, waiting, .. } = &mut *inner;
+        let due: Vec<_> = waiting.extract_if(.., |(index, _)| view.is_synced(*index)).collect();
         drop(inner);
-        self.settled.notify_all();
+        due.into_iter().for_each(|(_, done)| done(Ok(())));
     }
 
-    /// Waits until every entry up to `index` is synced.
-    pub(super) fn wait_synced(&self, index: u64) -> Result<(), WriteError> {
+    /// Calls `done` once every entry up to `index` is synced, or the log has failed.
+    pub(super) fn when_synced(&self, index: u64, done: Done) {
         let mut inner = self.inner.lock();
-        while inner.view.tail.range(..=index).next().is_some() {
-            if let Some(failure) = &inner.failure {
-                return Err(failure.clone());
-            }
-            self.settled.wait(&mut inner);
-        }
-        Ok(())
+        let result = match &inner.failure {
+            _ if inner.view.is_synced(index) => Ok(()),
+            Some(failure) => Err(failure.clone()),
+            None => return inner.waiting.push((index, done)),
+        };
+        drop(inner);
+        done(result);
     }
 
     /// Rejects all further changes. Returns the error, and the changes that were still queued.
@@ -409,11 +420,11 @@ impl Queue {
         let failure = WriteError::Failed(Arc::new(failure));
         let mut inner = self.inner.lock();
         let first = inner.failure.get_or_insert(failure).clone();
-        let waiting = std::mem::take(&mut inner.changes);
+        let (queued, waiting) = (take(&mut inner.changes), take(&mut inner.waiting));
         drop(inner);
         self.room.notify_all();
-        self.settled.notify_all();
-        (first, waiting)
+        waiting.into_iter().for_each(|(_, done)| done(Err(first.clone())));
+        (first, queued)
     }
 
     pub(super) fn close(&self) {
@@ -472,6 +483,8 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
     fn ignore() -> Done {
@@ -480,6 +493,12 @@ mod tests {
 
     fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Bytes)> {
         range.map(|index| (index, Bytes::from(index.to_string()))).collect()
+    }
+
+    fn when_synced(queue: &Queue, index: u64) -> mpsc::Receiver<Result<(), WriteError>> {
+        let (sender, receiver) = mpsc::channel();
+        queue.when_synced(index, Box::new(move |result| sender.send(result).unwrap()));
+        receiver
     }
 
     fn queue() -> Queue {
@@ -593,27 +612,25 @@ mod tests {
         let first = queue.take().unwrap();
         queue.append(entries(3..4), ignore()).unwrap();
         let second = queue.take().unwrap();
-        std::thread::scope(|scope| {
-            let until_2 = scope.spawn(|| queue.wait_synced(2));
-            let until_3 = scope.spawn(|| queue.wait_synced(3));
-            queue.synced(&first.changes);
-            until_2.join().unwrap().unwrap();
-            assert!(!until_3.is_finished());
-            queue.synced(&second.changes);
-            until_3.join().unwrap().unwrap();
-        });
-        queue.wait_synced(9).unwrap();
+        let (until_2, until_3) = (when_synced(&queue, 2), when_synced(&queue, 3));
+        assert!(until_2.try_recv().is_err());
+        queue.synced(&first.changes);
+        until_2.try_recv().unwrap().unwrap();
+        assert!(until_3.try_recv().is_err());
+        queue.synced(&second.changes);
+        until_3.try_recv().unwrap().unwrap();
+        when_synced(&queue, 9).try_recv().unwrap().unwrap();
     }
 
     #[test]
     fn failure_ends_the_wait_for_a_sync() {
         let queue = queue();
         queue.append(entries(1..2), ignore()).unwrap();
-        std::thread::scope(|scope| {
-            let waiter = scope.spawn(|| queue.wait_synced(1));
-            queue.fail(Failure::WriterGone);
-            assert!(matches!(waiter.join().unwrap(), Err(WriteError::Failed(_))));
-        });
+        let before = when_synced(&queue, 1);
+        queue.fail(Failure::WriterGone);
+        for result in [before, when_synced(&queue, 1)] {
+            assert!(matches!(result.try_recv(), Ok(Err(WriteError::Failed(_)))));
+        }
     }
 
     /// Regression: a node crashed between two batches. The first batch marked the entries of the
