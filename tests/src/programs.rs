@@ -6,13 +6,14 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
 
-/// The packages of the shipped programs, and the one with the client examples.
-const PACKAGES: [&str; 6] = [
+/// The packages of the shipped programs, of the client examples, and of the tool that delays syncs.
+const PACKAGES: [&str; 7] = [
     "twinkeep-cli",
     "twinkeep-server",
     "twinkeep-pkcs11",
     "twinkeep-terraform",
     "twinkeep-client",
+    "twinkeep-sync-delay",
     "twinkeep-workspace-hack",
 ];
 
