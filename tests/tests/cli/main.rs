@@ -15,5 +15,6 @@ mod other_languages;
 mod pitfalls;
 mod python_client;
 mod slow_databases;
+mod slow_demo;
 mod terraform;
 mod tutorial;

@@ -9,7 +9,9 @@ mod drill;
 mod layout;
 
 pub use cluster::Dev;
-pub use cluster::load::{Application, Call};
+pub use cluster::load::{Application, Call, write_pause};
+pub use cluster::loss::end_backoff;
+pub use cluster::sync_fault::SyncFault;
 pub use drill::{Drill, HealthCheck, ZoneLoss};
 pub use layout::{CONSOLE_SOCKET, DevNode, Layout};
 

@@ -31,6 +31,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// A write that was in flight at the zone loss and is acknowledged within this time was already on
 /// disk before the loss.
 const IN_FLIGHT_ACK_MAX: Duration = Duration::from_millis(100);
+/// Writes have not resumed if their longest pause is this long and lasts until the fault ends.
+const UNFINISHED_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// One use of a key.
 #[derive(Debug, Clone)]
@@ -333,6 +335,23 @@ pub(crate) fn first_write_after(
     writes.iter().filter(counts).map(|write| write.ended).min()
 }
 
+/// Returns the longest time without an acknowledged write between the start and the end of a fault,
+/// or `None` if writes did not resume.
+///
+/// A partial failure can let some writes through before it stops them, so the time to the first
+/// acknowledgement would understate the pause.
+pub fn write_pause(
+    acknowledged: impl IntoIterator<Item = Instant>,
+    (began, ended): (Instant, Instant),
+) -> Option<Duration> {
+    let during = acknowledged.into_iter().filter(|at| (began..ended).contains(at));
+    let mut times: Vec<_> = during.chain([began, ended]).collect();
+    times.sort_unstable();
+    let pauses = times.windows(2).map(|pair| (pair[1] - pair[0], pair[1]));
+    let (longest, until) = pauses.max()?;
+    (until < ended || longest < UNFINISHED_PAUSE_MIN).then_some(longest)
+}
+
 /// Returns the smallest time, in milliseconds, that so many of a thousand do not exceed; no number
 /// if there is none, or if it is one of those that never came.
 pub(crate) fn percentile_ms(
@@ -375,6 +394,18 @@ mod tests {
         assert_eq!(percentile_ms([Some(MS), None], 500), 1.0);
         assert!(percentile_ms([Some(MS), None], 990).is_nan());
         assert!(percentile_ms([], 500).is_nan());
+    }
+
+    #[test]
+    fn early_write_hides_neither_a_pause_nor_a_failure_to_resume() {
+        let began = Instant::now();
+        let pause = |times: &[u32]| {
+            write_pause(times.iter().map(|ms| began + *ms * MS), (began, began + 4000 * MS))
+        };
+        assert_eq!(pause(&[2600, 100, 3900]), Some(2500 * MS));
+        assert_eq!(pause(&[800, 1600, 2400, 3100]), Some(900 * MS));
+        assert_eq!(pause(&[100, 4100]), None);
+        assert_eq!(pause(&[]), None);
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Fails and restores a zone of a development cluster, and finds or moves the leader.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use rustix::process::Signal;
-use twinkeep_client::v1;
+use tokio::time::sleep;
+use twinkeep_client::{Client, v1};
 
 use super::{process, up};
 use crate::layout::{DevNode, Layout};
@@ -88,6 +89,37 @@ impl Drop for LostZone<'_> {
         }
         if let Err(error) = self.restart_nodes() {
             eprintln!("twinkeep: cannot restore zone {}: {error:#}", self.zone);
+        }
+    }
+}
+
+/// How long [`end_backoff`] retries, and the pause between its attempts.
+const UNDRAIN_MAX: Duration = Duration::from_secs(30);
+const UNDRAIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// Ends the waits that repeated faults cause: a zone's before it returns to sync mode, and a
+/// resigned node's before it can lead again. Call this after lifting a fault.
+///
+/// Undraining any zone ends those waits. If a zone is really drained, nothing is changed.
+pub async fn end_backoff(admin: &Client) -> anyhow::Result<()> {
+    let undrain = async || {
+        let status = admin.get_status(v1::GetStatusRequest::default()).await?;
+        if status.leadership.is_none_or(|leadership| leadership.drained_zone.is_empty()) {
+            let request = v1::UndrainZoneRequest { zone: "a".to_owned(), ..Default::default() };
+            admin.undrain_zone(request).await?;
+        }
+        Ok::<_, twinkeep_client::Error>(())
+    };
+    let began = Instant::now();
+    loop {
+        match undrain().await {
+            // Such a cluster cannot undrain, so the waits must expire.
+            Err(error) if error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow) => {
+                return Ok(());
+            }
+            // The client does not retry this call, and a node may still follow the old leader.
+            Err(_) if began.elapsed() < UNDRAIN_MAX => sleep(UNDRAIN_PAUSE).await,
+            result => return result.context("cannot undrain a zone after the fault"),
         }
     }
 }

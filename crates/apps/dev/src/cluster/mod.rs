@@ -7,10 +7,12 @@ mod demo;
 mod env_file;
 mod external;
 mod hsm;
+mod hung_disk;
 pub(crate) mod load;
 pub(crate) mod loss;
 pub(crate) mod process;
 mod removed;
+pub(crate) mod sync_fault;
 pub(crate) mod up;
 mod vault;
 pub(crate) mod verify;
@@ -81,8 +83,19 @@ enum Command {
         #[arg(long)]
         zone: String,
     },
-    /// Kill a zone under load and measure the impact on callers.
-    Demo,
+    /// Kill a zone under load, or inject another fault, and measure the impact on callers.
+    Demo {
+        /// The fault to inject. `hung-disk` blocks the leader's disk syncs for ten seconds, and
+        /// needs a build from source.
+        #[arg(long, value_enum, default_value_t = DemoFault::ZoneLoss)]
+        fault: DemoFault,
+    },
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum DemoFault {
+    ZoneLoss,
+    HungDisk,
 }
 
 impl Dev {
@@ -103,7 +116,10 @@ impl Dev {
                 return show(format, &Ready::of(&layout, started.elapsed()));
             }
             Command::Status => return show(format, &Processes::of(&Layout::open(home)?)),
-            Command::Demo => return demo::demo(home, format).await,
+            Command::Demo { fault: DemoFault::ZoneLoss } => return demo::demo(home, format).await,
+            Command::Demo { fault: DemoFault::HungDisk } => {
+                return Box::pin(hung_disk::demo(home, format)).await;
+            }
             Command::Console => return show(format, &console::start(&Layout::open(home)?).await?),
             Command::Down => {
                 let layout = Layout::open(home)?;

@@ -320,6 +320,10 @@ impl<'l> LoadedCluster<'l> {
             up::wait_until_serving(self.layout, node).await?;
         }
         let admin = up::client(self.layout, up::ADMIN)?;
+        // Without a restart, each further drill would keep the zone out of sync mode for longer.
+        if self.plan.how == LossMode::Silent {
+            loss::end_backoff(&admin).await?;
+        }
         loop {
             match problem(&admin).await {
                 Ok(None) => return Ok(()),

@@ -7,6 +7,7 @@
 
 mod topology;
 
+use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,6 +25,10 @@ use self::topology::Topology;
 
 /// The file that holds the id of the key in the external instance.
 pub(crate) const EXTERNAL_KEY_FILE: &str = "external-key";
+/// The program beside `twinkeepd` that can delay a node's disk syncs.
+pub(crate) const SYNC_DELAY_PROGRAM: &str = "twinkeep-sync-delay";
+/// That program's control file, in a node's directory.
+pub(crate) const SYNC_DELAY_FILE: &str = "sync-delay";
 /// The control socket of the cluster's console.
 pub const CONSOLE_SOCKET: &str = "console.sock";
 /// The ports that a cluster takes when they are free on all its addresses.
@@ -106,6 +111,11 @@ pub(crate) struct Settings {
     #[arg(long, hide = true, value_name = "BEGINNING")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     namespaces: Option<String>,
+    /// Run the nodes under `twinkeep-sync-delay`, so that a test can delay their disk syncs. New
+    /// clusters only.
+    #[arg(long, hide = true)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    sync_delay: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -135,6 +145,7 @@ impl Default for Settings {
             cluster_version: 0,
             fail_back_after_ms: 30_000,
             namespaces: None,
+            sync_delay: false,
         }
     }
 }
@@ -413,11 +424,25 @@ impl Layout {
 
     /// Returns the command that runs the node binary where a node belongs.
     pub(crate) fn program(&self, node: &DevNode, twinkeepd: &Path) -> Command {
-        let Some(beginning) = &self.settings.namespaces else { return Command::new(twinkeepd) };
-        // It becomes the node's process, under the same id.
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{beginning}-{}", node.zone)).arg("--").arg(twinkeepd);
+        // Each wrapper becomes the node's process, under the same id.
+        let mut words: Vec<OsString> = Vec::new();
+        if let Some(beginning) = &self.settings.namespaces {
+            let net = format!("--net=/run/netns/{beginning}-{}", node.zone);
+            words.extend(["nsenter".into(), net.into(), "--".into()]);
+        }
+        if self.settings.sync_delay {
+            words.push(twinkeepd.with_file_name(SYNC_DELAY_PROGRAM).into());
+            words.push(self.folder(node).join(SYNC_DELAY_FILE).into());
+        }
+        words.push(twinkeepd.into());
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         command
+    }
+
+    /// Chooses whether nodes start under `twinkeep-sync-delay` from now on, without saving that.
+    pub(crate) fn set_sync_delay(&mut self, is_on: bool) {
+        self.settings.sync_delay = is_on;
     }
 
     /// Returns the folder of a node: its configuration, its messages and its data.
