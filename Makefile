@@ -9,8 +9,9 @@ MINUTES ?= 3
 BUILD_CPU_MINUTES := 25
 BIN := $(CARGO_TARGET_DIR)/release
 DEV := $(CARGO_TARGET_DIR)/debug
+IS_DEV := $(filter dev,$(PROFILE))
 # twinkeep-workspace-hack gives the programs the same dependency features as the tests, so both share one build.
-PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-workspace-hack
+PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-sync-delay -p twinkeep-workspace-hack
 SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
@@ -28,8 +29,8 @@ run: programs ## Builds and starts a local five-node cluster with a first key an
 down: ## Stops the local cluster and keeps its keys
 	@$(DEV)/twinkeep dev down
 
-demo: programs ## Kills a zone under load and reports what callers saw in reports/demo.json
-	@$(DEV)/twinkeep dev demo
+demo: programs ## Kills a zone under load and reports what callers saw in reports/demo.json; FAULT=hung-disk hangs the leader's disk instead
+	@$(DEV)/twinkeep dev demo $(if $(FAULT),--fault $(FAULT))
 
 test: ## Runs unit and integration tests, simulations, and real clusters through a zone loss; needs no root or Docker
 	@scripts/test basic
@@ -76,9 +77,10 @@ bench: optimized ## Benchmarks a cluster against baselines; writes reports/bench
 	@scripts/setup bench
 	@$(BIN)/twinkeep-bench $(BENCH)
 
-bench-failover: build ## Measures 100 zone losses of each kind, as root (over an hour, resumable); RUNS=n for fewer
+bench-failover: $(if $(IS_DEV),,build) ## Measures zone losses and partial failures beside etcd, as root (over an hour, resumable); RUNS=n for fewer, PROFILE=dev without a release build
 	@scripts/setup bench
-	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
+	@$(if $(IS_DEV),cargo build --locked $(PROGRAMS) -p twinkeep-benches)
+	@$(if $(IS_DEV),$(DEV),$(BIN))/twinkeep-failover --runs $(RUNS) $(BENCH)
 
 bench-hsm: build ## Benchmarks SoftHSM keys against the token's own rate (7 to 20 minutes); writes reports/bench-hsm.json
 	@scripts/setup hsm

@@ -14,6 +14,7 @@ use twinkeep_tests::network::{Fault, Network};
 use twinkeep_tests::writes::Writer;
 use twinkeep_tests::{Cluster, Node};
 
+use super::faults::Targets;
 use super::load::encrypt;
 use super::load::writer::Write;
 use crate::servers::health::HealthMonitor;
@@ -53,12 +54,15 @@ pub(crate) struct Deployment<'n> {
 }
 
 impl<'n> Deployment<'n> {
-    /// Makes a fresh cluster.
-    pub(crate) async fn start(network: &'n Network, log_filter: &str) -> anyhow::Result<Self> {
-        let cluster =
-            Cluster::start_with(&["--namespaces", network.beginning(), "--log-filter", log_filter])
-                .await?
-                .without_rate_limits()?;
+    /// Makes a fresh cluster. With `sync_delay`, its nodes run under `twinkeep-sync-delay`.
+    pub(crate) async fn start(
+        network: &'n Network,
+        log_filter: &str,
+        sync_delay: bool,
+    ) -> anyhow::Result<Self> {
+        let mut arguments = vec!["--namespaces", network.beginning(), "--log-filter", log_filter];
+        arguments.extend(sync_delay.then_some("--sync-delay"));
+        let cluster = Cluster::start_with(&arguments).await?.without_rate_limits()?;
         // Only an admin creates tokens.
         cluster.twinkeep(&["--as", "admin", "access", "grant", APP, "--role", "ADMIN"])?;
         let views = HealthMonitor::of(&cluster)?;
@@ -128,6 +132,26 @@ impl<'n> Deployment<'n> {
     /// Returns the leader.
     pub(crate) async fn until_healthy(&self) -> anyhow::Result<Node> {
         Ok(self.views.until_healthy().await?.leader)
+    }
+
+    /// Ends the backoff that repeated faults cause, and then waits as [`Self::until_healthy`] does.
+    pub(crate) async fn until_recovered(&self) -> anyhow::Result<Node> {
+        twinkeep_dev::end_backoff(&self.cluster.client("admin")?).await?;
+        self.until_healthy().await
+    }
+
+    /// Returns the targets of a partial failure.
+    pub(crate) fn targets<'a>(&'a self, leader: &'a Node) -> Targets<'a> {
+        let other_zone = other_than(&leader.zone);
+        let folder = |node: &Node| self.cluster.path(&node.name);
+        Targets {
+            network: self.network,
+            leader_zone: &leader.zone,
+            other_zone,
+            leader: folder(leader),
+            others: self.cluster.zone(other_zone).map(folder).collect(),
+            witness: self.cluster.path("w"),
+        }
     }
 
     /// Cuts the zones with data from each other.

@@ -64,7 +64,7 @@ pub(crate) async fn run(deployment: &Deployment<'_>, number: u32) -> anyhow::Res
     let response = response.context("the key was not disabled")?;
     ensure!(response.effective_everywhere, "not everywhere: {:?}", response.pending_in);
     ensure!(dropped_packets > 0, "the filters have dropped nothing");
-    deployment.until_healthy().await?;
+    deployment.until_recovered().await?;
     let after = || uses.iter().filter(|used| used.sent >= record_response);
     let is_result = |used: &&Use| used.refused.is_none();
     let while_cut_off =

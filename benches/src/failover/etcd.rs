@@ -1,4 +1,5 @@
-//! etcd beside it: three members in the same three places, whose leader is killed.
+//! etcd beside it: three members in the same three places, whose leader is killed or which have a
+//! partial failure.
 //!
 //! They speak without TLS and hold next to nothing. Every ten milliseconds a put leaves for one of
 //! the two other members in turn, whatever became of those before: nobody waits for a call that the
@@ -6,6 +7,7 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,12 +16,16 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::transport::{Channel, Endpoint};
+use twinkeep_dev::SyncFault;
 use twinkeep_tests::network::Network;
+use twinkeep_tests::program;
 
+use super::faults::{Attempt, LARGE_WRITE_BYTES, PartialFault, Targets};
 use super::load::ms;
-use super::records::{EtcdRun, Kind};
+use super::records::{EtcdRun, Kind, PartialRun};
 use crate::proto::etcd::kv_client::KvClient;
 use crate::proto::etcd::maintenance_client::MaintenanceClient;
 use crate::proto::etcd::{PutRequest, StatusRequest, StatusResponse};
@@ -65,14 +71,16 @@ fn timers(kind: Kind) -> Timers {
         | Kind::OtherSilent
         | Kind::WitnessNewest
         | Kind::Rolling
-        | Kind::Disable => Timers { heartbeat_ms: 100, election_ms: 1000 },
+        | Kind::Disable
+        | Kind::Partial(_)
+        | Kind::EtcdPartial(_) => Timers { heartbeat_ms: 100, election_ms: 1000 },
     }
 }
 
 /// Three members; they end when this is dropped.
 pub(crate) struct Etcd<'n> {
     network: &'n Network,
-    timers: Timers,
+    kind: Kind,
     folder: TempDir,
     members: Vec<Child>,
 }
@@ -88,7 +96,7 @@ impl<'n> Etcd<'n> {
     /// Starts three fresh members.
     pub(crate) fn start(network: &'n Network, kind: Kind) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("twinkeep-failover-etcd-").tempdir()?;
-        let mut etcd = Self { network, timers: timers(kind), folder, members: Vec::new() };
+        let mut etcd = Self { network, kind, folder, members: Vec::new() };
         for number in 0..PLACES.len() {
             let member = etcd.command(number)?.spawn();
             etcd.members
@@ -104,21 +112,83 @@ impl<'n> Etcd<'n> {
         let (client, peer) = (url(ip, CLIENT_PORT), url(ip, PEER_PORT));
         let said = self.folder.path().join(format!("{place}.log"));
         let said = File::options().create(true).append(true).open(said)?;
-        let mut command = self.network.place(place)?.command("etcd");
+        let namespace = self.network.place(place)?;
+        let mut command = match self.kind {
+            Kind::EtcdPartial(_) => {
+                let mut command = namespace.command(program(SyncFault::PROGRAM)?);
+                // Pre-vote is the default since etcd 3.5. Without it, a member behind a broken link
+                // forces elections.
+                command
+                    .arg(SyncFault::control_file(&self.data(number)))
+                    .args(["etcd", "--pre-vote"]);
+                command
+            }
+            _ => namespace.command("etcd"),
+        };
+        let timers = timers(self.kind);
         command
             .args(["--name", place])
             .arg("--data-dir")
-            .arg(self.folder.path().join(place))
+            .arg(self.data(number))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--initial-cluster-state", "new", "--log-level", "error"])
-            .args(["--heartbeat-interval", &self.timers.heartbeat_ms.to_string()])
-            .args(["--election-timeout", &self.timers.election_ms.to_string()])
+            .args(["--heartbeat-interval", &timers.heartbeat_ms.to_string()])
+            .args(["--election-timeout", &timers.election_ms.to_string()])
             .stdin(Stdio::null())
             .stdout(said.try_clone()?)
             .stderr(said);
         Ok(command)
+    }
+
+    fn data(&self, number: usize) -> PathBuf {
+        self.folder.path().join(PLACES[number].0)
+    }
+
+    /// Holds a partial failure. The two followers stand for the other zone and the witness.
+    pub(crate) async fn run_partial(&mut self, fault: PartialFault) -> anyhow::Result<PartialRun> {
+        let leader = self.until_healthy().await?;
+        sleep(SETTLE).await;
+        ensure!(self.leader().await? == leader, "leadership moved before the fault");
+        let [other, witness] = [1, 2].map(|step| (leader + step) % PLACES.len());
+        let stop = Arc::new(AtomicBool::new(false));
+        let (tell, mut ended) = mpsc::unbounded_channel();
+        // Puts go through the follower that the fault spares, which is etcd's best case.
+        let healthy = if fault == PartialFault::WitnessSyncHang { other } else { witness };
+        // Dropping the set stops the writer if the fault fails.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(write(vec![channel(healthy)], Arc::clone(&stop), tell));
+        sleep(WARM_UP).await;
+        let targets = Targets {
+            network: self.network,
+            leader_zone: PLACES[leader].0,
+            other_zone: PLACES[other].0,
+            leader: self.data(leader),
+            others: vec![self.data(other)],
+            witness: self.data(witness),
+        };
+        let start_large_write = || {
+            let put =
+                PutRequest { key: "large".into(), value: vec![0x5a; LARGE_WRITE_BYTES].into() };
+            tasks.spawn(async move { drop(KvClient::new(channel(leader)).put(put).await) });
+        };
+        let held = fault.hold(targets, start_large_write).await?;
+        stop.store(true, Ordering::Relaxed);
+        let mut attempts = Vec::new();
+        while let Some(put) = ended.recv().await {
+            let acknowledged = put.record_response.then_some(put.ended);
+            attempts.push(Attempt { sent: put.sent, acknowledged });
+        }
+        Ok(PartialRun {
+            leader: PLACES[leader].0.to_owned(),
+            leader_after: PLACES[self.until_healthy().await?].0.to_owned(),
+            pause_ms: held.pause(&attempts).map(ms),
+            late_write_ms: held.late_write(&attempts).map(ms),
+            affected: held.affected,
+            calls: None,
+            writes: None,
+        })
     }
 
     /// Kills the leader, waits until a put is answered again, and starts the member again.

@@ -39,7 +39,12 @@ pub(crate) async fn run(
         Kind::LeaderSilent => (LossMode::Silent, leader.zone.clone()),
         Kind::OtherKilled => (LossMode::Killed, other),
         Kind::OtherSilent => (LossMode::Silent, other),
-        Kind::Rolling | Kind::Disable | Kind::EtcdDefault | Kind::EtcdTuned => {
+        Kind::Rolling
+        | Kind::Disable
+        | Kind::EtcdDefault
+        | Kind::EtcdTuned
+        | Kind::Partial(_)
+        | Kind::EtcdPartial(_) => {
             bail!("{kind} loses no zone")
         }
     };
@@ -69,7 +74,7 @@ pub(crate) async fn run(
     let resumed = timing.await?;
     let dropped_packets = deployment.restore(&lost, way)?;
     ensure!(way == LossMode::Killed || dropped_packets > 0, "the filters have dropped nothing");
-    deployment.until_healthy().await?;
+    deployment.until_recovered().await?;
     let calls = load::calls(&load::stop(applications).await?, injected.began, EVENT);
     let mut writes = load::writes(&done, injected.began);
     writes.lost = deployment.lost(&done).await?;

@@ -4,14 +4,17 @@
 //! made silent by packet filters. Applications in both zones call at a steady pace through the
 //! client library ([`load`]) while a zone is lost ([`loss`]) or nodes are restarted ([`rolling`]).
 //! Keys are disabled while a zone is cut off ([`disable`]), and, for comparison, etcd loses its
-//! leader ([`mod@etcd`]). Each finished run is written down at once ([`crate::ledger`]); the same
-//! command goes on where it was interrupted.
+//! leader ([`mod@etcd`]). Both systems also get the partial failures of [`faults`]. Each finished
+//! run is written down at once ([`crate::ledger`]); the same command goes on where it was
+//! interrupted.
 
 mod deployment;
 mod disable;
 mod etcd;
+mod faults;
 mod load;
 mod loss;
+mod partial;
 mod plan;
 mod records;
 mod rolling;
@@ -44,12 +47,15 @@ const BROKEN_MAX: usize = 3;
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
 pub struct FailoverOptions {
-    /// How often each zone is lost in each way; finished runs count.
+    /// How often each zone is lost in each way; finished runs count. Each partial failure gets as
+    /// many runs, but at most 10.
     #[arg(long, default_value_t = 100, value_name = "NUMBER")]
     runs: u32,
     /// Makes the runs with one of these words, set apart by commas, in their names alone:
     /// leader-killed, leader-silent, other-killed, other-silent, witness-newest, rolling, disable,
-    /// etcd-default, etcd-tuned.
+    /// etcd-default, etcd-tuned, partial-twinkeep-FAULT, partial-etcd-FAULT. FAULT is
+    /// leader-sync-hang, leader-sync-slow, other-sync-hang, witness-sync-hang, black-hole,
+    /// one-way-cut, packet-loss or throttle.
     #[arg(long, value_name = "WORDS")]
     only: Option<String>,
     /// What the nodes say in their messages: a filter as in `log.filter`. To find out where the
@@ -69,7 +75,7 @@ pub struct FailoverOptions {
 /// started or does not come back. A missed target is none: it is printed.
 pub fn run_failover(options: &FailoverOptions) -> anyhow::Result<()> {
     let only = options.only.as_deref();
-    let is_known = |only| Kind::ALL.into_iter().any(|kind| plan::is_chosen(kind, only));
+    let is_known = |only| Kind::all().any(|kind| plan::is_chosen(kind, only));
     ensure!(only.is_none_or(is_known), "--only: no run has that in its name; see --help");
     let mut ledger = Ledger::open(&options.reports, NAME, basis(options)?)?;
     let steps = plan::left(options.runs, only, &ledger);
@@ -116,7 +122,7 @@ fn in_network(
 /// What runs at present; only one of them at a time, since each wants the machine.
 enum Running<'n> {
     Empty,
-    Cluster(Deployment<'n>),
+    Cluster { deployment: Deployment<'n>, sync_delay: bool },
     Etcd(Kind, Etcd<'n>),
 }
 
@@ -152,8 +158,15 @@ async fn measure(
         let (Step { kind, number }, took_s) = (*step, began.elapsed().as_secs_f64());
         ledger.add(Record { kind, number, ended_unix_ms: unix_ms(), took_s, result })?;
         let left = format_remaining(plan::time_for(&steps[place + 1..], ledger));
-        if matches!(steps.get(place + 1), None | Some(Step { kind: Kind::EtcdDefault, .. })) {
-            save_logs(&stage, &logs)?;
+        // The cluster's directory is deleted when a run needs another cluster.
+        let is_partial = |kind| matches!(kind, Kind::Partial(_));
+        let keeps_cluster = steps.get(place + 1).is_some_and(|next| {
+            !matches!(next.kind, Kind::EtcdDefault | Kind::EtcdTuned | Kind::EtcdPartial(_))
+                && is_partial(next.kind) == is_partial(kind)
+        });
+        if !keeps_cluster {
+            let partial_logs = logs.join(format!("partial-{number}"));
+            save_logs(&stage, if is_partial(kind) { &partial_logs } else { &logs })?;
         }
         println!("{:>4}/{} {kind} #{number}: {summary_line}; {left} left", place + 1, steps.len());
         if broken.iter().filter(|other| **other == kind).count() == BROKEN_MAX {
@@ -177,37 +190,49 @@ async fn execute<'n>(
         | Kind::OtherKilled
         | Kind::OtherSilent
         | Kind::WitnessNewest => {
-            let deployment = cluster(stage, network, log_filter).await?;
+            let deployment = cluster(stage, network, log_filter, false).await?;
             Ok(Outcome::Loss(loss::run(deployment, kind, number).await?))
         }
         Kind::Rolling => {
-            let deployment = cluster(stage, network, log_filter).await?;
+            let deployment = cluster(stage, network, log_filter, false).await?;
             Ok(Outcome::Rolling(rolling::run(deployment, number).await?))
         }
         Kind::Disable => {
-            let deployment = cluster(stage, network, log_filter).await?;
+            let deployment = cluster(stage, network, log_filter, false).await?;
             Ok(Outcome::Disable(disable::run(deployment, number).await?))
         }
         Kind::EtcdDefault | Kind::EtcdTuned => {
             Ok(Outcome::Etcd(etcd(stage, network, kind)?.run().await?))
         }
+        Kind::Partial(fault) => {
+            let deployment = cluster(stage, network, log_filter, true).await?;
+            Ok(Outcome::Partial(partial::run(deployment, fault, number).await?))
+        }
+        Kind::EtcdPartial(fault) => {
+            // Fresh members for each run, so that none is still catching up.
+            *stage = Running::Empty;
+            Ok(Outcome::Partial(Etcd::start(network, kind)?.run_partial(fault).await?))
+        }
     }
 }
 
-/// Sets the stage for our cluster.
+/// Sets the stage for our cluster. Intercepting syncs makes them slightly slower, so only the
+/// partial failures use a cluster with `sync_delay`.
 async fn cluster<'s, 'n>(
     stage: &'s mut Running<'n>,
     network: &'n Network,
     log_filter: &str,
+    sync_delay: bool,
 ) -> anyhow::Result<&'s Deployment<'n>> {
-    if !matches!(stage, Running::Cluster(_)) {
+    if !matches!(stage, Running::Cluster { sync_delay: has, .. } if *has == sync_delay) {
         // The one before ends first.
         *stage = Running::Empty;
         println!("starting a cluster of five nodes in network namespaces");
-        *stage = Running::Cluster(Deployment::start(network, log_filter).await?);
+        let deployment = Deployment::start(network, log_filter, sync_delay).await?;
+        *stage = Running::Cluster { deployment, sync_delay };
     }
     match stage {
-        Running::Cluster(deployment) => Ok(deployment),
+        Running::Cluster { deployment, .. } => Ok(deployment),
         Running::Empty | Running::Etcd(..) => bail!("the stage was not set"),
     }
 }
@@ -225,13 +250,13 @@ fn etcd<'s, 'n>(
     }
     match stage {
         Running::Etcd(_, etcd) => Ok(etcd),
-        Running::Empty | Running::Cluster(_) => bail!("the stage was not set"),
+        Running::Empty | Running::Cluster { .. } => bail!("the stage was not set"),
     }
 }
 
 /// Keeps what the nodes said before their folder goes.
 fn save_logs(stage: &Running<'_>, folder: &Path) -> anyhow::Result<()> {
-    let Running::Cluster(deployment) = stage else { return Ok(()) };
+    let Running::Cluster { deployment, .. } = stage else { return Ok(()) };
     std::fs::create_dir_all(folder)?;
     for (node, said) in deployment.logs() {
         std::fs::write(folder.join(node).with_extension("log"), said)?;

@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::records::{Kind, Outcome, Record};
 use crate::ledger::Ledger;
 
+/// The most runs of each partial failure, since a run takes about 15 s.
+const PARTIAL_RUNS_MAX: u32 = 10;
+
 /// A run that is to be made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Step {
@@ -40,7 +43,9 @@ fn all(runs: u32) -> Vec<Step> {
     let etcd = [Kind::EtcdDefault, Kind::EtcdTuned];
     let etcd =
         etcd.into_iter().flat_map(|kind| (1..=runs).map(move |number| Step { kind, number }));
-    in_turns.chain(rolling).chain(disable).chain(etcd).collect()
+    let partial = (1..=runs.min(PARTIAL_RUNS_MAX))
+        .flat_map(|number| Kind::partial().map(move |kind| Step { kind, number }));
+    in_turns.chain(rolling).chain(disable).chain(etcd).chain(partial).collect()
 }
 
 /// Estimates how long runs will take, by those that are finished.
@@ -56,6 +61,7 @@ fn usual_s(kind: Kind, ledger: &Ledger<Record>) -> f64 {
         Kind::WitnessNewest | Kind::Disable => 9.0,
         Kind::Rolling => 20.0,
         Kind::EtcdDefault | Kind::EtcdTuned => 4.0,
+        Kind::Partial(_) | Kind::EtcdPartial(_) => 15.0,
     };
     let count = f64::from(u32::try_from(took.len()).unwrap_or(u32::MAX));
     if took.is_empty() { guess } else { took.iter().sum::<f64>() / count }
@@ -69,9 +75,13 @@ mod tests {
     fn every_kind_has_its_runs_and_losses_are_interleaved() {
         let steps = all(100);
         let count = |kind| steps.iter().filter(|step| step.kind == kind).count();
-        for kind in Kind::ALL {
-            let is_rare = matches!(kind, Kind::Rolling | Kind::Disable);
-            assert_eq!(count(kind), if is_rare { 20 } else { 100 }, "{kind}");
+        for kind in Kind::all() {
+            let expected = match kind {
+                Kind::Rolling | Kind::Disable => 20,
+                Kind::Partial(_) | Kind::EtcdPartial(_) => 10,
+                _ => 100,
+            };
+            assert_eq!(count(kind), expected, "{kind}");
         }
         let first: Vec<_> = steps.iter().take(5).map(|step| step.kind).collect();
         assert_eq!(first, Kind::LOSSES);
@@ -93,5 +103,7 @@ mod tests {
         assert!(is_chosen(Kind::LeaderSilent, "silent"));
         assert!(is_chosen(Kind::Rolling, "silent, rolling"));
         assert!(!is_chosen(Kind::EtcdTuned, "silent,rolling"));
+        let chosen = |only| Kind::all().filter(|kind| is_chosen(*kind, only)).count();
+        assert_eq!(["partial", "partial-twinkeep", "black-hole"].map(chosen), [16, 8, 2]);
     }
 }

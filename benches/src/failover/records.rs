@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use twinkeep_tests::writes::{Resumed, WriteKind};
 
+use super::faults::PartialFault;
 use super::load::latencies::Latencies;
 
 /// What was done in a run.
@@ -31,6 +32,10 @@ pub(crate) enum Kind {
     EtcdDefault,
     /// The same with shorter timers.
     EtcdTuned,
+    /// A partial failure was held for a while.
+    Partial(PartialFault),
+    /// The same in etcd.
+    EtcdPartial(PartialFault),
 }
 
 impl Kind {
@@ -42,22 +47,22 @@ impl Kind {
         Self::OtherSilent,
         Self::WitnessNewest,
     ];
-    /// All of them, in the order in which they are measured.
-    pub(crate) const ALL: [Self; 9] = [
-        Self::LeaderKilled,
-        Self::LeaderSilent,
-        Self::OtherKilled,
-        Self::OtherSilent,
-        Self::WitnessNewest,
-        Self::Rolling,
-        Self::Disable,
-        Self::EtcdDefault,
-        Self::EtcdTuned,
-    ];
+
+    /// Returns all kinds, in the order in which they are measured.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let others = [Self::Rolling, Self::Disable, Self::EtcdDefault, Self::EtcdTuned];
+        Self::LOSSES.into_iter().chain(others).chain(Self::partial())
+    }
+
+    /// Returns the partial failures of Twinkeep, and then those of etcd.
+    pub(crate) fn partial() -> impl Iterator<Item = Self> {
+        let faults = PartialFault::ALL;
+        faults.map(Self::Partial).into_iter().chain(faults.map(Self::EtcdPartial))
+    }
 
     /// Returns the name that `--only` looks at.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
+    pub(crate) fn name(self) -> String {
+        let name = match self {
             Self::LeaderKilled => "leader-killed",
             Self::LeaderSilent => "leader-silent",
             Self::OtherKilled => "other-killed",
@@ -67,7 +72,10 @@ impl Kind {
             Self::Disable => "disable",
             Self::EtcdDefault => "etcd-default",
             Self::EtcdTuned => "etcd-tuned",
-        }
+            Self::Partial(fault) => return format!("partial-twinkeep-{}", fault.name()),
+            Self::EtcdPartial(fault) => return format!("partial-etcd-{}", fault.name()),
+        };
+        name.to_owned()
     }
 }
 
@@ -84,6 +92,8 @@ impl fmt::Display for Kind {
             Self::Disable => "key disabled, a zone cut off",
             Self::EtcdDefault => "etcd, default timers",
             Self::EtcdTuned => "etcd, tuned timers",
+            Self::Partial(fault) => fault.name(),
+            Self::EtcdPartial(fault) => return f.pad(&format!("etcd, {}", fault.name())),
         })
     }
 }
@@ -116,6 +126,8 @@ pub(crate) enum Outcome {
     Disable(DisableRun),
     /// etcd lost its leader.
     Etcd(EtcdRun),
+    /// Twinkeep or etcd had a partial failure.
+    Partial(PartialRun),
     /// It could not be carried out: something did not come back.
     Broken(String),
 }
@@ -297,4 +309,26 @@ pub(crate) struct EtcdRun {
     pub(crate) recovery_ms: Option<f64>,
     /// Puts that were answered, and that failed.
     pub(crate) puts: (usize, usize),
+}
+
+/// A partial failure was held for a while.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct PartialRun {
+    /// The leader before the fault.
+    pub(crate) leader: String,
+    /// The leader after the cluster had recovered.
+    pub(crate) leader_after: String,
+    /// The longest time without an acknowledged write during the fault, in milliseconds; `None` if
+    /// writes did not resume.
+    pub(crate) pause_ms: Option<f64>,
+    /// The median latency of the writes that were sent in the second half of the fault, in
+    /// milliseconds; `None` if the median write failed, or if none was sent.
+    pub(crate) late_write_ms: Option<f64>,
+    /// The syncs that the fault delayed, or the packets that it dropped.
+    pub(crate) affected: u64,
+    /// The crypto calls; `None` for etcd.
+    pub(crate) calls: Option<Calls>,
+    /// The control writes; `None` for etcd.
+    pub(crate) writes: Option<Writes>,
 }

@@ -6,7 +6,7 @@ use twinkeep_tests::writes::WriteKind;
 use super::deployment::LEASE_MS;
 use super::load::latencies::Latencies;
 use super::records::{
-    Calls, DisableRun, EtcdRun, Kind, LossRun, Outcome, Record, RollingRun, Writes,
+    Calls, DisableRun, EtcdRun, Kind, LossRun, Outcome, PartialRun, Record, RollingRun, Writes,
 };
 use crate::ledger::Ledger;
 
@@ -16,6 +16,8 @@ const LEADER_P50_MS: f64 = 600.0;
 const LEADER_P99_MS: f64 = 1000.0;
 /// The same after the other zone is lost, always.
 const OTHER_MAX_MS: f64 = 1100.0;
+/// The longest write pause when a disk or a link stops making progress.
+const PARTIAL_MAX_MS: f64 = 3000.0;
 /// 99.9 % of the crypto calls that are sent during an event.
 const CALLS_P999_MS: f64 = 60.0;
 /// From here on a standstill of the disk is told with a run: calls wait for it.
@@ -35,6 +37,9 @@ pub(crate) fn report(ledger: &Ledger<Record>) -> Report {
     disable(&mut report, &results(ledger, Kind::Disable, Outcome::disable));
     for kind in [Kind::EtcdDefault, Kind::EtcdTuned] {
         etcd(&mut report, kind, &results(ledger, kind, Outcome::etcd));
+    }
+    for kind in Kind::partial() {
+        partial(&mut report, kind, &results(ledger, kind, Outcome::partial));
     }
     let is_broken = |record: &&Record| matches!(record.result, Outcome::Broken(_));
     let broken = ledger.records().iter().filter(is_broken).count();
@@ -62,7 +67,9 @@ fn losses(report: &mut Report, kind: Kind, runs: &[&LossRun]) {
         | Kind::Rolling
         | Kind::Disable
         | Kind::EtcdDefault
-        | Kind::EtcdTuned => (Some(LEADER_P50_MS), Some(LEADER_P99_MS), None),
+        | Kind::EtcdTuned
+        | Kind::Partial(_)
+        | Kind::EtcdPartial(_) => (Some(LEADER_P50_MS), Some(LEADER_P99_MS), None),
     };
     times(report, &format!("{kind}: control writes again"), &again, [p50, p99, None, max]);
     let what = format!("{kind}: a write sent after it is acknowledged");
@@ -160,6 +167,27 @@ fn etcd(report: &mut Report, kind: Kind, runs: &[&EtcdRun]) {
     times(report, &format!("{kind}: leader killed, puts again"), &recoveries, [None; 4]);
 }
 
+fn partial(report: &mut Report, kind: Kind, runs: &[&PartialRun]) {
+    if runs.is_empty() {
+        return;
+    }
+    report.add(format!("{kind}: runs"), count(runs.len()), "runs", Target::None);
+    let target = match kind {
+        Kind::Partial(fault) if fault.stops_progress() => Target::AtMost(PARTIAL_MAX_MS),
+        _ => Target::None,
+    };
+    let pauses = Sorted::of(runs.iter().map(|run| run.pause_ms));
+    report.add(format!("{kind}: write pause, p50"), pauses.at(500), "ms", Target::None);
+    report.add(format!("{kind}: write pause, max"), pauses.at(1000), "ms", target);
+    let late = Sorted::of(runs.iter().map(|run| run.late_write_ms));
+    let name = format!("{kind}: write latency in the fault's second half, p50");
+    report.add(name, late.at(500), "ms", Target::None);
+    if matches!(kind, Kind::Partial(_)) {
+        calls(report, &kind.to_string(), runs.iter().filter_map(|run| run.calls.as_ref()));
+        writes(report, kind, runs.iter().filter_map(|run| run.writes.as_ref()));
+    }
+}
+
 /// Adds a distribution of times with what its parts may be at most.
 fn times(report: &mut Report, what: &str, sorted: &Sorted, limits: [Option<f64>; 4]) {
     let parts = [("p50", 500), ("p99", 990), ("p99.9", 999), ("max", 1000)];
@@ -251,6 +279,13 @@ impl Outcome {
         }
     }
 
+    fn partial(&self) -> Option<&PartialRun> {
+        match self {
+            Self::Partial(run) => Some(run),
+            _ => None,
+        }
+    }
+
     fn etcd(&self) -> Option<&EtcdRun> {
         match self {
             Self::Etcd(run) => Some(run),
@@ -308,8 +343,23 @@ pub(crate) fn summary_line(outcome: &Outcome) -> String {
             run.refused_after,
         ),
         Outcome::Etcd(run) => format!("{} led; {}", run.leader, again(run.recovery_ms)),
+        Outcome::Partial(run) => partial_line(run),
         Outcome::Broken(error) => format!("BROKEN: {error}"),
     }
+}
+
+fn partial_line(run: &PartialRun) -> String {
+    let mut parts = vec![format!("{} led, then {}", run.leader, run.leader_after)];
+    parts.push(match run.pause_ms {
+        Some(ms) => format!("writes paused for {ms:.0} ms"),
+        None => "writes did NOT resume".to_owned(),
+    });
+    parts.extend(run.late_write_ms.map(|ms| format!("later writes took {ms:.0} ms")));
+    if let (Some(calls), Some(writes)) = (&run.calls, &run.writes) {
+        parts.push(format!("{} of {} calls failed", calls.failures.len(), calls.sent));
+        parts.push(format!("{} of {} keys lost", writes.lost.len(), writes.acknowledged));
+    }
+    parts.join("; ")
 }
 
 /// Says that the disk stood still, if it did for long enough to be noticed.

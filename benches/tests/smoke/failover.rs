@@ -13,11 +13,12 @@ use twinkeep_tests::writes::WriteKind;
 /// How the program ends where namespaces cannot be made.
 const SKIPPED: i32 = 77;
 
-fn failover(reports: &Path) -> anyhow::Result<Output> {
+/// The kinds of run that lose a zone or disable a key.
+const LOSSES: &str = "leader-killed,other-silent,disable";
+
+fn failover(reports: &Path, only: &str) -> anyhow::Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_twinkeep-failover"));
-    command
-        .args(["--runs", "1", "--only", "leader-killed,other-silent,disable", "--reports"])
-        .arg(reports);
+    command.args(["--runs", "1", "--only", only, "--reports"]).arg(reports);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let ours = format!("tkfo-{}-", child.id());
     let output = child.wait_with_output()?;
@@ -38,7 +39,7 @@ fn runs(reports: &Path) -> anyhow::Result<Vec<Value>> {
 #[test]
 fn slow_lost_zone_costs_no_call_and_no_acknowledged_key() -> anyhow::Result<()> {
     let reports = tempfile::tempdir()?;
-    let output = failover(reports.path())?;
+    let output = failover(reports.path(), LOSSES)?;
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(SKIPPED) {
@@ -75,7 +76,7 @@ fn slow_lost_zone_costs_no_call_and_no_acknowledged_key() -> anyhow::Result<()> 
     }
 
     // What is finished is not done again.
-    let again = failover(reports.path())?;
+    let again = failover(reports.path(), LOSSES)?;
     ensure!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
     ensure!(self::runs(reports.path())?.len() == 3, "{}", String::from_utf8_lossy(&again.stdout));
     let report = std::fs::read(reports.path().join("bench-failover.json"))?;
@@ -83,5 +84,25 @@ fn slow_lost_zone_costs_no_call_and_no_acknowledged_key() -> anyhow::Result<()> 
     let figures = report["figures"].as_array().context("the report has no figures")?;
     ensure!(figures.iter().all(|figure| figure["holds"].is_boolean()), "{report}");
     ensure!(figures.iter().any(|figure| figure["target"] == "<= 60"), "{report}");
+    Ok(())
+}
+
+#[test]
+fn slow_writes_resume_during_partial_failures() -> anyhow::Result<()> {
+    let reports = tempfile::tempdir()?;
+    let output = failover(reports.path(), "twinkeep-leader-sync-hang,twinkeep-black-hole")?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.code() == Some(SKIPPED) {
+        println!("skipped: {}", stderr.trim());
+        return Ok(());
+    }
+    let runs = runs(reports.path())?;
+    ensure!(output.status.success() && runs.len() == 2, "{stdout}\n{stderr}");
+    for run in runs {
+        let result = &run["result"]["partial"];
+        ensure!(result["pause-ms"].is_number(), "writes did not resume: {stdout}");
+        ensure!(result["writes"]["lost"].as_array().is_some_and(Vec::is_empty), "{result}");
+    }
     Ok(())
 }

@@ -20,37 +20,57 @@ pub enum Fault<'a> {
     Isolated(&'a str),
     /// Those between two zones. Both stay reachable from elsewhere.
     Cut(&'a str, &'a str),
+    /// Those from the first zone to the second. The other direction works.
+    OneWay(&'a str, &'a str),
+    /// Those between two zones that are longer than this many bytes, as in an MTU black hole.
+    LargerThan(&'a str, &'a str, u16),
+    /// This percentage of those between two zones, at random.
+    Loss(&'a str, &'a str, u8),
+    /// Those between two zones that exceed this many bytes a second in their direction.
+    Throttle(&'a str, &'a str, u32),
 }
 
 impl Fault<'_> {
-    fn rules(self) -> anyhow::Result<[String; 2]> {
+    fn rules(self) -> anyhow::Result<Vec<String>> {
+        let way =
+            |from, to| anyhow::Ok(format!("ip saddr {} ip daddr {}", subnet(from)?, subnet(to)?));
+        let both = |one, other, condition: &str| {
+            anyhow::Ok(vec![way(one, other)? + condition, way(other, one)? + condition])
+        };
         Ok(match self {
             Self::Silent(zone) => {
                 let net = subnet(zone)?;
-                [format!("ip saddr {net}"), format!("ip daddr {net}")]
+                vec![format!("ip saddr {net}"), format!("ip daddr {net}")]
             }
             Self::Isolated(zone) => {
                 let (net, clients) = (subnet(zone)?, subnet("clients")?);
-                [
+                vec![
                     format!("ip saddr {net} ip daddr != {clients}"),
                     format!("ip saddr != {clients} ip daddr {net}"),
                 ]
             }
-            Self::Cut(one, other) => {
-                let (one, other) = (subnet(one)?, subnet(other)?);
-                [
-                    format!("ip saddr {one} ip daddr {other}"),
-                    format!("ip saddr {other} ip daddr {one}"),
-                ]
+            Self::Cut(one, other) => both(one, other, "")?,
+            Self::OneWay(from, to) => vec![way(from, to)?],
+            // With segmentation offload, the router sees several segments as one packet. A limit
+            // above the sender's segment size therefore drops more than a real link would.
+            Self::LargerThan(one, other, bytes) => {
+                both(one, other, &format!(" meta length > {bytes}"))?
+            }
+            Self::Loss(one, other, percent) => {
+                both(one, other, &format!(" numgen random mod 100 < {percent}"))?
+            }
+            Self::Throttle(one, other, bytes) => {
+                both(one, other, &format!(" limit rate over {bytes} bytes/second"))?
             }
         })
     }
 
     fn table(self) -> anyhow::Result<String> {
-        let [there, back] = self.rules()?;
+        let rules: Vec<_> = self.rules()?.into_iter().map(|rule| rule + " counter drop").collect();
         Ok(format!(
             "{CLEAR}table inet faults {{\n chain forward {{\n  type filter hook forward priority \
-             0; policy accept;\n  {there} counter drop\n  {back} counter drop\n }}\n}}\n"
+             0; policy accept;\n  {}\n }}\n}}\n",
+            rules.join("\n  ")
         ))
     }
 }
