@@ -46,6 +46,7 @@ pub struct Connector {
     sent: Option<Counter>,
     server_name: Option<Arc<str>>,
     proxy_for: Option<SocketAddr>,
+    segment_bytes_max: Option<u16>,
 }
 
 impl fmt::Debug for Connector {
@@ -67,6 +68,7 @@ impl Connector {
             sent: None,
             server_name: None,
             proxy_for: None,
+            segment_bytes_max: None,
         }
     }
 
@@ -75,6 +77,12 @@ impl Connector {
     #[must_use]
     pub fn tcp_limit(self, tcp_limit: Duration) -> Self {
         Self { tcp_limit, ..self }
+    }
+
+    /// Limits the data in each TCP segment, in both directions.
+    #[must_use]
+    pub fn segment_bytes_max(self, bytes: u16) -> Self {
+        Self { segment_bytes_max: Some(bytes), ..self }
     }
 
     /// Asks every server for this name and verifies it, whichever host is dialed.
@@ -117,7 +125,8 @@ impl Connector {
         let (host, port) = host_and_port(uri)?;
         let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(host).to_owned())
             .map_err(invalid)?;
-        let (mut tcp, remote) = connect_tcp(host, port, self.tcp_limit).await?;
+        let (mut tcp, remote) =
+            connect_tcp(host, port, self.tcp_limit, self.segment_bytes_max).await?;
         if let Some(client) = self.proxy_for {
             tcp.write_all(&crate::proxy::header(client)?).await?;
         }
@@ -140,10 +149,15 @@ async fn connect_tcp(
     host: &str,
     port: u16,
     limit: Duration,
+    segment_bytes_max: Option<u16>,
 ) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
     for address in resolve(host, port).await? {
-        match timeout(limit, network().connect(address)).await {
+        let connecting = match segment_bytes_max {
+            Some(bytes) => network().connect_clamped(address, bytes),
+            None => network().connect(address),
+        };
+        match timeout(limit, connecting).await {
             Ok(Ok(tcp)) => return Ok((tcp, address)),
             Ok(Err(error)) => last = error,
             Err(_) => {

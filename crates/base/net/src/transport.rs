@@ -9,8 +9,9 @@ use std::sync::OnceLock;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
 
@@ -18,6 +19,16 @@ static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
 pub trait Network: Sync {
     /// Connects to an address. Callers bound the wait.
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Socket>>>;
+
+    /// As [`Self::connect`], with at most `bytes` of data in each segment, in both directions. A
+    /// network without segments ignores that.
+    fn connect_clamped(
+        &self,
+        address: SocketAddr,
+        _bytes: u16,
+    ) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+        self.connect(address)
+    }
 
     /// Listens on an address of this machine.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
@@ -70,6 +81,22 @@ impl Network for KernelNetwork {
         async move { without_delay(TcpStream::connect(address).await?) }.boxed()
     }
 
+    fn connect_clamped(
+        &self,
+        address: SocketAddr,
+        bytes: u16,
+    ) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+        Box::pin(async move {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            // Before the handshake, which announces the size to the server. A kernel that refuses
+            // the option can still connect.
+            if let Err(error) = SockRef::from(&socket).set_tcp_mss(bytes.into()) {
+                tracing::debug!(%error, "the TCP segment size cannot be set");
+            }
+            without_delay(socket.connect(address).await?)
+        })
+    }
+
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
         async move { Ok(Box::new(TcpListener::bind(address).await?) as Box<dyn Listener>) }.boxed()
     }
@@ -107,4 +134,18 @@ impl Listener for Box<dyn Listener> {
 fn without_delay(tcp: TcpStream) -> io::Result<Box<dyn Socket>> {
     tcp.set_nodelay(true)?;
     Ok(Box::new(tcp))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn clamped_connection_also_limits_the_segments_of_the_server() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let _client = KernelNetwork.connect_clamped(address, 1_200).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        assert!(SockRef::from(&server).tcp_mss().unwrap() <= 1_200);
+    }
 }
