@@ -1,13 +1,14 @@
 //! The zone gate: one key is created while the leader and either the mode or the voters change.
 //!
-//! The model has no clock. Any voter may count as silent at any step, and the leader may propose
-//! any legal mode. A sync lease lasts until the next election, or until the leader proposes to
-//! continue without the zone; [`crate::sync_lease`] checks that it has expired by then.
+//! The model has no clock. Any voter may count as silent or be left out at any step, and the leader
+//! may propose any legal mode. A sync lease lasts until the next election, or until the leader
+//! proposes to continue without the zone; [`crate::sync_lease`] checks that it has expired by then.
+//! The lease of a zone without voters may expire at any step.
 
 use stateright::{Model, Property};
 use twinkeep_core::id::Revision;
 use twinkeep_core::replication::{Durability, Mode as ProductMode};
-use twinkeep_raft::decisions::{DurabilityStatus, evaluate_durability};
+use twinkeep_raft::decisions::{DurabilityStatus, View, evaluate_durability};
 use twinkeep_raft::{AppliedReplication, Replication};
 
 use crate::log::{Entry, Log, Mode, Voters};
@@ -73,6 +74,7 @@ enum Action {
         silent: Nodes,
     },
     GrantLeases,
+    ExpireLease,
     ProposeMarker,
     ProposeMode(Mode),
     RequestVoters(Nodes),
@@ -111,7 +113,7 @@ impl Model for Search {
             }
             return;
         }
-        actions.push(Action::GrantLeases);
+        actions.extend([Action::GrantLeases, Action::ExpireLease]);
         if state.response.is_none() && log.applied().key.is_some() {
             let outside = nodes.filter(|node| node.zone() != leader.zone());
             actions.extend(outside.subsets().map(|silent| Action::Acknowledge { silent }));
@@ -150,16 +152,21 @@ impl Model for Search {
             }
             Action::CreateKey => state.append_once(Entry::CreateKey)?,
             Action::Acknowledge { silent } => {
-                let durability = self.key_durability(log, silent)?;
+                let durability = self.key_durability(before, silent)?;
                 state.response = Some(durability);
                 state.fault = (!state.has_reached(durability)).then_some(Fault::FalseDurability);
             }
             Action::GrantLeases => self.grant_leases(&mut state)?,
+            Action::ExpireLease => {
+                let other = log.leader.node.zone().other();
+                require(!log.latest().voters.all().has_zone(other))?;
+                state.leased[other as usize] = false;
+            }
             Action::ProposeMarker => {
                 let applied = log.applied();
                 require(applied.marked_in.is_none())?;
                 // The leader waits for the fewest copies when all voters are silent.
-                self.key_durability(log, Nodes::ALL)?;
+                self.key_durability(before, Nodes::ALL)?;
                 state.append_once(Entry::Marker { revision: applied.revision })?;
             }
             Action::ProposeMode(mode) => state.propose_mode(mode)?,
@@ -256,7 +263,7 @@ impl Search {
         self.bounds.without != Some(safeguard)
     }
 
-    fn status(&self, log: &Log, silent: Nodes) -> DurabilityStatus {
+    fn status(&self, State { log, leased, .. }: &State, silent: Nodes) -> DurabilityStatus {
         let applied = log.applied();
         let applied = AppliedReplication {
             mode: applied.mode.into(),
@@ -264,19 +271,21 @@ impl Search {
             revision: Revision::new(applied.revision.into()).ok(),
             ..self.initial.clone()
         };
-        evaluate_durability(&log.view(silent), &applied)
+        let is_leased = |zone: &Zone| leased[*zone as usize] && self.has(Safeguard::LeasedZone);
+        let leased = Zone::DATA.into_iter().filter(is_leased).map(Zone::name).collect();
+        evaluate_durability(&View { leased, ..log.view(silent) }, &applied)
     }
 
     /// Returns the durability with which the key passes the gate, if it does.
-    fn key_durability(&self, log: &Log, silent: Nodes) -> Option<Durability> {
-        let (index, _) = log.applied().key?;
-        let status = self.status(log, silent);
+    fn key_durability(&self, state: &State, silent: Nodes) -> Option<Durability> {
+        let (index, _) = state.log.applied().key?;
+        let status = self.status(state, silent);
         (status.durable >= Some(index.into()) || !self.has(Safeguard::Gate))
             .then_some(status.durability)
     }
 
     fn grant_leases(&self, state: &mut State) -> Option<()> {
-        require(self.status(&state.log, Nodes::NONE).is_complete)?;
+        require(self.status(state, Nodes::NONE).is_complete)?;
         let (applied, own) = (state.log.applied(), state.log.leader.node.zone());
         let voters = state.log.latest().voters.all().filter(|node| applied.recorded.has(node));
         state.leased[own as usize] = true;

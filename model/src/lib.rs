@@ -46,6 +46,10 @@ pub enum Safeguard {
     BootHandshake,
     /// A restarted voter must reach a peer that would know of a forced recovery.
     PeerConfirmation,
+    /// A leader transfers leadership only after its sync leases have expired.
+    TransferWait,
+    /// Responses wait for a zone with a sync lease, even if it has no voter left.
+    LeasedZone,
     /// A node syncs its state before it confirms a revocation.
     BarrierSync,
     /// The return of a freshness lease must repeat a current ticket.

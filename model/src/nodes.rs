@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use twinkeep_core::name::ZoneName;
 use twinkeep_raft::Timing;
-use twinkeep_raft::decisions::{View, Voter};
+use twinkeep_raft::decisions::{Progress, View, Voter};
 use twinkeep_raft::timing::SILENCE_MAX;
 
 /// A zone.
@@ -74,6 +74,7 @@ impl Node {
             is_data: node.is_data(),
             matched: Some(held(node)),
             silent_for: Some(if silent.has(node) { SILENCE_MAX } else { Duration::ZERO }),
+            progress: Progress::KeepingUp,
         });
         View {
             own_zone: self.zone().name(),
@@ -84,6 +85,8 @@ impl Node {
             led_for: SILENCE_MAX,
             first_response_timeout: Timing::DEFAULT.first_response_timeout(false),
             membership_index: 0,
+            has_lost_quorum: false,
+            leased: Vec::new(),
         }
     }
 }

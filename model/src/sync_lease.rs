@@ -2,17 +2,23 @@
 //!
 //! Timers count ticks of one heartbeat interval, relative to the present. So the states are finite,
 //! although time, elections and transfers are unbounded. The holder's clock is 1% slow.
+//!
+//! A leader may stop its heartbeats and resume them at any time, which covers a resignation. It may
+//! also give up on a zone that still responds, as it does when the zone falls behind.
 
 use std::time::Duration;
 
 use stateright::{Model, Property};
 use tokio::time::Instant;
 use twinkeep_raft::Timing;
-use twinkeep_raft::decisions::{Grant, LastResponse, ZoneGrants};
+use twinkeep_raft::decisions::{Grant, Grants, LastResponse, Offer, Progress};
 use twinkeep_raft::timing::{HEARTBEAT as TICK, SILENCE_MAX, SYNC_LEASE};
 
 use crate::nodes::{Node, Nodes, Zone};
 use crate::{Report, Safeguard, require, ticks};
+
+/// Each leader starts with an empty record of grants, so all can use one term.
+const TERM: u64 = 1;
 
 /// The bounds of a search.
 #[derive(Clone, Copy, Debug)]
@@ -30,10 +36,9 @@ pub struct SyncLease {
 pub enum Transfers {
     /// In sync mode, with a leader that received the request.
     InSync,
-    /// Also in the other modes.
-    InAnyMode,
-    /// Also with a candidate that missed the request, which has ended the voters' election leases.
-    Overtaken,
+    /// In any mode, and also with a candidate that missed the request, which has ended the voters'
+    /// election leases.
+    Any,
 }
 
 impl SyncLease {
@@ -63,16 +68,26 @@ struct Leader {
     zone: Zone,
     led_for: u32,
     by_transfer: bool,
-    is_transferring: bool,
+    transfer: Transfer,
     /// Until the end of a lease that it could grant now.
     grantable: u32,
-    /// Until the end of the leases that it has granted to the other zone.
-    granted: u32,
+    /// Until the end of the leases that it has granted to each data zone.
+    granted: [u32; 2],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Transfer {
+    None,
+    /// The leader waits for its leases to expire.
+    Prepared,
+    /// It has sent the request.
+    Started,
 }
 
 impl Leader {
     fn new(zone: Zone, by_transfer: bool) -> Self {
-        Self { zone, led_for: 0, by_transfer, is_transferring: false, grantable: 0, granted: 0 }
+        let transfer = Transfer::None;
+        Self { zone, led_for: 0, by_transfer, transfer, grantable: 0, granted: [0; 2] }
     }
 }
 
@@ -97,7 +112,9 @@ enum Action {
     ProposeDegraded,
     CommitDegraded,
     ReturnToSync,
-    StartTransfer,
+    /// Prepares a transfer, or starts it if the leases have expired.
+    AdvanceTransfer,
+    CancelTransfer,
     FinishTransfer(Zone),
     Elect(Zone),
 }
@@ -119,7 +136,8 @@ impl Model for Search {
             ProposeDegraded,
             CommitDegraded,
             ReturnToSync,
-            StartTransfer,
+            AdvanceTransfer,
+            CancelTransfer,
         ]);
         for to in Zone::DATA {
             actions.extend([0, ticks(SYNC_LEASE, TICK)].map(|age| Grant { to, age }));
@@ -132,9 +150,8 @@ impl Model for Search {
         let leader = &mut state.leader;
         match action {
             Action::Tick => {
-                let timers =
-                    [&mut state.election_lease, &mut leader.grantable, &mut leader.granted];
-                for timer in timers.into_iter().chain(&mut state.leases) {
+                let timers = [&mut state.election_lease, &mut leader.grantable].into_iter();
+                for timer in timers.chain(&mut leader.granted).chain(&mut state.leases) {
                     *timer = timer.saturating_sub(1);
                 }
                 leader.led_for = (leader.led_for + 1).min(ticks(SILENCE_MAX, TICK));
@@ -145,7 +162,9 @@ impl Model for Search {
             }
             Action::Grant { to, age } => self.grant(&mut state, to, age)?,
             Action::ProposeDegraded => {
-                require(state.mode == Mode::Sync && self.grants(before).refuse(None, self.now))?;
+                let other = leader.zone.other().name();
+                require(state.mode == Mode::Sync)?;
+                require(self.grants(before).refuse(&other, None, self.now))?;
                 require(self.may_find_silent(leader))?;
                 state.mode = Mode::DegradedProposed;
             }
@@ -154,16 +173,23 @@ impl Model for Search {
                 state.mode = Mode::SingleZone;
             }
             Action::ReturnToSync => state.mode = Mode::Sync,
-            Action::StartTransfer => leader.is_transferring = true,
+            Action::AdvanceTransfer => {
+                let waits = self.bounds.without != Some(Safeguard::TransferWait)
+                    && self.grants(before).stop(TERM, self.now).is_some();
+                require(leader.transfer != Transfer::Started)?;
+                leader.transfer = if waits { Transfer::Prepared } else { Transfer::Started };
+            }
+            Action::CancelTransfer => {
+                require(leader.transfer == Transfer::Prepared)?;
+                leader.transfer = Transfer::None;
+            }
             Action::FinishTransfer(zone) => {
-                require(leader.is_transferring)?;
-                require(state.mode == Mode::Sync || transfers == Transfers::InAnyMode)?;
+                require(leader.transfer == Transfer::Started)?;
+                require(state.mode == Mode::Sync || transfers == Transfers::Any)?;
                 *leader = Leader::new(zone, true);
             }
             Action::Elect(zone) => {
-                let overtakes = transfers == Transfers::Overtaken
-                    && leader.is_transferring
-                    && state.mode == Mode::Sync;
+                let overtakes = transfers == Transfers::Any && leader.transfer == Transfer::Started;
                 require(state.election_lease == 0 || overtakes)?;
                 *leader = Leader::new(zone, false);
             }
@@ -177,8 +203,8 @@ impl Model for Search {
             always("writes wait for a zone that has a sync lease", |_, s| {
                 s.mode != Mode::SingleZone || s.leases[s.leader.zone.other() as usize] == 0
             }),
-            sometimes("a lease outlasts the leadership that granted it", |_, s| {
-                s.leases[s.leader.zone.other() as usize] > s.leader.granted
+            sometimes("a transfer waits for a lease", |_, s| {
+                s.leader.transfer == Transfer::Prepared
             }),
             sometimes("writes continue in one zone after a transfer", |_, s| {
                 s.mode == Mode::SingleZone && s.leader.by_transfer
@@ -190,41 +216,46 @@ impl Model for Search {
 impl Search {
     fn grant(&self, state: &mut State, to: Zone, age: u32) -> Option<()> {
         let (leader, slow_tick) = (state.leader, TICK * 99 / 100);
-        require(state.mode != Mode::SingleZone && !leader.is_transferring)?;
-        let end = self.now + TICK * leader.grantable;
+        require(state.mode != Mode::SingleZone && leader.transfer == Transfer::None)?;
+        let offer = self.offer(leader.grantable);
         let response = LastResponse { clock: Duration::ZERO, at: self.now - TICK * age };
-        let mut grant = Grant::until(end, &response, self.now)?;
+        let mut grant = Grant::until(offer.end, &response, self.now)?;
         if self.bounds.without == Some(Safeguard::SyncLease) {
             grant.remaining = 2 * SYNC_LEASE;
         }
-        if to != leader.zone {
-            require(self.grants(state).grant(end, None, self.now))?;
-            state.leader.granted = leader.grantable;
-        }
+        require(self.grants(state).grant(to.name(), offer, self.now))?;
+        state.leader.granted[to as usize] = leader.grantable;
         let left = ticks(grant.from + grant.remaining, slow_tick).saturating_sub(age);
         state.leases[to as usize] = left.max(state.leases[to as usize]);
         Some(())
     }
 
-    /// Rebuilds the leader's record of the other zone.
-    fn grants(&self, state: &State) -> ZoneGrants {
-        let mut grants = ZoneGrants::default();
-        grants.grant(self.now + TICK * state.leader.granted, None, self.now);
+    fn offer(&self, ticks: u32) -> Offer {
+        Offer { term: TERM, end: self.now + TICK * ticks, mode_revision: None }
+    }
+
+    /// Rebuilds the leader's record of its grants.
+    fn grants(&self, state: &State) -> Grants {
+        let mut grants = Grants::default();
+        for zone in Zone::DATA {
+            grants.grant(zone.name(), self.offer(state.leader.granted[zone as usize]), self.now);
+        }
         if state.mode == Mode::DegradedProposed {
-            grants.refuse(None, self.now);
+            grants.refuse(&state.leader.zone.other().name(), None, self.now);
         }
         grants
     }
 
-    /// Returns whether the other zone counts as silent if it has acknowledged nothing, or only the
-    /// leader's first message.
+    /// Returns whether the leader may give up on the other zone: one that has acknowledged nothing,
+    /// or one that responds and was left out. That takes at least as long as silence does.
     fn may_find_silent(&self, leader: &Leader) -> bool {
         let mut view = Node::A1.view(Nodes::of([Node::B1]), Nodes::NONE, |_| 0);
         view.led_for = TICK * leader.led_for;
         view.first_response_timeout = self.bounds.timing.first_response_timeout(leader.by_transfer);
-        [None, Some(view.led_for)].into_iter().any(|silent_for| {
-            view.others[0].silent_for = silent_for;
-            !view.is_heard(&Zone::B.name())
-        })
+        match view.led_for >= SILENCE_MAX {
+            true => view.others[0].progress = Progress::LeftOut,
+            false => view.others[0].silent_for = None,
+        }
+        !view.is_heard(&Zone::B.name())
     }
 }

@@ -11,7 +11,7 @@ use twinkeep_raft::Timing;
 const GATE: Gate =
     Gate { voters: Nodes::ALL, change_to: None, entries: 4, elections: 1, without: None };
 const SYNC_LEASE: SyncLease =
-    SyncLease { timing: Timing::DEFAULT, transfers: Transfers::InSync, without: None };
+    SyncLease { timing: Timing::DEFAULT, transfers: Transfers::Any, without: None };
 
 const LEASE_KEPT: &str = "writes wait for a zone that has a sync lease";
 const WRITE_KEPT: &str = "the next leader has every acknowledged write";
@@ -60,10 +60,23 @@ fn gate_holds_while_the_leader_is_replaced() {
 }
 
 #[test]
+fn gate_holds_while_a_zone_is_removed() {
+    assert_holds(change(&[A1, B1, W], &[A1]).check());
+}
+
+#[test]
 fn sync_leases_expire_in_time() {
     for profile in [TimingProfile::Default, TimingProfile::WideArea] {
         assert_holds(SyncLease { timing: Timing::of(profile), ..SYNC_LEASE }.check());
     }
+}
+
+/// Leaders of release 0.4.0 transfer leadership without waiting.
+#[test]
+fn successor_waits_out_the_sync_leases_of_an_older_release() {
+    let (transfers, without) = (Transfers::InSync, Some(Safeguard::TransferWait));
+    let report = SyncLease { transfers, without, ..SYNC_LEASE }.check();
+    assert!(report.violations.is_empty(), "{report}");
 }
 
 #[test]
@@ -91,7 +104,13 @@ mod negative_controls {
     #[test]
     fn gate_needs_each_safeguard() {
         let replace = change(&[A1, B1, W], &[A1, B2, W]);
+        let remove = change(&[A1, B1, W], &[A1]);
         for (gate, safeguard, invariant) in [
+            (
+                remove,
+                Safeguard::LeasedZone,
+                "a zone with a sync lease has every acknowledged write",
+            ),
             (GATE, Safeguard::Gate, "a write is as durable as its response says"),
             (GATE, Safeguard::Marker, "a key that became usable in sync mode is in both zones"),
             (replace, Safeguard::JointMembership, "a leader has every committed entry"),
@@ -103,11 +122,12 @@ mod negative_controls {
     }
 
     #[test]
-    fn sync_lease_needs_its_expiry() {
-        assert_violates(
-            SyncLease { without: Some(Safeguard::SyncLease), ..SYNC_LEASE }.check(),
-            LEASE_KEPT,
-        );
+    fn sync_lease_needs_each_safeguard() {
+        for safeguard in [Safeguard::SyncLease, Safeguard::TransferWait] {
+            println!("without {safeguard:?}:");
+            let report = SyncLease { without: Some(safeguard), ..SYNC_LEASE }.check();
+            assert_violates(report, LEASE_KEPT);
+        }
     }
 
     #[test]
@@ -153,18 +173,5 @@ mod known_limits {
         for outage in [Outage::Partition, Outage::ZoneLoss(Zone::B)] {
             assert_violates(Boot { outage, without: None }.check(), WRITE_KEPT);
         }
-    }
-
-    #[test]
-    fn sync_lease_can_outlast_a_transfer() {
-        for transfers in [Transfers::InAnyMode, Transfers::Overtaken] {
-            assert_violates(SyncLease { transfers, ..SYNC_LEASE }.check(), LEASE_KEPT);
-        }
-    }
-
-    #[test]
-    fn sync_lease_can_outlast_the_last_voter_of_its_zone() {
-        let report = change(&[A1, B1, W], &[A1]).check();
-        assert_violates(report, "a zone with a sync lease has every acknowledged write");
     }
 }

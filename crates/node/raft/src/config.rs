@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use openraft::SnapshotPolicy;
+use openraft::{SnapshotPolicy, StepDownPolicy};
 use twinkeep_state::command::Batch;
 
-use crate::timing::Timing;
+use crate::timing::{HEARTBEAT, SYNC_LEASE, Timing};
 
 /// Longest signed batch that fits into one entry, in bytes: a full batch and its signature.
 pub const BATCH_BYTES_MAX: usize = Batch::BYTES_MAX + (4 << 10);
@@ -104,6 +104,9 @@ impl Config {
             // refuses to vote for the connected majority. The pause outlasts the lease, an
             // election, and the witness's wait before it calls one itself.
             quorum_loss_probe_interval: Some(6 * millis(self.timing.election_max)),
+            // openraft transfers the leadership of a removed node without asking. That node's sync
+            // leases must have expired by then.
+            removed_leader_step_down: StepDownPolicy::After(millis(SYNC_LEASE + HEARTBEAT)),
             // Replication to a returning node resumes within 100 ms. Heartbeats probe it as often.
             backoff: "50ms 100ms ..100ms".to_owned(),
             ..openraft::Config::default()

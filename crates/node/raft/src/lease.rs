@@ -13,8 +13,8 @@
 //!   names the reading that it counts from. The reading is older than the leader's receipt of it,
 //!   so the lease expires on the holder first.
 //! - Only voters in responding zones get leases, and a zone is marked unavailable only after its
-//!   last lease has expired. A leader stops granting before it transfers leadership. Its successor
-//!   has not waited for an election lease, and so waits longer for the zones.
+//!   last lease has expired. A transfer ends the voters' election leases, so the leader first waits
+//!   until all its grants have expired, including those to itself.
 //!
 //! The newest lease is persisted in the log database once a second.
 
@@ -167,13 +167,33 @@ impl Awake {
 }
 
 /// How long a proposal with an unknown outcome can still be applied, provided that the replicated
-/// clock advances. If it does not, [`Leases::refuse`] is called again for as long as the zone is
+/// clock advances. If it does not, [`Grants::refuse`] is called again for as long as the zone is
 /// silent.
 const PROPOSAL_LIFETIME: Duration = Duration::from_millis(Batch::TTL_MS);
 
-/// What a leader has granted to a zone.
+/// The terms on which a leader can grant leases at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Offer {
+    /// The term in which it leads.
+    pub term: u64,
+    /// When the leases expire.
+    pub end: Instant,
+    /// The revision of the replication mode under which the zones were found complete.
+    pub mode_revision: Option<Revision>,
+}
+
+/// What a node has granted as leader.
+#[derive(Clone, Debug, Default)]
+pub struct Grants {
+    zones: BTreeMap<ZoneName, ZoneGrants>,
+    /// Until when nothing is granted, because a transfer waits for earlier grants to expire.
+    paused_until: Option<Instant>,
+    /// The last term in which a transfer was allowed. Nothing more is granted in that term.
+    ended_term: Option<u64>,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ZoneGrants {
+struct ZoneGrants {
     /// The latest expiry of any grant.
     until: Option<Instant>,
     /// The revision of the replication mode under which the zone is being marked unavailable, and
@@ -181,23 +201,52 @@ pub struct ZoneGrants {
     refused: Option<(Option<Revision>, Instant)>,
 }
 
-impl ZoneGrants {
-    /// Records a grant, and returns whether it is allowed. See [`Leases::note_granted`].
-    pub fn grant(&mut self, end: Instant, mode_revision: Option<Revision>, now: Instant) -> bool {
-        if self.refused.is_some_and(|(under, until)| under == mode_revision && until > now) {
+impl Grants {
+    /// Records a grant to a node of a zone, and returns whether it is allowed. It is not while the
+    /// zone is being marked unavailable, or leadership is being transferred.
+    pub fn grant(&mut self, zone: ZoneName, offer: Offer, now: Instant) -> bool {
+        if self.ended_term >= Some(offer.term) || self.paused_until > Some(now) {
             return false;
         }
-        self.until = self.until.max(Some(end));
+        let zone = self.zones.entry(zone).or_default();
+        if zone.refused.is_some_and(|(under, until)| under == offer.mode_revision && until > now) {
+            return false;
+        }
+        zone.until = zone.until.max(Some(offer.end));
         true
     }
 
-    /// Stops granting, and returns `false` if a lease is still valid. See [`Leases::refuse`].
-    pub fn refuse(&mut self, under: Option<Revision>, now: Instant) -> bool {
-        if self.until.is_some_and(|until| until > now) {
+    /// Stops granting to a zone for as long as a mode change at revision `under` can mark it
+    /// unavailable. Returns `false`, and changes nothing, if the zone still holds a lease. Must
+    /// succeed before the mode change is proposed: a lease promises that no write is acknowledged
+    /// without the zone.
+    pub fn refuse(&mut self, zone: &ZoneName, under: Option<Revision>, now: Instant) -> bool {
+        let zone = self.zones.entry(zone.clone()).or_default();
+        if zone.until > Some(now) {
             return false;
         }
-        self.refused = Some((under, now + PROPOSAL_LIFETIME));
+        zone.refused = Some((under, now + PROPOSAL_LIFETIME));
         true
+    }
+
+    /// Stops granting, and returns when the last lease expires. Returns `None` once it has: the
+    /// leadership of `term` may then be transferred, and grants nothing more.
+    pub fn stop(&mut self, term: u64, now: Instant) -> Option<Instant> {
+        let expiry = self.zones.values().filter_map(|zone| zone.until).max();
+        let expiry = expiry.filter(|expiry| *expiry > now);
+        // Only a pause, since the caller may be cancelled while it waits.
+        self.paused_until = expiry.map(|_| now + TRANSFER_WINDOW);
+        if expiry.is_none() {
+            self.ended_term = self.ended_term.max(Some(term));
+        }
+        expiry
+    }
+
+    /// Returns the zones whose leases are valid.
+    #[must_use]
+    pub fn leased(&self, now: Instant) -> Vec<ZoneName> {
+        let leased = self.zones.iter().filter(|(_, zone)| zone.until > Some(now));
+        leased.map(|(name, _)| name.clone()).collect()
     }
 }
 
@@ -205,18 +254,17 @@ impl ZoneGrants {
 pub(crate) struct Leases {
     pub(crate) holder: Holder,
     awake: Mutex<Awake>,
-    /// What each zone was granted by this node as leader.
-    granted: Mutex<BTreeMap<ZoneName, ZoneGrants>>,
-    /// When this node last started a leadership transfer.
-    transfer_started: Mutex<Option<Instant>>,
+    /// Lock this before reading the membership that a grant relies on. The gate reads them in the
+    /// opposite order, so it sees either the grant or the same membership.
+    pub(crate) grants: Mutex<Grants>,
     /// When this node last received a leadership transfer request.
     asked_to_lead: Mutex<Option<Instant>>,
 }
 
 impl Leases {
     pub(crate) fn new(holder: Holder, awake: Awake) -> Self {
-        let (granted, transfer_started, asked_to_lead) = Default::default();
-        Self { holder, awake: Mutex::new(awake), granted, transfer_started, asked_to_lead }
+        let (grants, asked_to_lead) = Default::default();
+        Self { holder, awake: Mutex::new(awake), grants, asked_to_lead }
     }
 
     /// Returns since when this machine has certainly been awake. Responses to messages sent before
@@ -226,49 +274,13 @@ impl Leases {
         awake.observe(clock.elapsed(), Instant::now())
     }
 
-    /// Records a grant to a node of a zone, and returns whether it is allowed: it is not while the
-    /// zone is being marked unavailable. `judged_under` is the revision of the mode under which the
-    /// zone was found complete.
-    pub(crate) fn note_granted(
-        &self,
-        zone: ZoneName,
-        end: Instant,
-        mode_revision: Option<Revision>,
-        now: Instant,
-    ) -> bool {
-        self.granted.lock().entry(zone).or_default().grant(end, mode_revision, now)
-    }
-
-    /// Stops granting to a zone for as long as a mode change at revision `under` can mark it
-    /// unavailable. Returns `false`, and changes nothing, if the zone still holds a lease. Must
-    /// succeed before the mode change is proposed: a lease promises that no write is acknowledged
-    /// without the zone.
-    pub(crate) fn refuse(&self, zone: &ZoneName, under: Option<Revision>, now: Instant) -> bool {
-        self.granted.lock().entry(zone.clone()).or_default().refuse(under, now)
-    }
-
-    /// Stops granting, because the successor of a transfer does not wait for granted leases to
-    /// expire.
-    pub(crate) fn note_transfer_started(&self) {
-        *self.transfer_started.lock() = Some(Instant::now());
-    }
-
-    /// Returns whether this node may grant, that is, has not recently started a transfer.
-    pub(crate) fn may_grant(&self) -> bool {
-        !is_recent(&self.transfer_started)
-    }
-
     pub(crate) fn note_asked_to_lead(&self) {
         *self.asked_to_lead.lock() = Some(Instant::now());
     }
 
     pub(crate) fn was_asked_to_lead(&self) -> bool {
-        is_recent(&self.asked_to_lead)
+        self.asked_to_lead.lock().is_some_and(|at| at.elapsed() < TRANSFER_WINDOW)
     }
-}
-
-fn is_recent(at: &Mutex<Option<Instant>>) -> bool {
-    at.lock().is_some_and(|at| at.elapsed() < TRANSFER_WINDOW)
 }
 
 pub(crate) fn millis(time: Duration) -> u64 {
@@ -297,23 +309,42 @@ mod tests {
         assert!(Grant::until(now, &response(MS), now).is_none());
     }
 
+    /// Grants zone b a lease of 10 ms.
+    fn grant(grants: &mut Grants, term: u64, mode_revision: Option<Revision>, at: Instant) -> bool {
+        grants.grant("b".parse().unwrap(), Offer { term, end: at + 10 * MS, mode_revision }, at)
+    }
+
     #[test]
     fn zone_is_never_both_leased_and_marked_unavailable() {
-        let now = Instant::now();
-        let leases = Leases::new(holder(), Awake::new(Duration::ZERO, now));
+        let (grants, now) = (&mut Grants::default(), Instant::now());
         let (first, next) = (Some(Revision::FIRST), Revision::FIRST.next());
         let zone: ZoneName = "b".parse().unwrap();
-        let grant = |under, at| leases.note_granted(zone.clone(), at + 10 * MS, under, at);
-        assert!(grant(first, now));
-        assert!(!leases.refuse(&zone, first, now + 9 * MS), "its lease lasts");
+        assert!(grant(grants, 1, first, now));
+        assert!(!grants.refuse(&zone, first, now + 9 * MS), "its lease lasts");
         let over = now + 10 * MS;
-        assert!(leases.refuse(&zone, first, over));
-        assert!(!grant(first, over + MS));
-        assert!(leases.refuse(&zone, first, over + 2 * MS), "what was refused is no lease");
+        assert!(grants.refuse(&zone, first, over));
+        assert!(!grant(grants, 1, first, over + MS));
+        assert!(grants.refuse(&zone, first, over + 2 * MS), "what was refused is no lease");
         // The zone was marked unavailable and is required again.
-        assert!(grant(next, over + 3 * MS));
+        assert!(grant(grants, 1, next, over + 3 * MS));
         // Or the proposal was lost and has expired.
-        assert!(grant(first, over + 2 * MS + PROPOSAL_LIFETIME));
+        assert!(grant(grants, 1, first, over + 2 * MS + PROPOSAL_LIFETIME));
+    }
+
+    #[test]
+    fn transfer_waits_for_the_leases_and_ends_granting_for_the_term() {
+        let (grants, now) = (&mut Grants::default(), Instant::now());
+        assert!(grant(grants, 1, None, now));
+        assert_eq!(grants.stop(1, now + MS), Some(now + 10 * MS));
+        assert!(!grant(grants, 1, None, now + 2 * MS));
+        assert_eq!(grants.leased(now + 9 * MS).len(), 1);
+        // The transfer was cancelled.
+        let later = now + MS + TRANSFER_WINDOW;
+        assert!(grant(grants, 1, None, later));
+        assert_eq!(grants.leased(later + 10 * MS), []);
+        assert_eq!(grants.stop(1, later + 10 * MS), None);
+        assert!(!grant(grants, 1, None, later + 10 * TRANSFER_WINDOW));
+        assert!(grant(grants, 2, None, later + 11 * MS));
     }
 
     #[test]

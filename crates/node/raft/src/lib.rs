@@ -31,6 +31,7 @@ mod proposal_queue;
 pub mod recovery;
 mod replay;
 mod replication;
+mod resignation;
 mod returned_leases;
 mod roster;
 mod signing;

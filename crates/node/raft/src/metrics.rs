@@ -17,6 +17,7 @@ use twinkeep_core::replication::Mode;
 use crate::freshness::Freshness;
 use crate::node::{Node, ProposeError, RaftRole};
 use crate::proposal_queue::{ProposalQueue, QueueError};
+use crate::zones::Stall;
 
 /// Whether this node leads.
 pub const IS_LEADER: &str = "twinkeep_raft_is_leader";
@@ -40,6 +41,14 @@ pub const MEMBERS: &str = "twinkeep_raft_member_nodes";
 pub const PEER_LAG_ENTRIES: &str = "twinkeep_raft_peer_lag_entries";
 /// Time since a peer last responded to the leader.
 pub const PEER_SILENT_SECONDS: &str = "twinkeep_raft_peer_silent_seconds";
+/// Whether writes do not wait for a voter.
+pub const PEER_IS_LEFT_OUT: &str = "twinkeep_raft_peer_is_left_out";
+/// Whether a voter delays entries.
+pub const PEER_IS_SLOW: &str = "twinkeep_raft_peer_is_slow";
+/// Times that this node resigned as leader.
+pub const RESIGNATIONS_TOTAL: &str = "twinkeep_raft_resignations_total";
+/// Whether this node resigned and has not proven itself since.
+pub const IS_ON_PROBATION: &str = "twinkeep_raft_is_on_probation";
 /// Bytes that this node sent to a peer.
 pub const SENT_BYTES_TOTAL: &str = "twinkeep_raft_sent_bytes_total";
 /// Terms that started.
@@ -93,6 +102,25 @@ pub fn describe() {
         PEER_SILENT_SECONDS,
         "Time since a peer last responded to the leader, by `peer`; reported only by the leader"
     );
+    describe_gauge!(
+        PEER_IS_LEFT_OUT,
+        "1 while writes do not wait for a voter that is silent or too far behind, by `peer`; \
+         always 0 except on the leader"
+    );
+    describe_gauge!(
+        PEER_IS_SLOW,
+        "1 while a voter's disk or link delays entries, by `peer`, which includes the leader \
+         itself; always 0 except on the leader"
+    );
+    describe_counter!(
+        RESIGNATIONS_TOTAL,
+        "Times that the node resigned as leader, by `reason`: the step that stalled (`sync`, \
+         `apply`, `commit`)"
+    );
+    describe_gauge!(
+        IS_ON_PROBATION,
+        "1 from the node's resignation until it has kept up for long enough to lead again"
+    );
     describe_counter!(
         SENT_BYTES_TOTAL,
         "Bytes sent to a peer over connections that the node opened, including TLS, by `peer`"
@@ -137,6 +165,7 @@ pub fn sample(node: &Node, queue: &ProposalQueue) {
     let status = node.status();
     flag(IS_LEADER, status.role == RaftRole::Leader);
     flag(HAS_LEADER, status.leader.is_some());
+    flag(IS_ON_PROBATION, status.is_on_probation);
     let replication = node.replication().applied();
     let age = match node.freshness() {
         Freshness::Fresh => Duration::ZERO,
@@ -168,6 +197,12 @@ pub fn sample(node: &Node, queue: &ProposalQueue) {
             }
         }
     }
+    // Also on followers, so that a former leader does not keep reporting a fault.
+    for voter in &status.members {
+        let id = voter.node.to_string();
+        gauge!(PEER_IS_SLOW, "peer" => id.clone()).set(u8::from(voter.is_slow));
+        gauge!(PEER_IS_LEFT_OUT, "peer" => id).set(u8::from(voter.is_left_out));
+    }
     set_gauge(WAITING_PROPOSALS, queue.waiting() as u64);
 }
 
@@ -189,8 +224,16 @@ pub(crate) fn sent_bytes(peer: NodeId) -> Counter {
     counter!(SENT_BYTES_TOTAL, "peer" => peer.to_string())
 }
 
-/// Registers the mode change counters, so that all are exported from zero.
-pub(crate) fn count_mode_changes() {
+/// Counts a resignation.
+pub(crate) fn resigned(stall: Stall) {
+    counter!(RESIGNATIONS_TOTAL, "reason" => stall.name()).increment(1);
+}
+
+/// Registers the counters of mode changes and resignations, so that all are exported from zero.
+pub(crate) fn register_counters() {
+    for stall in Stall::ALL {
+        counter!(RESIGNATIONS_TOTAL, "reason" => stall.name()).increment(0);
+    }
     for mode in ["sync", "degraded", "recovering"] {
         counter!(MODE_CHANGES_TOTAL, "mode" => mode).increment(0);
     }

@@ -68,6 +68,8 @@ pub struct Applied {
     pub freshness_lease: Duration,
     /// The preferred and the drained zone.
     pub leadership: Leadership,
+    /// Counts the operator's commands about those zones; `None` before the first.
+    pub leadership_revision: Option<Revision>,
     /// The applied index at which these values were read.
     pub as_of: u64,
 }
@@ -86,6 +88,7 @@ impl Default for Replication {
             usable_up_to: 0,
             freshness_lease: LEASE_DEFAULT,
             leadership: Leadership::default(),
+            leadership_revision: None,
             as_of: 0,
         };
         Self {
@@ -120,6 +123,7 @@ impl Replication {
             Some(record) => (Some(record.revision), record.since_ms, record.index),
             None => (None, 0, 0),
         };
+        let (leadership, leadership_revision) = Leadership::read(state)?;
         let applied = Applied {
             has_modes: is_at_least(ClusterVersion::ZONE_GUARANTEES),
             has_handshake: is_at_least(ClusterVersion::BOOT_HANDSHAKE),
@@ -136,7 +140,8 @@ impl Replication {
                 true => u64::MAX,
                 false => usable_up_to(state)?,
             },
-            leadership: Leadership::read(state)?.0,
+            leadership,
+            leadership_revision,
             as_of: as_of.unwrap_or(0),
         };
         self.usable_up_to.store(applied.usable_up_to, Ordering::Release);

@@ -23,8 +23,8 @@ pub const SYNC_LEASE: Duration = ms(250);
 /// Silence after which a voter, and a zone whose voters are all silent, is not waited for. Measured
 /// from the sending of the last acknowledged message.
 pub const SILENCE_MAX: Duration = ms(1_000);
-/// How long after the start of a leadership transfer the old leader grants no sync leases, and a
-/// new leader assumes that it was elected by that transfer.
+/// How long after a transfer request a new leader assumes that it was elected by that transfer,
+/// and how long a leader that prepares a transfer grants no sync leases.
 pub(crate) const TRANSFER_WINDOW: Duration = ms(2_000);
 
 /// The timeouts of one profile.
@@ -51,13 +51,15 @@ pub struct Timing {
     pub(crate) exchange: Duration,
     /// How long a new leader waits for a voter's first response.
     pub(crate) first_response: Duration,
-    /// The same after a transfer: no election lease has expired, so the old leader's sync leases
-    /// may still hold.
+    /// The same after a transfer: no election lease has expired, so the sync leases of a leader
+    /// that runs release 0.4.0 or older may still hold.
     pub(crate) first_response_after_transfer: Duration,
     /// Silence after which a node is not chosen as the next leader.
     pub(crate) successor_silence: Duration,
     /// Time in which a connected majority elects a leader and commits an entry.
     pub(crate) failover: Duration,
+    /// How long a voter or the leader may lack a small committed entry.
+    pub(crate) progress_limit: Duration,
 }
 
 impl Timing {
@@ -75,6 +77,7 @@ impl Timing {
         first_response_after_transfer: ms(300),
         successor_silence: ms(200),
         failover: ms(1_000),
+        progress_limit: ms(2_000),
     };
 
     const WIDE_AREA: Self = Self {
@@ -91,6 +94,7 @@ impl Timing {
         first_response_after_transfer: ms(550),
         successor_silence: ms(500),
         failover: ms(3_000),
+        progress_limit: ms(2_500),
     };
 
     /// Returns the timeouts of a profile.
@@ -126,6 +130,11 @@ impl Timing {
     /// How long a node that is catching up goes without a leader before it repeats its boot
     /// handshake.
     pub(crate) fn handshake_repeat(&self) -> Duration {
+        3 * self.failover
+    }
+
+    /// How long a node that resigned leaves elections to the others. They may need the witness.
+    pub(crate) fn last_resort(&self) -> Duration {
         3 * self.failover
     }
 

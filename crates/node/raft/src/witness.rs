@@ -25,11 +25,11 @@ use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::name::ZoneName;
 
 use crate::boot::Boot;
-use crate::config::Config;
 use crate::observe::{leads, observe};
 use crate::roster::Roster;
 use crate::state_machine::Raft;
 use crate::timing::Timing;
+use crate::transport::PeerLinks;
 use crate::types::TypeConfig;
 
 /// When this node last rejected a candidate for a shorter log.
@@ -65,20 +65,11 @@ pub(crate) struct Watchdog {
     pub(crate) roster: Arc<Roster>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) boot: Arc<Boot>,
+    pub(crate) links: Arc<PeerLinks>,
     pub(crate) timing: Timing,
 }
 
 impl Watchdog {
-    pub(crate) fn new(
-        raft: Raft,
-        roster: Arc<Roster>,
-        refusals: Arc<Refusals>,
-        boot: Arc<Boot>,
-        config: &Config,
-    ) -> Self {
-        Self { raft, roster, refusals, boot, timing: config.timing }
-    }
-
     /// Runs until Raft stops.
     pub(crate) async fn run(self) {
         while let Some(last_heard) = self.last_heard().await {
@@ -87,11 +78,11 @@ impl Watchdog {
                 continue;
             }
             let now = Instant::now();
-            let due = due(
-                last_heard,
-                self.timing.election_max,
-                self.refusals.is_fresh(now, &self.timing),
-            );
+            let refused_shorter = self.refusals.is_fresh(now, &self.timing);
+            let due = match self.links.resignation.is_on_probation() {
+                true => last_heard + self.timing.last_resort(),
+                false => due(last_heard, self.timing.election_max, refused_shorter),
+            };
             if due > now {
                 self.wait(due).await;
                 continue;
@@ -167,11 +158,17 @@ impl Watchdog {
 
     /// Returns the data node to transfer leadership to, after leading for `led_for`.
     fn successor(&self, led_for: Duration) -> Option<u64> {
-        let records = self.roster.records();
+        let (records, peer_infos) = (self.roster.records(), self.links.peer_infos());
+        // A node that resigned is chosen only after the others have had their chance.
+        let is_passed_over = |node| {
+            led_for < self.timing.failover
+                && peer_infos.get(&node).is_some_and(|info| info.is_on_probation)
+        };
         observe(&self.raft, |metrics| {
             let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
             let voter = |node: u64| {
-                let record = records.get(&node).filter(|_| self.roster.is_data(node))?;
+                let may_lead = self.roster.is_data(node) && !is_passed_over(node);
+                let record = records.get(&node).filter(|_| may_lead)?;
                 let log_id = matched.get(&node).copied().flatten();
                 let heard_at = heard.get(&node).copied().flatten();
                 Some(DataVoter {

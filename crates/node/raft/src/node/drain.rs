@@ -9,7 +9,7 @@ use twinkeep_core::topology::NodeRole;
 
 use super::Shared;
 use super::visibility::Stored;
-use crate::observe::{leads, observe};
+use crate::observe::observe;
 use crate::zones::successor;
 
 /// Longest wait for the successor to apply the entries that it holds.
@@ -23,12 +23,13 @@ const READY_RETRY: Duration = Duration::from_millis(10);
 pub struct StillLeader;
 
 impl Shared {
-    /// If this node leads, chooses a successor and waits until it has caught up. Writes continue
-    /// meanwhile.
+    /// If this node leads, chooses a successor and waits until it has caught up and the sync leases
+    /// have expired. Writes continue meanwhile.
     pub(super) async fn prepare_successor(&self) {
-        let successor = self.successor().filter(|_| leads(&self.raft) && !self.is_removed());
+        let successor = self.successor().filter(|_| self.leads() && !self.is_removed());
         *self.successor.lock() = successor;
         if let Some(successor) = successor {
+            self.end_sync_leases().await;
             self.wait_successor_ready(successor).await;
         }
     }
@@ -36,7 +37,7 @@ impl Shared {
     /// Transfers leadership, if this node has it and a successor is available, and continues as a
     /// follower.
     pub(super) async fn step_down(&self, why: &'static str) {
-        if let Some(successor) = self.successor().filter(|_| leads(&self.raft)) {
+        if let Some(successor) = self.successor().filter(|_| self.leads()) {
             self.transfer(successor, why).await;
         }
     }
@@ -68,6 +69,10 @@ impl Shared {
     /// # Errors
     /// [`StillLeader`] when no node took over before the deadline.
     pub(super) async fn drain(&self, deadline: Instant) -> Result<(), StillLeader> {
+        if self.successor().is_some() {
+            // Writes are still accepted. After a timeout, the transfer below times out too.
+            let _ = timeout_at(deadline, self.end_sync_leases()).await;
+        }
         self.draining.store(true, Ordering::SeqCst);
         self.update_campaigning();
         timeout_at(deadline, self.transfer_leadership()).await.map_err(|_| StillLeader)
@@ -104,12 +109,10 @@ impl Shared {
 
     /// Transfers leadership to the best successor, and retries until this node no longer leads.
     pub(super) async fn transfer_leadership(&self) {
-        while leads(&self.raft) {
+        while self.leads() {
             if let Some(successor) = self.successor() {
                 tracing::info!(successor, "transferring leadership");
-                self.leases.note_transfer_started();
-                // An error means that Raft has stopped, so this node no longer leads.
-                let _ = self.raft.trigger().transfer_leader(successor).await;
+                self.start_transfer(successor).await;
             }
             // A failed transfer is then retried, with another node if there is one.
             sleep(self.config.timing.exchange).await;
@@ -129,11 +132,19 @@ impl Shared {
     /// must retry until another node leads.
     pub(super) async fn yield_to_unsealed(&self) {
         let sealed = |node| self.links.peer_infos().get(&node).is_none_or(|r| r.is_sealed);
-        let may_lead = leads(&self.raft) && !self.is_removed();
+        let may_lead = self.leads() && !self.is_removed();
         let successor = self.successor().filter(|node| may_lead && !sealed(*node));
         if let Some(successor) = successor {
             tracing::info!(successor, "transferring leadership, since this node is sealed");
-            self.leases.note_transfer_started();
+            self.start_transfer(successor).await;
+        }
+    }
+
+    /// Asks a node to take over, once that cannot cut a sync lease short.
+    pub(super) async fn start_transfer(&self, successor: u64) {
+        self.end_sync_leases().await;
+        if self.leads() {
+            // An error means that Raft has stopped, so this node no longer leads.
             let _ = self.raft.trigger().transfer_leader(successor).await;
         }
     }

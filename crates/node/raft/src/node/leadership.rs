@@ -15,8 +15,9 @@ use twinkeep_core::replication::Mode;
 use twinkeep_core::topology::{NodeRole, Standing};
 
 use super::Shared;
-use crate::observe::{leads, observe, while_learner};
-use crate::zones::{CampaignPolicy, Candidate, FailBack, Observation, ready};
+use crate::observe::{observe, while_learner};
+use crate::replication::Applied;
+use crate::zones::{CampaignPolicy, Candidate, FailBack, Observation, Progress, ready};
 
 /// How often a data node compares the current leader with the desired placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,7 +28,7 @@ impl Shared {
     /// Enforces the leader placement for as long as Raft runs.
     pub(super) async fn manage_leadership(self: Arc<Self>) {
         let mut fail_back = FailBack::new(self.config.fail_back_after);
-        let mut campaign_policy = CampaignPolicy::new(self.config.timing.failover);
+        let mut campaign_policy = CampaignPolicy::default();
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             sleep(POLL_INTERVAL).await;
             // A learner neither leads nor campaigns, and polling would only wake it.
@@ -36,14 +37,16 @@ impl Shared {
             if self.draining() {
                 continue;
             }
-            let (leadership, mode) = {
-                let applied = self.replication.applied();
-                let applied = applied.borrow();
-                (applied.leadership.clone(), applied.mode.clone())
-            };
+            let applied = self.replication.applied().borrow().clone();
+            self.zone_probation(&applied);
+            let Applied { leadership, mode, .. } = applied;
             let leader = self.leader();
             let is_drained = self.own_zone().is_some_and(|zone| leadership.is_drained(&zone));
-            let may_campaign = campaign_policy.poll(is_drained, leader.is_some(), Instant::now());
+            let defers_for = match self.links.resignation.is_on_probation() {
+                true => Some(self.config.timing.last_resort()),
+                false => is_drained.then_some(self.config.timing.failover),
+            };
+            let may_campaign = campaign_policy.poll(defers_for, leader.is_some(), Instant::now());
             if self.defers_elections.swap(!may_campaign, Ordering::SeqCst) == may_campaign {
                 self.update_campaigning();
             }
@@ -60,7 +63,7 @@ impl Shared {
                 if !self.transfer(successor, why).await {
                     fail_back.failed();
                 }
-            } else if is_drained && leads(&self.raft) {
+            } else if is_drained && self.leads() {
                 let successor = ready(&self.candidates(), |zone| !leadership.is_drained(zone));
                 if let Some(successor) = successor {
                     self.transfer(successor, "this zone is drained").await;
@@ -72,7 +75,7 @@ impl Shared {
     /// Returns the node in the preferred zone that can take over leadership from this node now.
     fn preferred_successor(&self, leadership: &Leadership, mode: &Mode) -> Option<u64> {
         let preferred = leadership.home()?;
-        let is_away = leads(&self.raft) && self.own_zone().as_ref() != Some(preferred);
+        let is_away = self.leads() && self.own_zone().as_ref() != Some(preferred);
         if !is_away || *mode != Mode::Sync {
             return None;
         }
@@ -81,7 +84,7 @@ impl Shared {
 
     /// Transfers leadership, if this node has it and an unsealed node can take over immediately.
     pub(super) async fn transfer_if_ready(&self, why: &'static str) {
-        if let Some(successor) = ready(&self.candidates(), |_| true).filter(|_| leads(&self.raft)) {
+        if let Some(successor) = ready(&self.candidates(), |_| true).filter(|_| self.leads()) {
             self.transfer(successor, why).await;
         }
     }
@@ -93,11 +96,9 @@ impl Shared {
             return false;
         }
         tracing::info!(successor, why, "transferring leadership");
-        self.leases.note_transfer_started();
         let mut metrics = self.raft.metrics();
-        // An error means that Raft has stopped, so this node no longer leads.
-        let _ = self.raft.trigger().transfer_leader(successor).await;
-        let handed_over = async { while leads(&self.raft) && metrics.changed().await.is_ok() {} };
+        self.start_transfer(successor).await;
+        let handed_over = async { while self.leads() && metrics.changed().await.is_ok() {} };
         // No heartbeats are sent meanwhile: if the successor does not take over, others call an
         // election.
         timeout(self.config.timing.failover, handed_over).await.is_ok()
@@ -107,6 +108,9 @@ impl Shared {
     pub(super) fn candidates(&self) -> Vec<Candidate> {
         let peer_infos = self.links.peer_infos();
         let records = self.roster.records();
+        let assessments = self.led_term().map(|term| self.assessments(term)).unwrap_or_default();
+        let keeps_up =
+            |node| assessments.get(&node).is_some_and(|of| of.progress == Progress::KeepingUp);
         observe(&self.raft, |metrics| {
             let heard = |node| metrics.heartbeat.as_ref()?.get(&node).copied().flatten();
             let last = metrics.last_log_index.unwrap_or(0);
@@ -117,6 +121,8 @@ impl Shared {
                     node,
                     zone: record.placement.zone.clone(),
                     is_sealed: peer_infos.get(&node).is_none_or(|reading| reading.is_sealed),
+                    is_on_probation: peer_infos.get(&node).is_some_and(|r| r.is_on_probation),
+                    keeps_up: keeps_up(node),
                     behind: last.saturating_sub(matched.index),
                     silent_for: heard(node).map(|at| openraft::Instant::elapsed(&*at)),
                     silence_max: self.config.timing.successor_silence,

@@ -8,10 +8,12 @@ mod barrier;
 mod clock;
 mod drain;
 mod fatal;
+mod granting;
 mod heartbeat;
 mod leadership;
 mod marker;
 mod open;
+mod progress;
 mod propose;
 mod read;
 mod reconcile;
@@ -30,6 +32,7 @@ use bytes::Bytes;
 pub use drain::StillLeader;
 pub use fatal::Fatal;
 pub use open::{OpenError, Parts};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 pub(crate) use propose::propose_response;
 pub use propose::{ProposeError, Proposed};
@@ -62,7 +65,7 @@ use crate::config::Config;
 use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::freshness::{self, Freshness, Granted};
 use crate::lease::{Lease, Leases};
-use crate::observe::observe;
+use crate::observe::{observe, until_leading};
 use crate::recovery::LogEnd;
 use crate::replication::Replication;
 use crate::roster::Roster;
@@ -72,6 +75,7 @@ use crate::state_machine::Raft;
 use crate::timing::LEARNER_HEARTBEAT;
 use crate::transport::{NodeIdentity, Peer, PeerLinks, PeerServer, Transport, membership_out};
 use crate::witness::Refusals;
+use crate::zones::ProgressMonitor;
 
 /// How long the leader works on a batch that a peer forwarded; the peer's own deadline is shorter.
 pub(crate) const FORWARDED_PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,6 +127,8 @@ pub(crate) struct Shared {
     changes: Arc<Changes>,
     replication: Arc<Replication>,
     gate: zone_gate::Gate,
+    /// The term of this node's newest leadership, and how the voters fare under it.
+    progress: Mutex<Option<(u64, ProgressMonitor)>>,
     pub(crate) leases: Leases,
     fresh: freshness::Lease,
     granted: Granted,
@@ -149,7 +155,7 @@ pub(crate) struct Shared {
     draining: AtomicBool,
     /// Whether Raft is being stopped, or has been.
     stopping: AtomicBool,
-    /// Whether this node leaves elections to others, since its zone is drained.
+    /// Whether this node leaves elections to others, since it is drained or on probation.
     defers_elections: AtomicBool,
     /// Held while campaigning is enabled or disabled.
     campaigning_lock: Mutex<()>,
@@ -189,7 +195,36 @@ impl Shared {
         let heard = *self.heard.lock();
         let is_heard =
             heard.is_some_and(|(node, at)| node == leader && at.elapsed() <= silence_max);
-        (leader == self.me.node.get() || is_heard).then_some(leader)
+        let is_current = if leader == self.me.node.get() { self.leads() } else { is_heard };
+        is_current.then_some(leader)
+    }
+
+    /// Returns the term that this node leads in, unless it has resigned.
+    pub(crate) fn led_term(&self) -> Option<u64> {
+        let term = observe(&self.raft, |metrics| {
+            let leads = metrics.state.is_leader() && metrics.running_state.is_ok();
+            leads.then_some(metrics.current_term)
+        });
+        term.filter(|term| !self.links.resignation.covers(*term))
+    }
+
+    fn leads(&self) -> bool {
+        self.led_term().is_some()
+    }
+
+    /// Waits until this node leads; `false` if Raft stops first.
+    async fn until_leading(&self) -> bool {
+        let (mut metrics, mut resigned) = (self.raft.metrics(), self.links.resignation.subscribe());
+        while until_leading(&self.raft).await {
+            if self.leads() {
+                return true;
+            }
+            tokio::select! {
+                changed = metrics.changed() => if changed.is_err() { break },
+                _ = resigned.changed() => {}
+            }
+        }
+        false
     }
 
     /// Awaits the leader's response for as long as this node follows that leader, and briefly
@@ -511,9 +546,9 @@ impl Node {
         &self.shared.roster
     }
 
-    /// If this node leads, chooses a successor and waits up to a second until it has applied what
-    /// this node has. Writes continue meanwhile. Call this before [`Self::drain`], so that writes
-    /// pause only for the election.
+    /// If this node leads, chooses a successor, ends the sync leases, and waits up to a second
+    /// until the successor has applied what this node has. Writes continue meanwhile. Call this
+    /// before [`Self::drain`], so that writes pause only for the election.
     pub async fn prepare_successor(&self) {
         self.shared.prepare_successor().await;
     }

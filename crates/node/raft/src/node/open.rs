@@ -122,6 +122,7 @@ impl Node {
             changes,
             replication,
             gate: super::zone_gate::Gate::default(),
+            progress: Mutex::default(),
             leases: Leases::new(holder, awake),
             fresh,
             granted: Granted::default(),
@@ -161,6 +162,7 @@ impl Node {
         tasks.spawn(async move { meeting.maintain_peer_links().await });
         tasks.spawn(Arc::clone(shared).run_boot_handshake());
         tasks.spawn(Arc::clone(shared).resign_halted_leaderships());
+        tasks.spawn(Arc::clone(shared).watch_progress());
         tasks.spawn(Arc::clone(shared).persist_notes());
         if shared.config.timing.heartbeat_timeout > HEARTBEAT {
             tasks.spawn(Arc::clone(shared).trigger_heartbeats());
@@ -180,9 +182,9 @@ impl Node {
             NodeRole::Witness => {
                 let (raft, roster) = (shared.raft.clone(), Arc::clone(&shared.roster));
                 let refusals = Arc::clone(&shared.refusals);
-                let boot = Arc::clone(&shared.boot);
-                let watchdog = Watchdog::new(raft, roster, refusals, boot, &shared.config);
-                tasks.spawn(watchdog.run());
+                let (boot, links) = (Arc::clone(&shared.boot), Arc::clone(&shared.links));
+                let timing = shared.config.timing;
+                tasks.spawn(Watchdog { raft, roster, refusals, boot, links, timing }.run());
             }
         }
     }

@@ -23,6 +23,7 @@ use twinkeep_state::command::SignedBatch;
 use super::clock::WriteError;
 use super::{GateError, Reached, Shared};
 use crate::config::BATCH_BYTES_MAX;
+use crate::observe::observe;
 use crate::trace;
 use crate::transport::{Purpose, reached_in, reached_out};
 use crate::types::Outcomes;
@@ -157,7 +158,9 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Written, ProposeFailure> {
         self.until_marker_is_due(deadline).await;
-        if self.role == NodeRole::Witness || self.draining() {
+        let mut resigned = self.links.resignation.subscribe();
+        let has_resigned = observe(&self.raft, |m| self.links.resignation.covers(m.current_term));
+        if self.role == NodeRole::Witness || self.draining() || has_resigned {
             return Err(ProposeFailure::NotLeader(
                 self.leader().filter(|l| *l != self.me.node.get()),
             ));
@@ -165,7 +168,13 @@ impl Shared {
         if batch.len() > BATCH_BYTES_MAX {
             return Err(ProposeFailure::Refused(format!("{} bytes are too many", batch.len())));
         }
-        let done = match timeout_at(deadline, self.write_with_marker(batch)).await {
+        let written = tokio::select! {
+            biased;
+            written = timeout_at(deadline, self.write_with_marker(batch)) => written,
+            // The followers may commit the entry, but this node may never apply it.
+            _ = resigned.changed() => return Err(ProposeFailure::Unknown),
+        };
+        let done = match written {
             Ok(Ok(done)) => done,
             Ok(Err(error)) => return Err(declined(error)),
             Err(_) => return Err(ProposeFailure::Unknown),

@@ -86,7 +86,7 @@ impl Shared {
     /// Confirms with a majority that this node leads and returns its read index.
     pub(crate) async fn read_index_here(&self, round: Round) -> Option<u64> {
         // A witness serves no reads, even as leader.
-        if self.role == NodeRole::Witness {
+        if self.role == NodeRole::Witness || !self.leads() {
             return None;
         }
         let vote = observe(&self.raft, |m| m.state.is_leader().then_some(m.vote))?;

@@ -10,7 +10,7 @@ use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
 
 use super::{Reader, Round, Shared};
 use crate::freshness::{Freshness, Moment, ROUNDS};
-use crate::observe::{leads, observe};
+use crate::observe::observe;
 use crate::returned_leases::Receipt;
 use crate::transport::Purpose;
 
@@ -91,7 +91,7 @@ impl Shared {
         self.fresh.give_up();
         let attempts = async {
             // A leader that found no successor has no one to tell.
-            while !leads(&self.raft) {
+            while !self.leads() {
                 match self.try_return().await {
                     Ok(true) => return true,
                     // The leader runs an older release.

@@ -11,8 +11,10 @@ use twinkeep_core::timing::TimingProfile;
 
 use super::Shared;
 use crate::observe::observe;
+use crate::resignation::Resignation;
 use crate::transport::PeerInfo;
 use crate::types::TypeConfig;
+use crate::zones::{Assessment, Progress};
 
 /// This node's current Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,12 @@ pub struct Member {
     pub matched_index: Option<u64>,
     /// Time since it last responded to the leader; known only on the leader.
     pub silent_for: Option<Duration>,
+    /// Whether its disk or link has delayed entries for a while; known only on the leader, and only
+    /// for voters.
+    pub is_slow: bool,
+    /// Whether writes do not wait for this voter, because it fell behind or silent; known only on
+    /// the leader.
+    pub is_left_out: bool,
     /// The applied index that it last reported.
     pub applied_index: Option<u64>,
     /// How far its wall clock is ahead of this node's, in milliseconds, as last read.
@@ -73,6 +81,8 @@ pub struct PeerStatus {
 pub struct Status {
     /// This node's role.
     pub role: RaftRole,
+    /// Whether this node resigned as leader and has not proven itself since.
+    pub is_on_probation: bool,
     /// The term.
     pub term: u64,
     /// The leader that this node follows; `None` when it has heard of none for an election timeout.
@@ -95,13 +105,17 @@ impl Shared {
     pub(super) fn status(&self) -> Status {
         let peer_infos = self.links.peer_infos();
         let leader = self.leader();
-        observe(&self.raft, |metrics| build_status(metrics, &peer_infos, leader))
+        let assessments = self.led_term().map(|term| self.assessments(term)).unwrap_or_default();
+        let resignation = &self.links.resignation;
+        observe(&self.raft, |m| build_status(m, &peer_infos, &assessments, resignation, leader))
     }
 }
 
 fn build_status(
     metrics: &RaftMetrics<TypeConfig>,
     peer_infos: &BTreeMap<u64, PeerInfo>,
+    assessments: &BTreeMap<u64, Assessment>,
+    resignation: &Resignation,
     leader: Option<u64>,
 ) -> Status {
     let membership = metrics.membership_config.membership();
@@ -119,6 +133,8 @@ fn build_status(
             .as_ref()
             .and_then(|heard| heard.get(node).copied().flatten())
             .map(|at| openraft::Instant::elapsed(&*at)),
+        is_slow: assessments.get(node).is_some_and(Assessment::is_slow),
+        is_left_out: assessments.get(node).is_some_and(|of| of.progress == Progress::LeftOut),
         applied_index: peer_infos.get(node).and_then(|reading| reading.applied_index),
         clock_ahead_ms: peer_infos.get(node).map(|reading| reading.clock_ahead_ms),
         version: peer_infos.get(node).map(|reading| reading.version.clone()),
@@ -132,7 +148,11 @@ fn build_status(
         }),
     };
     Status {
-        role: role(metrics.state),
+        role: match role(metrics.state) {
+            RaftRole::Leader if resignation.covers(metrics.current_term) => RaftRole::Follower,
+            role => role,
+        },
+        is_on_probation: resignation.is_on_probation(),
         term: metrics.current_term,
         leader,
         last_index: metrics.last_log_index,

@@ -7,7 +7,7 @@
 //!
 //! - One recomputes, whenever openraft's metrics change, the last index that may be acknowledged.
 //! - One proposes the durability marker that makes new key versions usable ([`super::marker`]).
-//! - One proposes a new replication mode when a zone falls silent or returns.
+//! - One proposes a new replication mode when a zone falls silent or behind, or returns.
 //!
 //! All three rely on what the voters reported to this leader. That is safe even for a deposed
 //! leader that does not know of its successor yet: entries that were on a disk are still there, and
@@ -19,12 +19,12 @@ use std::time::Duration;
 use ::metrics::{Histogram, histogram};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use twinkeep_core::id::Revision;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::{Durability, Mode};
-use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_state::command::{Batch, Command, Proposal};
 use twinkeep_storage::Note;
@@ -32,13 +32,14 @@ use twinkeep_storage::Note;
 use super::Shared;
 use super::marker::MarkerLock;
 use crate::blocking::blocking;
-use crate::lease::{Grant, LastResponse};
 use crate::metrics::{self, ZONE_WAIT_SECONDS};
-use crate::observe::{observe, until_leading};
+use crate::observe::observe;
+use crate::replication::Applied;
 use crate::signing::sign_batch;
-use crate::timing::SYNC_LEASE;
 use crate::transport::{Purpose, reached_in};
-use crate::zones::{Change, DurabilityStatus, LeaderTerm, ModeMonitor, View, evaluate_durability};
+use crate::zones::{
+    Change, DurabilityStatus, LeaderTerm, ModeMonitor, Probation, View, evaluate_durability,
+};
 
 /// How often the leader checks whether a zone has fallen silent.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -75,8 +76,12 @@ pub(super) struct GateState {
     pub(super) status: DurabilityStatus,
 }
 
+/// The history of zone failures. An operator's leadership command or a node's restart clears it.
+type ZoneProbation = Probation<(Option<Revision>, u64)>;
+
 /// What the leader may acknowledge.
 pub(super) struct Gate {
+    probation: Mutex<ZoneProbation>,
     pub(super) marker: MarkerLock,
     /// Records how long writes wait at the gate.
     wait: Histogram,
@@ -86,8 +91,9 @@ pub(super) struct Gate {
 
 impl Default for Gate {
     fn default() -> Self {
-        metrics::count_mode_changes();
+        metrics::register_counters();
         Self {
+            probation: Mutex::new(Probation::of_zone()),
             marker: MarkerLock::default(),
             wait: histogram!(ZONE_WAIT_SECONDS),
             status: watch::Sender::new(None),
@@ -220,7 +226,7 @@ impl Shared {
                 moved
             });
             let alive = tokio::select! {
-                leads = until_leading(&self.raft), if led.is_none() => leads,
+                leads = self.until_leading(), if led.is_none() => leads,
                 changed = metrics.changed(), if led.is_some() => changed.is_ok(),
                 changed = applied.changed(), if led.is_some() => changed.is_ok(),
                 changed = own_applied.changed(), if led.is_some() => changed.is_ok(),
@@ -257,11 +263,13 @@ impl Shared {
             let applied = self.replication.applied().borrow().clone();
             let view = led.and_then(|led| self.view(&led)).filter(|_| applied.has_modes);
             let Some(view) = view else { continue };
-            if let Some(Change { to, why }) = watch.poll(&view, &applied.mode, Instant::now()) {
+            let probation = self.zone_probation(&applied);
+            let change = watch.poll(&view, &applied.mode, &probation, Instant::now());
+            if let Some(Change { to, why }) = change {
                 let (from, mode) = (applied.mode, to.to_string());
                 let expected = applied.revision;
                 if let Mode::Degraded { zone } = &to
-                    && !self.leases.refuse(zone, expected, Instant::now())
+                    && !self.leases.grants.lock().refuse(zone, expected, Instant::now())
                 {
                     continue;
                 }
@@ -348,12 +356,17 @@ impl Shared {
         false
     }
 
-    /// Returns the term that this node leads in.
-    pub(super) fn led_term(&self) -> Option<u64> {
-        observe(&self.raft, |metrics| {
-            let leads = metrics.state.is_leader() && metrics.running_state.is_ok();
-            leads.then_some(metrics.current_term)
-        })
+    /// Adds the applied mode to the history of zone failures, and returns that history. Every data
+    /// node calls this regularly, so that the history survives an election.
+    pub(super) fn zone_probation(&self, applied: &Applied) -> ZoneProbation {
+        let mut probation = self.gate.probation.lock();
+        probation.pardon_on_change((applied.leadership_revision, self.boot.ledger.generation()));
+        match applied.mode {
+            Mode::Degraded { .. } => probation.failed(Instant::now()),
+            Mode::Recovering { .. } => probation.returned(false, Instant::now()),
+            Mode::Sync => probation.returned(true, Instant::now()),
+        }
+        *probation
     }
 
     fn last_index(&self) -> u64 {
@@ -379,76 +392,16 @@ impl Shared {
     }
 
     fn view(&self, led: &LeaderTerm) -> Option<View> {
-        let applied = self.applied_index();
-        observe(&self.raft, |metrics| {
+        let (applied, assessments) = (self.applied_index(), self.assessments(led.term));
+        let view = observe(&self.raft, |metrics| {
             // A halted leader's match indexes may include entries that a voter has lost.
             let is_halted = self.boot.ledger.is_halted(&metrics.vote);
             if is_halted {
                 None
             } else {
-                View::read(metrics, &self.roster, applied, led, &self.config.timing)
+                View::read(metrics, &self.roster, applied, led, &assessments, &self.config.timing)
             }
-        })
-    }
-
-    /// Returns until when this node can grant sync leases, and the revision of the mode under which
-    /// the zones are complete. Returns `None` unless this node leads, every zone is complete, and
-    /// no transfer is in progress.
-    fn lease_end(&self) -> Option<(Instant, Option<Revision>)> {
-        let status = self.gate.status.borrow().map(|gate_state| gate_state.status)?;
-        if !status.is_complete || !self.leases.may_grant() {
-            return None;
-        }
-        // Read this first: any response that a lease counts from, for a voter or for this node, was
-        // received before.
-        let awake_since = self.leases.awake_since(&*self.clock);
-        let acked = observe(&self.raft, |metrics| {
-            let voters = metrics.membership_config.membership().get_joint_config();
-            let leads = metrics.state.is_leader();
-            leads.then(|| self.links.majority_acked_at(&metrics.vote, voters)).flatten()
         })?;
-        (acked >= awake_since).then_some((acked + SYNC_LEASE, status.revision))
-    }
-
-    /// Returns the lease to send with the next message to a peer, if that is a responding, voting
-    /// data node.
-    pub(crate) fn grant(&self, node: u64, response: &LastResponse) -> Option<Grant> {
-        let (end, mode_revision) = self.lease_end()?;
-        let record = self.roster.active(node)?;
-        if record.role != NodeRole::Data || record.standing != Standing::Voter {
-            return None;
-        }
-        // A node recorded as a voter is promoted only once it has caught up. Until then,
-        // acknowledgements do not wait for its zone.
-        let votes = observe(&self.raft, |metrics| {
-            metrics.membership_config.voter_ids().any(|voter| voter == node)
-        });
-        if !votes {
-            return None;
-        }
-        let now = Instant::now();
-        let grant = Grant::until(end, response, now)?;
-        let zone = record.placement.zone;
-        self.leases.note_granted(zone, end, mode_revision, now).then_some(grant)
-    }
-
-    /// Grants this node a lease. A leader has applied everything that it acknowledges, so its own
-    /// zone is as complete as any.
-    fn hold_own_lease(&self) {
-        // Read the clocks in this order, here and below: if the process is paused between the two
-        // readings, the lease becomes shorter, never longer.
-        let clock = self.clock.elapsed();
-        let at = Instant::now();
-        let end = self.lease_end().map(|(end, _)| end);
-        if let Some(grant) = end.and_then(|end| Grant::until(end, &LastResponse { clock, at }, at))
-        {
-            self.take_lease(grant);
-        }
-    }
-
-    /// Accepts a granted lease.
-    pub(crate) fn take_lease(&self, grant: Grant) {
-        let unix_ms = self.clock.unix_ms();
-        self.leases.holder.take(grant, self.clock.elapsed(), unix_ms);
+        Some(View { leased: self.leases.grants.lock().leased(Instant::now()), ..view })
     }
 }

@@ -101,6 +101,14 @@ impl Client {
         rpc_error(status)
     }
 
+    /// Fails while the leadership `vote` must be silent, so that the voters elect another leader.
+    fn check_may_send(&self, vote: &Vote) -> Result<(), Error> {
+        if self.peer.has_resigned(vote) {
+            return Err(Unreachable::from_string("this leader has resigned").into());
+        }
+        Ok(self.peer.check_may_send(vote)?)
+    }
+
     fn late(&self, action: RPCTypes, timeout: Duration) -> Error {
         Timeout { action, id: self.me, target: self.peer.node, timeout }.into()
     }
@@ -180,16 +188,16 @@ impl Client {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        self.peer.check_may_send(&vote)?;
+        self.check_may_send(&vote)?;
         let (mut client, _) = self.peer.client(Purpose::Entries)?;
         let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
         let peer = Arc::clone(&self.peer);
-        // Ends when this node is stopping.
+        // Ends when this node is stopping or has resigned.
         let requests = input.scan((), move |(), mut request| {
             counter.fetch_add(1, Ordering::Relaxed);
             peer.raise_leader_commit(&mut request);
-            let header = peer.raft_header().ok();
+            let header = peer.raft_header().ok().filter(|_| !peer.has_resigned(&vote));
             let lease = peer.grant();
             let message = header.map(|h| wire::append_out(h, &request, lease, Vec::new()));
             std::future::ready(message)
@@ -279,7 +287,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Error> {
-        self.peer.check_may_send(&request.vote)?;
+        self.check_may_send(&request.vote)?;
         self.peer.raise_leader_commit(&mut request);
         let sent = Instant::now();
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
@@ -354,6 +362,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.check_may_send(&vote)?;
+        let _call = self.peer.begin_snapshot();
         let (client, _) = self.peer.client(Purpose::Snapshots).map_err(Error::from)?;
         let header = self.peer.raft_header().map_err(Error::from)?;
         let limit = option.soft_ttl();

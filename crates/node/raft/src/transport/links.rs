@@ -30,6 +30,7 @@ use crate::boot::{Boot, RejectedResponse};
 use crate::codec::Malformed;
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::lease::{Grant, LastResponse};
+use crate::resignation::Resignation;
 use crate::returned_leases::ReturnedLeases;
 use crate::roster::Roster;
 use crate::timing::{LEARNER_HEARTBEAT, Timing};
@@ -125,6 +126,8 @@ pub struct PeerInfo {
     pub version: String,
     /// Whether it is sealed.
     pub is_sealed: bool,
+    /// Whether it resigned as leader and has not proven itself since.
+    pub is_on_probation: bool,
     /// The newest cluster version that its software understands.
     pub cluster_version_max: ClusterVersion,
     /// The timing profile that it started with.
@@ -165,6 +168,8 @@ pub(crate) struct PeerLinks {
     heartbeat_acked: Notify,
     /// Kept here because a leadership transfer carries them.
     pub(crate) returned_leases: ReturnedLeases,
+    /// Kept here because it stops the leader's messages.
+    pub(crate) resignation: Resignation,
 }
 
 /// Returns the sync lease for a peer, given its last response.
@@ -192,6 +197,7 @@ impl PeerLinks {
             grants,
             heartbeat_acked,
             returned_leases,
+            resignation: Resignation::default(),
         })
     }
 
@@ -228,6 +234,7 @@ impl PeerLinks {
                 heartbeat: Mutex::default(),
                 ballot: Mutex::default(),
                 wakeup: Mutex::default(),
+                snapshot_call: Mutex::default(),
             });
             tokio::spawn(keep_warm(Arc::downgrade(&peer)));
             peer
@@ -277,6 +284,11 @@ impl PeerLinks {
             false => peers.get(node)?.heartbeat_acked_under(vote),
         };
         of_majority(voters, sent)
+    }
+
+    /// Returns for how long the call that sends a node a snapshot has run, if there is one.
+    pub(crate) fn snapshot_call_age(&self, node: u64) -> Option<Duration> {
+        Some(self.peers.lock().get(&node)?.snapshot_call.lock().upgrade()?.elapsed())
     }
 
     /// Waits for the next heartbeat response. No response that arrives after this call is missed.
@@ -341,6 +353,8 @@ pub(crate) struct Peer {
     ballot: Mutex<Option<Ballot>>,
     /// Flushes the newest replication session.
     wakeup: Mutex<Arc<Wakeup>>,
+    /// The start of the call that sends it a snapshot, for as long as that call runs.
+    snapshot_call: Mutex<Weak<Instant>>,
 }
 
 /// A channel, and the address and keep-alive that it was created with.
@@ -386,6 +400,19 @@ impl Peer {
         let wakeup = Arc::default();
         *self.wakeup.lock() = Arc::clone(&wakeup);
         wakeup
+    }
+
+    /// Records that a snapshot is being sent, until the result is dropped.
+    pub(super) fn begin_snapshot(&self) -> Arc<Instant> {
+        let began = Arc::new(Instant::now());
+        *self.snapshot_call.lock() = Arc::downgrade(&began);
+        began
+    }
+
+    /// Sends an extra `Hello` over the vote channel, without waiting for the response.
+    pub(crate) fn greet(self: Arc<Self>) {
+        // `keep_warm` logs a peer that does not respond.
+        tokio::spawn(async move { drop(self.hello(Purpose::Votes).await) });
     }
 
     /// Returns the peer's id.
@@ -473,6 +500,11 @@ impl Peer {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Returns whether this node has resigned the leadership `vote`.
+    pub(super) fn has_resigned(&self, vote: &Vote) -> bool {
+        self.links.upgrade().is_some_and(|links| links.resignation.covers(vote.leader_id.term))
     }
 
     /// Fails during the silent phases of a halted leadership.
@@ -588,6 +620,7 @@ impl Peer {
             snapshot: response.snapshot.map(wire::log_id_in).transpose()?,
             version: response.version,
             is_sealed: response.sealed,
+            is_on_probation: response.on_probation,
             cluster_version_max: ClusterVersion(response.cluster_version_max),
             timing_profile: response.timing_profile.parse().unwrap_or_default(),
             machine: response.machine.map(wire::machine_in),

@@ -69,6 +69,7 @@ impl PeerServer {
             snapshot: metrics.snapshot.as_ref().map(wire::log_id_out),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sealed,
+            on_probation: self.shared.links.resignation.is_on_probation(),
             cluster_version_max: ClusterVersion::NEWEST.0,
             timing_profile: self.shared.config.timing.profile.to_string(),
             machine,

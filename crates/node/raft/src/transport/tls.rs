@@ -22,6 +22,9 @@ const WINDOW_BYTES: u32 = 8 << 20;
 /// Largest response headers from a peer. An `ABORTED` status carries all starts that the peer
 /// knows, at about 44 bytes each.
 const HEADERS_BYTES: u32 = 256 << 10;
+/// With its headers, a segment fits the 1,280 bytes that every IPv6 link carries. Tunnels that
+/// silently drop larger packets then do no harm.
+const SEGMENT_BYTES_MAX: u16 = 1_200;
 
 /// Mutual TLS between nodes: both certificates name nodes of this cluster that are trusted now.
 pub struct TlsTransport {
@@ -68,7 +71,9 @@ impl Transport for TlsTransport {
             .http2_max_header_list_size(HEADERS_BYTES);
         let sent = metrics::sent_bytes(node);
         let count = move |bytes| sent.increment(bytes as u64);
-        let connector = Connector::new(tls, self.timing.connect).on_sent(count);
+        let connector = Connector::new(tls, self.timing.connect)
+            .segment_bytes_max(SEGMENT_BYTES_MAX)
+            .on_sent(count);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(BoxCloneService::new(channel.map_err(|error| CallError(error.into()))))
     }

@@ -45,14 +45,11 @@ pub fn evaluate_durability(view: &View, applied: &Applied) -> DurabilityStatus {
         let durability = Durability::EveryZone;
         return DurabilityStatus { durable: view.applied, durability, revision, is_complete: true };
     }
+    // A lease binds this leader even after the zone's last voter was demoted.
+    let leased = view.leased.iter().map(|zone| view.held_in(zone)).fold(view.applied, Ord::min);
     if applied.mode != Mode::Sync {
         let durability = Durability::SingleZone;
-        return DurabilityStatus {
-            durable: view.applied,
-            durability,
-            revision,
-            is_complete: false,
-        };
+        return DurabilityStatus { durable: leased, durability, revision, is_complete: false };
     }
     let every_zone = view.other_zones().into_iter().map(|zone| view.held_in(zone)).min();
     let mut outside: Vec<_> =
@@ -72,7 +69,7 @@ pub fn evaluate_durability(view: &View, applied: &Applied) -> DurabilityStatus {
     let required_since = applied.mode_index.max(view.membership_index);
     let is_complete =
         view.has_applied_own_term && every_zone.is_none_or(|held| held >= Some(required_since));
-    let durable = [every_zone, outside].into_iter().flatten().fold(view.applied, Ord::min);
+    let durable = [every_zone, outside].into_iter().flatten().fold(leased, Ord::min);
     DurabilityStatus { durable, durability, revision, is_complete }
 }
 
@@ -81,8 +78,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::zones::SILENCE_MAX;
     use crate::zones::testing::{NOW, view, voter};
+    use crate::zones::{Progress, SILENCE_MAX};
 
     fn applied(mode: Mode) -> Applied {
         Applied {
@@ -96,6 +93,7 @@ mod tests {
             usable_up_to: 0,
             freshness_lease: Duration::ZERO,
             leadership: Default::default(),
+            leadership_revision: None,
             as_of: 0,
         }
     }
@@ -125,6 +123,24 @@ mod tests {
         assert_eq!(status(&view), (Some(60), Durability::EveryZone));
         view.others[3].silent_for = Some(SILENCE_MAX);
         assert_eq!(status(&view), (Some(100), Durability::SingleCopyOutside));
+    }
+
+    #[test]
+    fn witness_that_responds_but_stays_behind_is_not_waited_for() {
+        let mut view = view([0; 4]);
+        view.others = vec![voter("b", 100, NOW), voter("w", 60, NOW)];
+        view.others[1].progress = Progress::LeftOut;
+        assert_eq!(status(&view), (Some(100), Durability::SingleCopyOutside));
+    }
+
+    #[test]
+    fn zone_with_a_lease_is_waited_for_even_without_voters() {
+        let mut view = view([100; 4]);
+        view.others.retain(|voter| voter.zone == view.own_zone);
+        view.leased = vec![view.own_zone.clone()];
+        assert_eq!(status(&view).0, Some(100));
+        view.leased.push("b".parse().unwrap());
+        assert_eq!(status(&view).0, None);
     }
 
     #[test]

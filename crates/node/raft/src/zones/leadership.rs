@@ -24,6 +24,10 @@ pub(crate) struct Candidate {
     pub(crate) zone: ZoneName,
     /// Whether it is sealed, or not known to be unsealed. A leader must be able to sign.
     pub(crate) is_sealed: bool,
+    /// Whether it resigned and has not proven itself since.
+    pub(crate) is_on_probation: bool,
+    /// Whether it was recently never a second behind.
+    pub(crate) keeps_up: bool,
     /// Entries of the leader's log that it is not known to hold.
     pub(crate) behind: u64,
     /// Time since the last message that it acknowledged was sent; `None` before its first response
@@ -40,13 +44,17 @@ impl Candidate {
 
     /// Returns whether it can take over immediately.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.is_sealed && self.is_responsive() && self.behind <= LAG_MAX
+        !self.is_sealed && self.is_responsive() && self.is_well() && self.behind <= LAG_MAX
+    }
+
+    fn is_well(&self) -> bool {
+        self.keeps_up && !self.is_on_probation
     }
 }
 
 /// Chooses the successor of a departing leader. In order of priority, it prefers a node that is
-/// unsealed, responds, is in a zone that is not drained, has the longest log, and is in another
-/// zone. The last is because nodes are often stopped one zone at a time.
+/// unsealed, responds, is well, is in a zone that is not drained, has the longest log, and is in
+/// another zone. The last is because nodes are often stopped one zone at a time.
 pub(crate) fn successor(
     candidates: &[Candidate],
     own_zone: Option<&ZoneName>,
@@ -58,6 +66,7 @@ pub(crate) fn successor(
         (
             !is_sealed,
             candidate.is_responsive(),
+            candidate.is_well(),
             !is_drained,
             Reverse(*behind),
             Some(zone) != own_zone,
@@ -164,28 +173,28 @@ impl FailBack {
     }
 }
 
-/// Decides whether a data node campaigns. A node in a drained zone does so only when no other node
-/// has won for a while.
-#[derive(Debug)]
+/// Decides whether a data node campaigns. A node that is drained or on probation does so only when
+/// no other node has won for a while.
+#[derive(Debug, Default)]
 pub(crate) struct CampaignPolicy {
-    /// How long a node of a drained zone leaves elections to the others.
-    last_resort: Duration,
     leaderless_since: Option<Instant>,
 }
 
 impl CampaignPolicy {
-    pub(crate) fn new(last_resort: Duration) -> Self {
-        Self { last_resort, leaderless_since: None }
-    }
-
-    /// Returns whether this node may campaign now.
-    pub(crate) fn poll(&mut self, is_drained: bool, has_leader: bool, now: Instant) -> bool {
+    /// Returns whether this node may campaign now. `defers_for` is how long it leaves elections to
+    /// the others, if it does.
+    pub(crate) fn poll(
+        &mut self,
+        defers_for: Option<Duration>,
+        has_leader: bool,
+        now: Instant,
+    ) -> bool {
         if has_leader {
             self.leaderless_since = None;
-            return !is_drained;
+            return defers_for.is_none();
         }
         let since = *self.leaderless_since.get_or_insert(now);
-        !is_drained || now - since >= self.last_resort
+        defers_for.is_none_or(|time| now - since >= time)
     }
 }
 
@@ -209,6 +218,8 @@ mod tests {
             node,
             zone: zone(name),
             is_sealed: false,
+            is_on_probation: false,
+            keeps_up: true,
             behind,
             silent_for,
             silence_max: SILENCE_MAX,
@@ -238,6 +249,10 @@ mod tests {
         let mut behind = three();
         behind[1].behind = 1;
         assert_eq!(next(&behind, None), Some(2));
+        let mut unwell = three();
+        (unwell[0].keeps_up, unwell[1].is_on_probation) = (false, true);
+        assert_eq!(next(&unwell, None), Some(4));
+        assert_eq!(next(&unwell[1..2], None), Some(3), "there is no other");
         assert_eq!(next(&[], None), None);
     }
 
@@ -255,6 +270,8 @@ mod tests {
         assert_eq!(in_b(&three()), Some(3));
         for spoil in [
             |c: &mut Candidate| c.is_sealed = true,
+            |c: &mut Candidate| c.is_on_probation = true,
+            |c: &mut Candidate| c.keeps_up = false,
             |c: &mut Candidate| c.behind = LAG_MAX + 1,
             |c: &mut Candidate| c.silent_for = None,
             |c: &mut Candidate| c.silent_for = Some(SILENCE_MAX + TICK),
@@ -389,13 +406,13 @@ mod tests {
 
     #[test]
     fn node_of_a_drained_zone_campaigns_as_a_last_resort() {
-        let (mut policy, now) = (CampaignPolicy::new(LAST_RESORT), Instant::now());
-        assert!(policy.poll(false, true, now) && policy.poll(false, false, now));
-        assert!(!policy.poll(true, true, now));
-        assert!(!policy.poll(true, false, now));
-        assert!(!policy.poll(true, false, now + LAST_RESORT - TICK));
-        assert!(policy.poll(true, false, now + LAST_RESORT));
-        assert!(!policy.poll(true, true, now + LAST_RESORT));
-        assert!(!policy.poll(true, false, now + 2 * LAST_RESORT), "it counts anew");
+        let (mut policy, now) = (CampaignPolicy::default(), Instant::now());
+        assert!(policy.poll(None, true, now) && policy.poll(None, false, now));
+        assert!(!policy.poll(Some(LAST_RESORT), true, now));
+        assert!(!policy.poll(Some(LAST_RESORT), false, now));
+        assert!(!policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT - TICK));
+        assert!(policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT));
+        assert!(!policy.poll(Some(LAST_RESORT), true, now + LAST_RESORT));
+        assert!(!policy.poll(Some(LAST_RESORT), false, now + 2 * LAST_RESORT), "it counts anew");
     }
 }

@@ -3,14 +3,19 @@
 //! [`durability`] computes what may be acknowledged under the current replication mode, and
 //! [`mode`] when the mode must change. Both are functions of a [`View`] and independent of
 //! openraft; `node::zone_gate` drives them. [`leadership`] decides which zone should lead, and when
-//! leadership moves there.
+//! leadership moves there. [`progress`] judges how well each voter keeps up, and [`probation`] when
+//! one that did not may return.
 
 mod durability;
 mod leadership;
 mod mode;
+mod probation;
+mod progress;
 #[cfg(test)]
 mod testing;
+mod timeline;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -22,10 +27,18 @@ use twinkeep_core::topology::NodeRole;
 pub use durability::{DurabilityStatus, evaluate_durability};
 pub(crate) use leadership::{CampaignPolicy, Candidate, FailBack, Observation, ready, successor};
 pub(crate) use mode::{Change, ModeMonitor};
+pub(crate) use probation::Probation;
+pub use progress::Progress;
+pub(crate) use progress::{Assessment, BEHIND_MAX, ProgressMonitor, Sample, Stall, VoterSample};
+pub(crate) use timeline::Timeline;
 
 use crate::roster::Roster;
 use crate::timing::{SILENCE_MAX, Timing};
 use crate::types::TypeConfig;
+
+/// A gap between two polls that means this process was paused. The voters' silence then proves
+/// nothing.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// A term in which this node leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +70,10 @@ pub struct View {
     /// The index of the current membership. A voter that it promoted may lack writes that were
     /// acknowledged before.
     pub membership_index: u64,
+    /// Whether a majority has responded before, but not recently.
+    pub has_lost_quorum: bool,
+    /// The zones that hold a sync lease from this leader.
+    pub leased: Vec<ZoneName>,
 }
 
 /// A voter that is not the leader.
@@ -68,15 +85,18 @@ pub struct Voter {
     pub is_data: bool,
     /// The last entry that it is known to have on disk.
     pub matched: Option<u64>,
-    /// Time since the last message that it acknowledged was sent; `None` before its first response
-    /// to this leader.
+    /// Time since it last responded; `None` before its first response to this leader.
     pub silent_for: Option<Duration>,
+    /// How well it follows the commit.
+    pub progress: Progress,
 }
 
 impl Voter {
-    /// Returns whether the leader waits for this voter: it responds, or has not had time to yet.
+    /// Returns whether the leader waits for this voter: it responds and is not too far behind, or
+    /// has not had time to respond yet.
     pub(crate) fn is_responsive(&self, view: &View) -> bool {
         match self.silent_for {
+            _ if self.progress == Progress::LeftOut => false,
             Some(silence) => silence < SILENCE_MAX,
             None => view.led_for < view.first_response_timeout,
         }
@@ -85,12 +105,13 @@ impl Voter {
 
 impl View {
     /// Builds a view from a leader's metrics; `None` if the leader has not yet applied its voters'
-    /// records.
+    /// records. The caller fills in `leased`.
     pub(crate) fn read(
         metrics: &RaftMetrics<TypeConfig>,
         roster: &Roster,
         applied: Option<u64>,
         led: &LeaderTerm,
+        assessments: &BTreeMap<u64, Assessment>,
         timing: &Timing,
     ) -> Option<Self> {
         let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
@@ -99,11 +120,14 @@ impl View {
         let others = metrics.membership_config.voter_ids().filter(|node| *node != metrics.id);
         let others = others.map(|node| {
             let record = records.get(&node)?;
+            let assessment = assessments.get(&node).copied().unwrap_or_default();
+            let silent_for = heard.get(&node).copied().flatten().map(|at| at.elapsed());
             Some(Voter {
                 zone: record.placement.zone.clone(),
                 is_data: record.role == NodeRole::Data,
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
-                silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
+                silent_for: assessment.silence(silent_for, Instant::now()),
+                progress: assessment.progress,
             })
         });
         Some(Self {
@@ -117,6 +141,8 @@ impl View {
             led_for: led.since.elapsed(),
             first_response_timeout: timing.first_response_timeout(led.by_transfer),
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
+            has_lost_quorum: has_quorum(metrics) == Some(false),
+            leased: Vec::new(),
         })
     }
 
@@ -140,13 +166,22 @@ impl View {
         if *zone == self.own_zone { self.applied.max(others) } else { others }
     }
 
-    /// Returns whether a voter of the zone has recently responded to this leader.
-    fn has_responded(&self, zone: &ZoneName) -> bool {
-        self.data_in(zone).any(|v| v.silent_for.is_some_and(|silence| silence < SILENCE_MAX))
+    /// Returns whether a zone keeps up with the commit. One without voting data nodes has nothing
+    /// to keep up with.
+    fn keeps_up(&self, zone: &ZoneName) -> bool {
+        let mut voters = self.data_in(zone).peekable();
+        *zone == self.own_zone
+            || voters.peek().is_none()
+            || voters.any(|v| v.progress == Progress::KeepingUp && v.is_responsive(self))
     }
 
-    /// Returns whether a voter of the zone responds, or has not had time to yet.
+    /// Returns whether the leader waits for a voter of the zone.
     pub fn is_heard(&self, zone: &ZoneName) -> bool {
         *zone == self.own_zone || self.data_in(zone).any(|voter| voter.is_responsive(self))
     }
+}
+
+/// Returns whether a majority has recently responded to a leader; `None` before it first has.
+pub(crate) fn has_quorum(metrics: &RaftMetrics<TypeConfig>) -> Option<bool> {
+    metrics.last_quorum_acked.map(|at| at.elapsed() < SILENCE_MAX)
 }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::{View, Voter};
+use super::{Progress, View, Voter};
 use crate::timing::Timing;
 
 pub(crate) const NOW: Option<Duration> = Some(Duration::ZERO);
 
 pub(crate) fn voter(zone: &str, matched: u64, silent_for: Option<Duration>) -> Voter {
     let zone: twinkeep_core::name::ZoneName = zone.parse().unwrap();
-    Voter { is_data: zone.as_str() != "w", zone, matched: Some(matched), silent_for }
+    let (is_data, progress) = (zone.as_str() != "w", Progress::KeepingUp);
+    Voter { is_data, zone, matched: Some(matched), silent_for, progress }
 }
 
 /// The view of a long-established leader in zone a. `matched` is for a2, b1, b2 and the witness.
@@ -25,5 +26,7 @@ pub(crate) fn view(matched: [u64; 4]) -> View {
         led_for: Duration::from_secs(60),
         first_response_timeout: Timing::DEFAULT.first_response,
         membership_index: 0,
+        has_lost_quorum: false,
+        leased: Vec::new(),
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use twinkeep_core::clock::Clock as _;
 use twinkeep_raft::{ProposeError, RaftRole, ReadError, StillLeader};
 
 use crate::support::{Cluster, KEY, config, signed, soon};
@@ -63,6 +64,8 @@ async fn a_whole_cluster_restarts_with_everything_it_acknowledged() {
 async fn a_drain_hands_over_without_an_election_timeout() {
     let cluster = Cluster::five(config()).await;
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    cluster.node(old).prepare_successor().await;
+    cluster.tick(old).await;
     let begun = Instant::now();
     cluster.node(old).drain(soon()).await.unwrap();
     assert!(begun.elapsed() < config().timing.election_min, "{:?}", begun.elapsed());
@@ -71,6 +74,27 @@ async fn a_drain_hands_over_without_an_election_timeout() {
     // A drained node forwards and never leads again.
     cluster.tick(old).await;
     assert_ne!(cluster.node(old).status().role, RaftRole::Leader);
+}
+
+/// The next leader is not bound by an election lease, and may write without either zone at once.
+#[tokio::test(start_paused = true)]
+async fn sync_leases_have_expired_when_leadership_moves() {
+    let cluster = Cluster::five(config()).await;
+    let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    let is_leased = |node: u64| {
+        let now = cluster.machines[&node].wall_clock.elapsed();
+        cluster.node(node).sync_lease().is_some_and(|l| u128::from(l.until_ms) > now.as_millis())
+    };
+    sleep(Duration::from_secs(1)).await;
+    assert!((1..=4).all(is_leased));
+    let term = cluster.node(old).status().term;
+    let first_vote = async {
+        while (1..=4).all(|node| cluster.node(node).status().term == term) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert!(!is_leased(old));
+    };
+    tokio::join!(cluster.node(old).step_down("test"), first_vote);
 }
 
 /// A stopping process exits anyway, at the cost of an election.

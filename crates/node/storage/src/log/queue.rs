@@ -252,12 +252,7 @@ impl Queue {
             failure: None,
             waiting: Vec::new(),
         };
-        Self {
-            inner: Mutex::new(inner),
-            work: Condvar::new(),
-            room: Condvar::new(),
-            queued: None,
-        }
+        Self { inner: Mutex::new(inner), work: Condvar::new(), room: Condvar::new(), queued: None }
     }
 
     /// Sets the callback that runs after each change is queued.

@@ -19,6 +19,7 @@ fn reading(at: Instant, clock_ahead_ms: i64) -> PeerInfo {
         snapshot: None,
         version: String::new(),
         is_sealed: false,
+        is_on_probation: false,
         cluster_version_max: ClusterVersion::NEWEST,
         timing_profile: TimingProfile::Default,
         machine: None,

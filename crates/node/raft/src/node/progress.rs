@@ -1,0 +1,190 @@
+//! Watches the progress of the voters and of this node while it leads, and resigns when it cannot
+//! make any ([`crate::zones`], [`crate::resignation`]).
+//!
+//! This task never waits for the disk or for openraft's core before it has resigned.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use tokio::time::{Instant, sleep};
+use twinkeep_core::id::Revision;
+
+use super::Shared;
+use crate::metrics;
+use crate::observe::observe;
+use crate::zones::{
+    Assessment, BEHIND_MAX, Probation, ProgressMonitor, Sample, Stall, Timeline, VoterSample,
+    has_quorum,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How often a voter gets a `Hello` while its disk may delay its other responses.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// A voter whose last `Hello` response is older than this gets only the regular ones.
+const PROBE_UNTIL: Duration = Duration::from_secs(2);
+
+/// What this node knows about its own return after a resignation.
+struct Recovery {
+    /// An operator's leadership command clears it.
+    probation: Probation<Option<Revision>>,
+    commits: Timeline,
+    well_since: Option<Instant>,
+}
+
+impl Shared {
+    /// Runs for as long as Raft does. Sleeps while this node follows and is not on probation.
+    pub(super) async fn watch_progress(self: Arc<Self>) {
+        let (probation, commits) = (Probation::of_leader(), Timeline::default());
+        let mut recovery = Recovery { probation, commits, well_since: None };
+        let mut probed_at = Instant::now();
+        while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
+            if self.links.resignation.is_on_probation() {
+                self.poll_recovery(&mut recovery);
+            } else if !self.until_leading().await {
+                return;
+            }
+            if let Some((term, sample)) = self.led_term().zip(self.sample()) {
+                if probed_at.elapsed() >= PROBE_INTERVAL {
+                    probed_at = Instant::now();
+                    self.probe(&sample);
+                }
+                if let Some(stall) = self.judge(term, &sample).filter(|_| self.is_replaceable()) {
+                    recovery.probation.pardon_on_change(self.leadership_revision());
+                    recovery.probation.failed(Instant::now());
+                    recovery.well_since = None;
+                    self.resign(term, stall).await;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns how the voters fare under the leadership of a term, including this node.
+    pub(super) fn assessments(&self, term: u64) -> BTreeMap<u64, Assessment> {
+        let progress = self.progress.lock();
+        let Some((_, monitor)) = progress.as_ref().filter(|(of, _)| *of == term) else {
+            return BTreeMap::new();
+        };
+        let mut all = monitor.voters.clone();
+        all.insert(self.me.node.get(), monitor.own);
+        all
+    }
+
+    /// Returns how another voter fares under the leadership of a term.
+    pub(super) fn assessment(&self, term: u64, node: u64) -> Assessment {
+        let progress = self.progress.lock();
+        let monitor = progress.as_ref().filter(|(of, _)| *of == term);
+        monitor.and_then(|(_, monitor)| monitor.voters.get(&node).copied()).unwrap_or_default()
+    }
+
+    fn judge(&self, term: u64, sample: &Sample) -> Option<Stall> {
+        let (mut progress, now) = (self.progress.lock(), Instant::now());
+        progress.take_if(|(of, _)| *of != term);
+        let new = || (term, ProgressMonitor::new(self.config.timing, now));
+        progress.get_or_insert_with(new).1.poll(sample, now)
+    }
+
+    /// Returns `None` if this node no longer leads.
+    fn sample(&self) -> Option<Sample> {
+        let (appended, appended_bytes) = self.disk.appended();
+        let (synced, applied) = (self.disk.synced_index(), self.applied_index());
+        let peer_infos = self.links.peer_infos();
+        let data = peer_infos.iter().filter(|(node, _)| self.roster.is_data(**node));
+        let applied_elsewhere = data.filter_map(|(_, info)| info.applied_index).max();
+        // Any call that is older than this has a working connection.
+        let connected_after = self.config.timing.connect + 2 * self.config.timing.voter_ping;
+        observe(&self.raft, |metrics| {
+            let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+            let voter = |node: u64| VoterSample {
+                matched: matched.get(&node).copied().flatten().map(|id| id.index),
+                silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
+                greeted_at: peer_infos.get(&node).map(|info| info.at),
+                gets_snapshot: self.links.snapshot_call_age(node) >= Some(connected_after),
+            };
+            let others = metrics.membership_config.voter_ids().filter(|node| *node != metrics.id);
+            let committed = metrics.cluster_committed;
+            Some(Sample {
+                has_quorum: has_quorum(metrics) == Some(true),
+                appended,
+                appended_bytes,
+                committed: committed.map(|id| id.index).max(applied),
+                has_committed_own: committed
+                    .is_some_and(|id| id.leader_id == metrics.vote.leader_id),
+                synced,
+                applied,
+                applied_elsewhere,
+                voters: others.map(|node| (node, voter(node))).collect(),
+            })
+        })
+    }
+
+    /// Greets the voters whose responses are overdue. A voter responds to a heartbeat only after it
+    /// has synced its entries, so a slow disk would otherwise look like silence.
+    fn probe(&self, sample: &Sample) {
+        for (node, voter) in &sample.voters {
+            if voter.matched < sample.appended
+                && voter.silent_for >= Some(PROBE_INTERVAL)
+                && voter.greeted_at.is_some_and(|at| at.elapsed() < PROBE_UNTIL)
+            {
+                self.peer(*node).greet();
+            }
+        }
+    }
+
+    /// Returns whether the other voters are a majority with a data node that may be unsealed. They
+    /// need not respond to this node: they may still reach each other.
+    fn is_replaceable(&self) -> bool {
+        let peer_infos = self.links.peer_infos();
+        let may_lead = |node: &u64| {
+            self.roster.is_data(*node) && peer_infos.get(node).is_none_or(|info| !info.is_sealed)
+        };
+        observe(&self.raft, |metrics| {
+            let sets = metrics.membership_config.membership().get_joint_config();
+            sets.iter().all(|set| {
+                let mut others = set.iter().filter(|node| **node != metrics.id);
+                others.clone().count() > set.len() / 2 && others.any(may_lead)
+            })
+        })
+    }
+
+    /// Stays silent until another node is elected, or until it is clear that none will be.
+    async fn resign(&self, term: u64, stall: Stall) {
+        self.links.resignation.begin(term);
+        *self.progress.lock() = None;
+        metrics::resigned(stall);
+        tracing::warn!(term, stalled = stall.name(), "this leader makes no progress and resigns");
+        sleep(self.config.timing.last_resort()).await;
+        // A core that is blocked on the disk does not respond, and its metrics are out of date.
+        let current = self.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
+        if current.is_ok_and(|vote| (vote.term, vote.node_id) == (term, self.me.node.get())) {
+            self.links.resignation.withdraw();
+            tracing::warn!(term, "no other node was elected, so this node resumes its leadership");
+        }
+    }
+
+    /// Ends the probation once this node has kept up with a leader for long enough.
+    fn poll_recovery(&self, recovery: &mut Recovery) {
+        let (now, uptime) = (Instant::now(), self.opened.elapsed());
+        let committed = observe(&self.raft, |metrics| {
+            metrics.cluster_committed.filter(|id| id.leader_id == metrics.vote.leader_id)
+        });
+        recovery.commits.record(committed.map(|id| id.index), 0, uptime);
+        let behind = recovery.commits.age_after(self.applied_index(), uptime);
+        if committed.is_none() || self.leader().is_none() || behind >= BEHIND_MAX {
+            recovery.well_since = None;
+            return;
+        }
+        recovery.probation.pardon_on_change(self.leadership_revision());
+        if recovery.probation.is_over(now - *recovery.well_since.get_or_insert(now), now) {
+            recovery.probation.returned(true, now);
+            self.links.resignation.end_probation();
+            tracing::info!("this node keeps up again, and may lead");
+        }
+    }
+
+    fn leadership_revision(&self) -> Option<Revision> {
+        self.replication.applied().borrow().leadership_revision
+    }
+}

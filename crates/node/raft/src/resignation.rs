@@ -1,0 +1,49 @@
+//! Whether this node has resigned its leadership (ADR 107).
+//!
+//! A leader resigns by sending no more heartbeats and entries, so that the others elect a new one
+//! as after a crash. That needs no disk, no log entry and no help from openraft's core, which may
+//! be blocked on the disk and keep reporting that it leads.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::watch;
+
+/// Shared by the node's tasks and its transport.
+#[derive(Debug, Default)]
+pub(crate) struct Resignation {
+    /// The term in which this node is silent.
+    term: watch::Sender<Option<u64>>,
+    is_on_probation: AtomicBool,
+}
+
+impl Resignation {
+    /// Ends this node's leadership of a term, and starts its probation.
+    pub(crate) fn begin(&self, term: u64) {
+        self.is_on_probation.store(true, Ordering::SeqCst);
+        self.term.send_replace(Some(term));
+    }
+
+    /// Resumes the leadership, because no other node was elected.
+    pub(crate) fn withdraw(&self) {
+        self.term.send_replace(None);
+    }
+
+    /// Returns whether this node has resigned in a term.
+    pub(crate) fn covers(&self, term: u64) -> bool {
+        *self.term.borrow() == Some(term)
+    }
+
+    /// Returns a receiver that is notified when this node resigns or withdraws its resignation.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<u64>> {
+        self.term.subscribe()
+    }
+
+    /// Returns whether this node should lead only if no other can.
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.is_on_probation.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn end_probation(&self) {
+        self.is_on_probation.store(false, Ordering::SeqCst);
+    }
+}

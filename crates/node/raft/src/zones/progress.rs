@@ -1,0 +1,267 @@
+//! Judges the voters, and the leader itself, by how long they have lacked an entry (ADR 107).
+//!
+//! Ages use a clock that stops while this process is paused, and while no majority responds.
+//! Nobody is therefore blamed when all disks stall together.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::PAUSE_MIN;
+use super::timeline::Timeline;
+use crate::config::ENTRY_BYTES_PER_MESSAGE;
+use crate::timing::{SILENCE_MAX, Timing};
+
+/// A node keeps up while it is less than this far behind the commit.
+pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
+/// How long a node that was further behind must keep up to count as keeping up. Otherwise a slow
+/// disk would seem fine whenever writes pause.
+const LAG_MEMORY: Duration = Duration::from_secs(3);
+/// Outstanding bytes that extend the limit by one second.
+const BYTES_PER_SECOND: u32 = 1 << 20;
+/// How much longer than the limit an entry may stay uncommitted.
+const COMMIT_GRACE: Duration = Duration::from_secs(3);
+/// Entries that take longer than this, plus a round trip, to reach a disk are late.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+/// A node is reported as slow once it was late for this long. Time in which it is not late counts
+/// against that at a quarter of the rate.
+const SLOW_AFTER: Duration = Duration::from_secs(2);
+
+/// How well a voter follows the commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Progress {
+    /// It has an entry of this leader, and was recently never a second behind.
+    KeepingUp,
+    /// Writes wait for it, but it has not shown that it keeps up.
+    #[default]
+    Lagging,
+    /// It fell too far behind or went silent, and has not kept up since. Writes do not wait for it.
+    LeftOut,
+}
+
+/// Why a leader resigns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stall {
+    /// Its disk lacks an entry that the other voters have committed.
+    Sync,
+    /// It applies nothing, while another data node does.
+    Apply,
+    /// A majority responds to it, but its entries do not commit.
+    Commit,
+}
+
+impl Stall {
+    pub(crate) const ALL: [Self; 3] = [Self::Sync, Self::Apply, Self::Commit];
+
+    /// Returns the name in logs and metrics.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Sync => "sync",
+            Self::Apply => "apply",
+            Self::Commit => "commit",
+        }
+    }
+}
+
+/// What the leader observes at one moment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sample {
+    /// Whether a majority has recently responded.
+    pub(crate) has_quorum: bool,
+    pub(crate) appended: Option<u64>,
+    /// A running total of the appended entries' sizes.
+    pub(crate) appended_bytes: u64,
+    pub(crate) committed: Option<u64>,
+    /// Whether `committed` is an entry of this leader.
+    pub(crate) has_committed_own: bool,
+    pub(crate) synced: Option<u64>,
+    pub(crate) applied: Option<u64>,
+    /// The highest index that another data node reports as applied.
+    pub(crate) applied_elsewhere: Option<u64>,
+    pub(crate) voters: BTreeMap<u64, VoterSample>,
+}
+
+/// What the leader observes of another voter.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct VoterSample {
+    pub(crate) matched: Option<u64>,
+    /// Time since the last Raft message that it acknowledged was sent; `None` before the first.
+    pub(crate) silent_for: Option<Duration>,
+    /// When it last responded to a `Hello`, which needs no disk.
+    pub(crate) greeted_at: Option<Instant>,
+    /// Whether it is receiving or installing a snapshot.
+    pub(crate) gets_snapshot: bool,
+}
+
+/// The leader's judgment of a voter, or of its own disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Assessment {
+    pub(crate) progress: Progress,
+    /// When it last responded to a `Hello` while its disk could delay its other responses.
+    greeted_at: Option<Instant>,
+    /// Since when it responds. Older entries were not late through its own fault.
+    responds_since: Duration,
+    /// When it was last [`BEHIND_MAX`] behind while it responded.
+    lagged_at: Option<Duration>,
+    late_for: Duration,
+}
+
+impl Assessment {
+    /// Returns whether the node's disk or link has delayed entries for a while.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.late_for >= SLOW_AFTER
+    }
+
+    /// Shortens a voter's silence by its last `Hello` response. That does not replace a first
+    /// response to this leader.
+    pub(crate) fn silence(&self, silent_for: Option<Duration>, now: Instant) -> Option<Duration> {
+        let greeted = self.greeted_at.map(|at| now.saturating_duration_since(at));
+        silent_for.map(|silence| greeted.map_or(silence, |ago| ago.min(silence)))
+    }
+
+    fn note_lateness(&mut self, is_late: bool, gap: Duration) {
+        self.late_for = match is_late {
+            true => (self.late_for + gap).min(2 * SLOW_AFTER),
+            false => self.late_for.saturating_sub(gap / 4),
+        };
+    }
+}
+
+/// Tracks progress for the duration of one leadership.
+#[derive(Debug)]
+pub(crate) struct ProgressMonitor {
+    timing: Timing,
+    last_poll: Instant,
+    /// The clock of all ages.
+    clock: Duration,
+    appends: Timeline,
+    commits: Timeline,
+    /// The first commit index that included an entry of this leader.
+    first_commit: Option<u64>,
+    /// The applied index, and since when it has not advanced although it could.
+    applying: (Option<u64>, Duration),
+    /// The sum of the committed entries that the voters hold, and when a voter last received older
+    /// entries that it needs before it can help to commit.
+    catching_up: (u64, Duration),
+    pub(crate) own: Assessment,
+    pub(crate) voters: BTreeMap<u64, Assessment>,
+}
+
+impl ProgressMonitor {
+    pub(crate) fn new(timing: Timing, now: Instant) -> Self {
+        let (clock, appends, commits, first_commit, applying, catching_up, own, voters) =
+            Default::default();
+        Self {
+            timing,
+            last_poll: now,
+            clock,
+            appends,
+            commits,
+            first_commit,
+            applying,
+            catching_up,
+            own,
+            voters,
+        }
+    }
+
+    /// Updates the assessments, and returns why this leader cannot make progress, if that is so.
+    pub(crate) fn poll(&mut self, sample: &Sample, now: Instant) -> Option<Stall> {
+        let gap = now - std::mem::replace(&mut self.last_poll, now);
+        let gap = if sample.has_quorum { gap.min(PAUSE_MIN) } else { Duration::ZERO };
+        self.clock += gap;
+        self.appends.record(sample.appended, sample.appended_bytes, self.clock);
+        self.commits.record(sample.committed, 0, self.clock);
+        if sample.has_committed_own {
+            self.first_commit = self.first_commit.or(sample.committed);
+        }
+        self.voters.retain(|node, _| sample.voters.contains_key(node));
+        for (node, voter) in &sample.voters {
+            let mut assessment = self.voters.get(node).copied().unwrap_or_default();
+            if voter.matched < sample.appended {
+                assessment.greeted_at = voter.greeted_at;
+            }
+            self.assess(&mut assessment, voter, gap, now);
+            self.voters.insert(*node, assessment);
+        }
+        let is_late = self.appends.age_after(sample.synced, self.clock) >= self.late_after();
+        self.own.note_lateness(is_late, gap);
+        self.stall(sample)
+    }
+
+    fn assess(&self, of: &mut Assessment, voter: &VoterSample, gap: Duration, now: Instant) {
+        let silence = of.silence(voter.silent_for, now);
+        let is_silent = silence.is_some_and(|silence| silence >= SILENCE_MAX);
+        if is_silent || silence.is_none() {
+            of.responds_since = self.clock;
+        }
+        let responds_for = self.clock - of.responds_since;
+        let waited = self.appends.age_after(voter.matched, self.clock);
+        of.note_lateness(waited.min(responds_for) >= self.late_after(), gap);
+        let behind = self.commits.age_after(voter.matched, self.clock);
+        if behind.min(responds_for) >= BEHIND_MAX {
+            of.lagged_at = Some(self.clock);
+        }
+        let keeps_up = behind < BEHIND_MAX
+            && self.first_commit.is_some_and(|first| voter.matched >= Some(first))
+            && of.lagged_at.is_none_or(|at| self.clock - at >= LAG_MEMORY);
+        of.progress = match of.progress {
+            _ if is_silent || behind >= self.limit(voter.matched) => Progress::LeftOut,
+            _ if keeps_up => Progress::KeepingUp,
+            Progress::LeftOut if self.first_commit.is_some() => Progress::LeftOut,
+            _ => Progress::Lagging,
+        };
+    }
+
+    fn stall(&mut self, sample: &Sample) -> Option<Stall> {
+        let (is_apply_stuck, is_commit_stuck) =
+            (self.is_apply_stuck(sample), self.is_commit_stuck(sample));
+        if self.commits.age_after(sample.synced, self.clock) >= self.limit(sample.synced) {
+            Some(Stall::Sync)
+        } else if is_apply_stuck {
+            Some(Stall::Apply)
+        } else {
+            is_commit_stuck.then_some(Stall::Commit)
+        }
+    }
+
+    fn is_apply_stuck(&mut self, sample: &Sample) -> bool {
+        let has_work = sample.applied < sample.committed.min(sample.synced);
+        if !has_work || sample.applied != self.applying.0 {
+            self.applying = (sample.applied, self.clock);
+        }
+        // An entry that is slow to apply on every node would not be faster under another leader.
+        sample.applied_elsewhere > sample.applied
+            && self.clock - self.applying.1 >= self.limit(sample.applied)
+    }
+
+    fn is_commit_stuck(&mut self, sample: &Sample) -> bool {
+        let waited = self.appends.age_after(sample.committed, self.clock);
+        let voters = || sample.voters.values();
+        let held = voters().filter_map(|voter| voter.matched.min(sample.committed));
+        // A witness can report any index.
+        let held = held.fold(0, u64::saturating_add);
+        let has_advanced = held > std::mem::replace(&mut self.catching_up.0, held);
+        // The quorum may need a voter that is far behind. A new leader would start that over.
+        if self.commits.unchanged_for(self.clock) >= waited
+            && (has_advanced || voters().any(|voter| voter.gets_snapshot))
+        {
+            self.catching_up.1 = self.clock;
+        }
+        waited.min(self.clock - self.catching_up.1) >= self.limit(sample.committed) + COMMIT_GRACE
+    }
+
+    /// Returns for how long a node may lack the entries after `held`.
+    fn limit(&self, held: Option<u64>) -> Duration {
+        let bytes = self.appends.bytes_after(held).min(ENTRY_BYTES_PER_MESSAGE as u64);
+        self.timing.progress_limit + Duration::from_secs(bytes) / BYTES_PER_SECOND
+    }
+
+    fn late_after(&self) -> Duration {
+        LATE_AFTER + self.timing.profile.round_trip_max()
+    }
+}
+
+#[cfg(test)]
+mod tests;
