@@ -7,7 +7,8 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::Instant;
 
-use crate::world::World;
+use crate::partial::PartialFault;
+use crate::world::{SyncTime, World};
 
 /// Longest time between two faults.
 const PAUSE_MAX_MS: u64 = 700;
@@ -122,7 +123,7 @@ fn begin(world: &mut World, fault: u64) -> End {
     let victims = victims(world);
     let others = world.all_but(&victims);
     let one = victims[0];
-    match world.random.random_range(0..13) {
+    match world.random.random_range(0..15) {
         0..3 => {
             kill(world, fault, &victims);
             End::Start(victims)
@@ -150,7 +151,7 @@ fn begin(world: &mut World, fault: u64) -> End {
         }
         8 => {
             world.note(format_args!("fault {fault}: the disk of {one} is slow"));
-            world.machines[&one].slowness.set(SLOW_SYNC_MS);
+            world.set_sync_time(one, SyncTime::UpTo(SLOW_SYNC_MS));
             End::SpeedUp(one)
         }
         9 => match world.put_old_disk_back(fault, Duration::from_millis(OLD_MS)) {
@@ -164,6 +165,10 @@ fn begin(world: &mut World, fault: u64) -> End {
         11 => {
             stop_cleanly(world, fault, &victims);
             End::Restart(victims)
+        }
+        12..14 => {
+            PartialFault::sample(world, one).inject(world, fault);
+            End::SpeedUp(one)
         }
         _ => {
             let ahead_ms = world.random.random_range(-3_000..3_000);
@@ -186,7 +191,7 @@ fn finish(world: &mut World, fault: u64, end: End) {
         End::Heal => {}
         End::Renew(node) => world.put_newest_disk_back(node),
         End::Resume(nodes) => nodes.into_iter().for_each(|node| world.resume(node)),
-        End::SpeedUp(node) => world.machines[&node].slowness.set(0),
+        End::SpeedUp(node) => world.set_sync_time(node, SyncTime::Fast),
         End::SetClock(node) => world.machines[&node].clocks.set_ahead_ms(0),
     }
 }

@@ -12,9 +12,11 @@ mod clock;
 mod faults;
 mod hostile_witness;
 mod invariants;
+mod liveness;
 mod load;
 mod lost_side;
 mod net;
+mod partial;
 mod partitions;
 mod profile;
 mod resizing;
@@ -26,12 +28,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rand::RngExt;
+use twinkeep_core::leadership::Leadership;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::replication::Mode;
 use twinkeep_raft::RaftRole;
 use twinkeep_sim::event_log::EventLog;
 use twinkeep_sim::seeds::{Invocation, SeedResult, Simulation};
 use twinkeep_sim::system;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::records::{INSTANCE, create_instance};
 use twinkeep_testkit::tier;
 
@@ -40,7 +44,7 @@ use crate::invariants::{Invariants, Violation};
 use crate::load::Load;
 use crate::partitions::Case;
 use crate::profile::Profiles;
-use crate::world::{NODES, World};
+use crate::world::{NODES, WITNESS, World};
 
 /// How long faults are injected.
 const FAULT_PHASE: Duration = Duration::from_secs(5);
@@ -48,6 +52,9 @@ const FAULT_PHASE: Duration = Duration::from_secs(5);
 const HEALING_MAX: Duration = Duration::from_secs(30);
 /// How long nodes wait for a peer confirmation that cannot come, before a manual override.
 const OVERRIDE_AFTER: Duration = Duration::from_secs(8);
+/// How long a cluster has to recover by itself, before an operator ends the probation of a zone
+/// that failed repeatedly.
+const UNDRAIN_AFTER: Duration = Duration::from_secs(20);
 /// One in this many clusters then loses a zone for longer, once it is healthy again.
 const ZONE_LOST_ONE_IN: u32 = 4;
 /// One in this many loses a zone together with the witness.
@@ -82,6 +89,10 @@ fn main() -> ExitCode {
                 first(resizing::SEEDS.start, 5, 144),
                 // Begins two seeds before a cluster of the previous version.
                 first(hostile_witness::SEEDS.start + 6, 4, 48),
+                first(liveness::SEEDS.start, 8, 480),
+                first(liveness::LONG_SEEDS.start, 0, 24),
+                first(liveness::OVERLAP_SEEDS.start, 2, 96),
+                first(liveness::STALL_SEEDS.start, 2, 48),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
@@ -122,7 +133,8 @@ fn prepare(seed: u64, log: &str) -> Prepared {
 /// Returns the version at which a seed's cluster begins. In the membership scenarios, every other
 /// cluster begins without membership approvals.
 fn initial_version(seed: u64) -> ClusterVersion {
-    match seed >= resizing::SEEDS.start && seed / SIMULATION.seeds_per_process % 2 == 1 {
+    let changes_members = (resizing::SEEDS.start..hostile_witness::SEEDS.end).contains(&seed);
+    match changes_members && seed / SIMULATION.seeds_per_process % 2 == 1 {
         true => ClusterVersion(ClusterVersion::SIGNED_MEMBERSHIP.0 - 1),
         false => ClusterVersion::NEWEST,
     }
@@ -163,6 +175,8 @@ fn run_scenario(
         return hostile_witness::run(scenario, initial_version(seed), seed);
     } else if resizing::SEEDS.contains(&seed) {
         resizing::run(scenario, faults, seed)?;
+    } else if seed >= liveness::SEEDS.start {
+        liveness::run(scenario, faults, seed)?;
     } else if let Some(case) = Case::of(seed) {
         case.run(scenario)?;
     } else {
@@ -229,6 +243,9 @@ impl Scenario<'_> {
                     .filter(|node| !node.is_participating())
                     .for_each(|node| node.manual_override());
             }
+            if self.world.now == healed + UNDRAIN_AFTER {
+                undrain(self.world);
+            }
             if self.world.now > healed + HEALING_MAX {
                 return Err(format!(
                     "the cluster is not healthy again: {}",
@@ -239,6 +256,15 @@ impl Scenario<'_> {
         }
         self.world.note(format_args!("healthy again after {:?}", self.world.now - healed));
         Ok(())
+    }
+}
+
+/// Sends what `twinkeep zone undrain` does, through each data node.
+fn undrain(world: &World) {
+    world.note("the operator undrains the zones");
+    for (node, running) in world.running.iter().filter(|(node, _)| **node != WITNESS) {
+        let (to, expected) = Leadership::read(&running.state.latest()).expect("it can be read");
+        drop(world.propose(*node, vec![Command::SetLeadership { to, expected }], HEALING_MAX));
     }
 }
 

@@ -3,6 +3,9 @@
 //! Requests and responses are delivered frame by frame, each after the link's latency. A frame in
 //! flight on a cut link arrives if the link heals in time, as TCP would retransmit it. A connection
 //! that stays cut for longer than its [`KeepAlive`] allows is closed on both sides, with its calls.
+//!
+//! A link can also have a [`Defect`], which delays some frames. Pings queue behind such a frame, so
+//! a call fails once the delay exceeds what its [`KeepAlive`] allows.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -34,6 +37,8 @@ use crate::world::WITNESS;
 
 /// The one-way latency between two machines, in milliseconds.
 const LATENCY_MS: std::ops::Range<u64> = 1..4;
+/// TCP's shortest retransmission timeout.
+const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 
 /// The service that handles calls on a machine.
 pub(crate) type Handler = BoxCloneService<Request<Body>, Response<Body>, Infallible>;
@@ -57,9 +62,52 @@ impl Cuts {
     }
 }
 
+/// A partial failure of one direction of a link.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Defect {
+    /// Frames of more than this many bytes never arrive, as in an MTU black hole.
+    SizeLimit(usize),
+    /// This percentage of transmissions is lost, and retransmitted with exponential backoff.
+    Loss(u32),
+    Delay(Duration),
+    /// Frames queue for a link of this many bytes per second.
+    Throttle(u32),
+}
+
+struct DefectiveLink {
+    fault: u64,
+    way: (u64, u64),
+    defect: Defect,
+    /// When a throttled link has sent its queue.
+    busy_until: Duration,
+}
+
+impl DefectiveLink {
+    /// Returns how much later a frame arrives; `None` if that is after `limit`, or never.
+    fn delay(&mut self, bytes: usize, limit: Duration, random: &mut StdRng) -> Option<Duration> {
+        let delay = match self.defect {
+            Defect::SizeLimit(bytes_max) => (bytes <= bytes_max).then_some(Duration::ZERO)?,
+            Defect::Loss(percent) => {
+                let losses = (0..8).take_while(|_| random.random_ratio(percent, 100)).count();
+                RETRANSMIT_AFTER * ((1 << losses) - 1)
+            }
+            Defect::Delay(delay) => delay,
+            Defect::Throttle(rate) => {
+                let sending = Duration::from_secs(bytes as u64) / rate;
+                let delay = self.busy_until.saturating_sub(now()) + sending;
+                // A connection that is closed sends no more.
+                self.busy_until = now() + delay.min(limit);
+                delay
+            }
+        };
+        (delay <= limit).then_some(delay)
+    }
+}
+
 pub(crate) struct Net {
     servers: Mutex<BTreeMap<u64, (Handle, Handler)>>,
     cuts: Mutex<Cuts>,
+    defects: Mutex<Vec<DefectiveLink>>,
     /// Notified whenever the cuts change.
     changed: watch::Sender<()>,
     random: Mutex<StdRng>,
@@ -74,8 +122,8 @@ struct Sender(NodeId);
 impl Net {
     pub(crate) fn new(seed: u64, witness_delay: Duration) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        let (servers, cuts, changed) = Default::default();
-        Arc::new(Self { servers, cuts, changed, random, witness_delay })
+        let (servers, cuts, defects, changed) = Default::default();
+        Arc::new(Self { servers, cuts, defects, changed, random, witness_delay })
     }
 
     /// Reseeds the network's randomness.
@@ -109,8 +157,14 @@ impl Net {
         self.cut(fault, those, these);
     }
 
-    /// Heals the links that a fault has cut.
+    /// Gives one direction of a link a defect, on behalf of a fault.
+    pub(crate) fn damage(&self, fault: u64, way: (u64, u64), defect: Defect) {
+        self.defects.lock().push(DefectiveLink { fault, way, defect, busy_until: now() });
+    }
+
+    /// Heals the links that a fault has cut or damaged.
     pub(crate) fn heal(&self, fault: u64) {
+        self.defects.lock().retain(|link| link.fault != fault);
         self.cuts.lock().0.retain(|cut| cut.fault != fault);
         self.changed.send_replace(());
     }
@@ -143,15 +197,25 @@ impl Net {
         }
     }
 
-    /// Waits until something that was sent at a moment has arrived.
+    /// Returns the delay that defects add to a frame; `None` if one of them exceeds `limit`.
+    fn extra_delay(&self, way: (u64, u64), bytes: usize, limit: Duration) -> Option<Duration> {
+        let (mut defects, mut random) = (self.defects.lock(), self.random.lock());
+        let links = defects.iter_mut().filter(|link| link.way == way);
+        links.map(|link| link.delay(bytes, limit, &mut random)).sum()
+    }
+
+    /// Waits until `bytes` that were sent at a moment have arrived.
     async fn arrival(
         &self,
-        from: u64,
-        to: u64,
-        sent: Duration,
+        (from, to): (u64, u64),
+        (sent, bytes): (Duration, usize),
         silence: Duration,
     ) -> Result<(), Status> {
-        sleep_to(sent + self.latency(from, to)).await;
+        let Some(delay) = self.extra_delay((from, to), bytes, silence) else {
+            sleep_to(sent + silence).await;
+            return Err(lost());
+        };
+        sleep_to(sent + self.latency(from, to) + delay).await;
         let mut changed = self.changed.subscribe();
         let healed = async {
             while self.cut_since(from, to).is_some() {
@@ -226,7 +290,9 @@ fn receive(
         };
         // A sender that is gone has not ended the message properly.
         let Some((sent, frame)) = sent else { return Some((Err(lost()), None)) };
-        if let Err(lost) = net.arrival(from, to, sent, silence).await {
+        let data = frame.iter().flatten().filter_map(Frame::data_ref);
+        let bytes = data.map(Bytes::len).sum();
+        if let Err(lost) = net.arrival((from, to), (sent, bytes), silence).await {
             return Some((Err(lost), None));
         }
         match frame? {
@@ -278,7 +344,7 @@ impl Caller {
             () = net.broken(from, to, silence) => None,
         };
         let (sent, head, frames) = answered.ok_or_else(broken_off)?;
-        net.arrival(to, from, sent, silence).await.map_err(|lost| CallError(lost.into()))?;
+        net.arrival((to, from), (sent, 0), silence).await.map_err(|lost| CallError(lost.into()))?;
         Ok(Response::from_parts(head, receive(net, (to, from), silence, frames)))
     }
 }

@@ -128,7 +128,7 @@ impl Case {
         );
         pass(scenario, Duration::from_millis(600))?;
         drop(scenario.world.ask(present, |node| async move { node.step_down("simulation").await }));
-        pass(scenario, Duration::from_millis(200))?;
+        pass(scenario, Duration::from_millis(500))?;
         scenario.world.net.heal(FAULT);
         scenario.until_healthy()?;
         match leader(scenario.world) {

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use twinkeep_core::admission::Approval;
@@ -150,13 +149,29 @@ fn forged(is_former: bool) -> SignedBatch {
     SignedBatch { incarnation, signature: checksum(&COMMAND_KEY, &message), ..honest }
 }
 
-/// How long a disk takes for a sync, in milliseconds.
-#[derive(Default)]
-pub(crate) struct Slowness(AtomicU64);
+/// How long a disk takes for a sync.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SyncTime {
+    #[default]
+    Fast,
+    /// A random time, up to this many milliseconds.
+    UpTo(u64),
+    /// This many milliseconds.
+    Fixed(u64),
+    /// No sync completes until the setting changes.
+    Hung,
+}
 
-impl Slowness {
-    pub(crate) fn set(&self, up_to_ms: u64) {
-        self.0.store(up_to_ms, Ordering::Relaxed);
+impl SyncTime {
+    /// Waits for as long as one sync takes.
+    async fn pass(setting: &mut watch::Receiver<Self>, random: &mut StdRng) {
+        let ms = match *setting.borrow() {
+            Self::Fast | Self::Hung => random.random_range(0..=1),
+            Self::UpTo(ms) => random.random_range(0..=ms),
+            Self::Fixed(ms) => ms,
+        };
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+        setting.wait_for(|time| *time != Self::Hung).await.expect("machines are never dropped");
     }
 }
 
@@ -167,7 +182,7 @@ pub(crate) struct Machine {
     /// Whether the node was removed from the cluster, and stays off.
     is_retired: bool,
     pub(crate) disk: Arc<Disk>,
-    pub(crate) slowness: Arc<Slowness>,
+    pub(crate) sync_time: watch::Sender<SyncTime>,
     pub(crate) clocks: Arc<Clocks>,
 }
 
@@ -354,9 +369,9 @@ impl World {
 
     /// Adds a machine with an empty disk.
     pub(crate) fn add_machine(&mut self, node: u64, zone: &'static str) {
-        let (disk, slowness, clocks) = (Arc::default(), Arc::default(), Clocks::new());
+        let (disk, sync_time, clocks) = (Arc::default(), watch::Sender::default(), Clocks::new());
         let (record, is_retired) = (placed(node, zone), false);
-        self.machines.insert(node, Machine { record, zone, is_retired, disk, slowness, clocks });
+        self.machines.insert(node, Machine { record, zone, is_retired, disk, sync_time, clocks });
     }
 
     /// Turns off a removed node permanently.
@@ -485,14 +500,12 @@ impl World {
         let node = processor.run(Node::open(parts)).expect("what a disk keeps fits together");
         let handler = BoxCloneService::new(node.peer_service());
         self.net.serve(number, processor.handle(), handler);
-        let (slowness, writing) = (Arc::clone(&machine.slowness), Arc::clone(&log));
+        let (mut sync_time, writing) = (machine.sync_time.subscribe(), Arc::clone(&log));
         let mut random = StdRng::seed_from_u64(self.random.random());
         processor.handle().spawn(async move {
             loop {
                 queued.notified().await;
-                let slow_ms = slowness.0.load(Ordering::Relaxed);
-                let sync_ms = random.random_range(0..=slow_ms.max(1));
-                tokio::time::sleep(Duration::from_millis(sync_ms)).await;
+                SyncTime::pass(&mut sync_time, &mut random).await;
                 writing.write_queued();
             }
         });
@@ -622,6 +635,11 @@ impl World {
         } else {
             self.continued_on_old_disk = Some(number);
         }
+    }
+
+    /// Changes how long a machine's syncs take.
+    pub(crate) fn set_sync_time(&self, number: u64, time: SyncTime) {
+        self.machines[&number].sync_time.send_replace(time);
     }
 
     /// Pauses a machine, with its connections open.
