@@ -332,6 +332,8 @@ pub struct PeerHealth {
     pub reachable: bool,
     /// The last index known to be stored there; known to the leader alone.
     pub matched_index: Option<u64>,
+    /// Whether it delays entries, or is too far behind to be waited for; known to the leader alone.
+    pub is_slow: bool,
 }
 
 /// Diagnostics of a node's machine and peers.

@@ -213,7 +213,8 @@ impl ClusterControl for Cluster {
             let heard = node == self.me || leader == Some(member.node);
             let silent_for = if heard { Some(Duration::ZERO) } else { member.silent_for };
             let reachable = silent_for? <= SILENT_MAX;
-            Some((node, PeerHealth { reachable, matched_index: member.matched_index }))
+            let is_slow = member.is_slow || (reachable && member.is_left_out);
+            Some((node, PeerHealth { reachable, matched_index: member.matched_index, is_slow }))
         });
         health.collect()
     }

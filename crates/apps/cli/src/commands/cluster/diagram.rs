@@ -122,6 +122,7 @@ fn place(node: &Node) -> &str {
 
 fn condition(node: &Node) -> (String, Paint) {
     let lag = |up_to_date: &str| match node.entries_behind {
+        None | Some(0) if node.slow => ("slow".to_owned(), Paint::Warning),
         Some(0) => (up_to_date.to_owned(), Paint::Good),
         Some(behind) => (format!("{behind} entries behind"), Paint::Warning),
         None => (up_to_date.to_owned(), Paint::Plain),
@@ -229,6 +230,7 @@ pub(super) mod tests {
             peer_address: format!("127.0.1.{node_id}:7101"),
             reachable: Some(own.is_some() || role == "WITNESS"),
             entries_behind: own.map(|(_, applied)| 42 - applied),
+            slow: false,
             own: own.map(|(sealed, applied_index)| NodeReport {
                 address: String::new(),
                 sealed,

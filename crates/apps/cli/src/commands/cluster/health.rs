@@ -78,6 +78,7 @@ impl Health {
         let sealed = |node: &Node| node.own.as_ref().is_some_and(|own| own.sealed);
         let mut wrong = Vec::new();
         wrong.extend(ids(&|node| node.is_up() == Some(false)).map(|ids| format!("silent: {ids}")));
+        wrong.extend(ids(&|node| node.slow).map(|ids| format!("slow disk or link: {ids}")));
         wrong.extend(ids(&sealed).map(|ids| format!("sealed: {ids}")));
         let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
         let helps = if unconfirmed.is_some() { "doctor" } else { "unseal" };
@@ -181,6 +182,14 @@ mod tests {
             (health.level, health.summary.as_str()),
             (Level::Healthy, "every node is up, and any one zone may be lost")
         );
+    }
+
+    #[test]
+    fn slow_voter_is_named() {
+        let mut zones = cluster([Some((false, 42)); 2]);
+        zones[2].nodes[0].slow = true;
+        let health = Health::of(&zones, 1, "", None);
+        assert_eq!((health.level, &*health.summary), (Level::Degraded, "slow disk or link: 5"));
     }
 
     #[test]

@@ -81,6 +81,9 @@ pub(super) struct Node {
     /// known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) entries_behind: Option<u64>,
+    /// Whether the leader finds that its disk or link delays entries; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) slow: bool,
     /// The node's own report; absent for a witness and for an unreachable node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) own: Option<NodeReport>,
@@ -210,6 +213,7 @@ impl Node {
             peer_address: place.peer_address.clone(),
             reachable: heard(member, seen),
             entries_behind: at.map(|index| seen.committed_index.saturating_sub(index)),
+            slow: member.slow,
             own,
         };
         (place, node)

@@ -190,6 +190,7 @@ fn member(
         spki_sha256: node.spki_sha256.to_vec().into(),
         reachable: node.id == own || health.is_some_and(|health| health.reachable),
         matched_index: health.and_then(|health| health.matched_index).unwrap_or(0),
+        slow: health.is_some_and(|health| health.is_slow),
         revision: node.revision.get(),
     }
 }
