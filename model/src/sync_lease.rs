@@ -175,7 +175,7 @@ impl Model for Search {
             Action::ReturnToSync => state.mode = Mode::Sync,
             Action::AdvanceTransfer => {
                 let waits = self.bounds.without != Some(Safeguard::TransferWait)
-                    && self.grants(before).stop(TERM, self.now).is_some();
+                    && !self.grants(before).end(TERM, self.now);
                 require(leader.transfer != Transfer::Started)?;
                 leader.transfer = if waits { Transfer::Prepared } else { Transfer::Started };
             }

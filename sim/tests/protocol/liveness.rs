@@ -3,7 +3,7 @@
 //!
 //! A seed chooses that majority, and gives the other nodes random faults. Some seeds keep their
 //! faults for seven minutes, and count the changes of the mode and of the leader. Others add the
-//! short faults of [`crate::faults`], and check only safety. Yet others stall all disks together.
+//! short faults of [`crate::faults`], and check only safety.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -31,8 +31,6 @@ pub(crate) const SEEDS: Range<u64> = 4_000_000_000_000..4_100_000_000_000;
 pub(crate) const LONG_SEEDS: Range<u64> = SEEDS.end..4_200_000_000_000;
 /// The seeds that also get short faults, on any node.
 pub(crate) const OVERLAP_SEEDS: Range<u64> = LONG_SEEDS.end..4_300_000_000_000;
-/// The seeds in which all disks stall.
-pub(crate) const STALL_SEEDS: Range<u64> = OVERLAP_SEEDS.end..4_400_000_000_000;
 
 const SHORT: Duration = Duration::from_secs(20);
 const LONG: Duration = Duration::from_secs(420);
@@ -56,9 +54,6 @@ pub(crate) fn run(
 ) -> Result<(), Violation> {
     if seed.is_multiple_of(2) {
         remove_second_nodes(scenario)?;
-    }
-    if STALL_SEEDS.contains(&seed) {
-        return stall_all_disks(scenario);
     }
     let world = &mut *scenario.world;
     let (working, faulty) = split(world);
@@ -91,7 +86,8 @@ pub(crate) fn run(
     scenario.until_healthy()
 }
 
-fn remove_second_nodes(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
+/// Reduces the cluster to 1+1+1.
+pub(crate) fn remove_second_nodes(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     let world = &mut *scenario.world;
     let removal = |node| {
         let record = NodeRecord::load(&world.running[&1].state.latest(), &id(node));
@@ -106,27 +102,7 @@ fn remove_second_nodes(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     scenario.until_healthy()
 }
 
-/// Hangs every disk under load, as when shared storage stalls. That is no node's fault.
-fn stall_all_disks(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
-    let before = mode_revision(scenario.world, 1);
-    let mut writers = Writers::new(scenario.world.now);
-    for time in [SyncTime::Fast, SyncTime::Hung, SyncTime::Fast] {
-        let world = &mut *scenario.world;
-        world.note(format_args!("all syncs are {time:?}"));
-        world.nodes().into_iter().for_each(|node| world.set_sync_time(node, time));
-        let lasts = Duration::from_millis(world.random.random_range(1_000..7_000));
-        writers.run(scenario, lasts)?;
-    }
-    scenario.until_healthy()?;
-    let world = &*scenario.world;
-    let has_resigned = world.nodes().into_iter().any(|node| world.status(node).is_on_probation);
-    match has_resigned || mode_revision(world, 1) != before {
-        true => Err("a stall of all disks has evicted a zone or the leader".to_owned()),
-        false => Ok(()),
-    }
-}
-
-fn mode_revision(world: &World, node: u64) -> u64 {
+pub(crate) fn mode_revision(world: &World, node: u64) -> u64 {
     let applied = world.running[&node].node.replication().applied();
     applied.borrow().revision.map_or(0, Revision::get)
 }
@@ -166,7 +142,7 @@ fn check_stability(
 /// Starts small and large writes on a schedule, whether or not earlier ones have ended. Each goes
 /// to every data node, as a client's retries would: only the leader's own callers are sure to reach
 /// it.
-struct Writers {
+pub(crate) struct Writers {
     pending: Vec<(bool, PendingReply<Result<Proposed, ProposeError>>)>,
     began: Duration,
     sent: u32,
@@ -176,13 +152,17 @@ struct Writers {
 }
 
 impl Writers {
-    fn new(began: Duration) -> Self {
+    pub(crate) fn new(began: Duration) -> Self {
         let (pending, longest_pause) = Default::default();
         Self { pending, began, sent: 0, acknowledged: began, longest_pause }
     }
 
     /// Lets time pass, and fails if writes pause for too long.
-    fn run(&mut self, scenario: &mut Scenario<'_>, time: Duration) -> Result<(), Violation> {
+    pub(crate) fn run(
+        &mut self,
+        scenario: &mut Scenario<'_>,
+        time: Duration,
+    ) -> Result<(), Violation> {
         let end = scenario.world.now + time;
         let pause_max = PAUSE_MAX[usize::from(scenario.world.profiles.limit_scale() > 1)];
         while scenario.world.now < end {

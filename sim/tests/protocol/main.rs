@@ -11,6 +11,7 @@
 mod clock;
 mod faults;
 mod hostile_witness;
+mod hung_disks;
 mod invariants;
 mod liveness;
 mod load;
@@ -92,7 +93,7 @@ fn main() -> ExitCode {
                 first(liveness::SEEDS.start, 8, 480),
                 first(liveness::LONG_SEEDS.start, 0, 24),
                 first(liveness::OVERLAP_SEEDS.start, 2, 96),
-                first(liveness::STALL_SEEDS.start, 2, 48),
+                first(hung_disks::SEEDS.start, 4, 96),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
@@ -175,6 +176,8 @@ fn run_scenario(
         return hostile_witness::run(scenario, initial_version(seed), seed);
     } else if resizing::SEEDS.contains(&seed) {
         resizing::run(scenario, faults, seed)?;
+    } else if hung_disks::SEEDS.contains(&seed) {
+        hung_disks::run(scenario, seed)?;
     } else if seed >= liveness::SEEDS.start {
         liveness::run(scenario, faults, seed)?;
     } else if let Some(case) = Case::of(seed) {

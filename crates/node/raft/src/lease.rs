@@ -229,17 +229,21 @@ impl Grants {
         true
     }
 
-    /// Stops granting, and returns when the last lease expires. Returns `None` once it has: the
-    /// leadership of `term` may then be transferred, and grants nothing more.
-    pub fn stop(&mut self, term: u64, now: Instant) -> Option<Instant> {
-        let expiry = self.zones.values().filter_map(|zone| zone.until).max();
-        let expiry = expiry.filter(|expiry| *expiry > now);
-        // Only a pause, since the caller may be cancelled while it waits.
-        self.paused_until = expiry.map(|_| now + TRANSFER_WINDOW);
-        if expiry.is_none() {
-            self.ended_term = self.ended_term.max(Some(term));
+    /// Stops granting for long enough to prepare a transfer, which may yet be cancelled. Returns
+    /// when the last lease expires.
+    pub fn pause(&mut self, now: Instant) -> Option<Instant> {
+        self.paused_until = Some(now + TRANSFER_WINDOW);
+        self.zones.values().filter_map(|zone| zone.until).max()
+    }
+
+    /// Stops granting for the rest of a term. Returns `false`, and changes nothing, if a zone still
+    /// holds a lease. Must succeed before leadership is transferred.
+    pub fn end(&mut self, term: u64, now: Instant) -> bool {
+        let have_expired = self.leased(now).is_empty();
+        if have_expired {
+            (self.ended_term, self.paused_until) = (self.ended_term.max(Some(term)), None);
         }
-        expiry
+        have_expired
     }
 
     /// Returns the zones whose leases are valid.
@@ -335,14 +339,15 @@ mod tests {
     fn transfer_waits_for_the_leases_and_ends_granting_for_the_term() {
         let (grants, now) = (&mut Grants::default(), Instant::now());
         assert!(grant(grants, 1, None, now));
-        assert_eq!(grants.stop(1, now + MS), Some(now + 10 * MS));
+        assert!(!grants.end(1, now + MS));
+        assert_eq!(grants.pause(now + MS), Some(now + 10 * MS));
         assert!(!grant(grants, 1, None, now + 2 * MS));
         assert_eq!(grants.leased(now + 9 * MS).len(), 1);
         // The transfer was cancelled.
         let later = now + MS + TRANSFER_WINDOW;
         assert!(grant(grants, 1, None, later));
         assert_eq!(grants.leased(later + 10 * MS), []);
-        assert_eq!(grants.stop(1, later + 10 * MS), None);
+        assert!(grants.end(1, later + 10 * MS));
         assert!(!grant(grants, 1, None, later + 10 * TRANSFER_WINDOW));
         assert!(grant(grants, 2, None, later + 11 * MS));
     }

@@ -30,14 +30,14 @@ pub(crate) fn observe<T>(raft: &Raft, read: impl FnOnce(&RaftMetrics<TypeConfig>
     read(&metrics)
 }
 
-/// Returns whether this node leads.
-pub(crate) fn leads(raft: &Raft) -> bool {
+/// Returns whether openraft counts this node as the leader, even if it has resigned.
+pub(crate) fn raft_leads(raft: &Raft) -> bool {
     observe(raft, |metrics| metrics.state.is_leader())
 }
 
-/// Waits until this node leads; `false` if Raft stops first. Avoids waiting on the full metrics,
+/// Waits until [`raft_leads`] holds; `false` if Raft stops first. Avoids waiting on the full metrics,
 /// which change several times per entry.
-pub(crate) async fn until_leading(raft: &Raft) -> bool {
+pub(crate) async fn until_raft_leads(raft: &Raft) -> bool {
     let (mut server, mut all) = (raft.server_metrics(), raft.metrics());
     while !observe(raft, |metrics| metrics.state.is_leader() && metrics.running_state.is_ok()) {
         // The server metrics are updated first, and change only with the leader, the vote and the

@@ -17,9 +17,8 @@ pub(crate) struct Resignation {
 }
 
 impl Resignation {
-    /// Ends this node's leadership of a term, and starts its probation.
+    /// Ends this node's leadership of a term.
     pub(crate) fn begin(&self, term: u64) {
-        self.is_on_probation.store(true, Ordering::SeqCst);
         self.term.send_replace(Some(term));
     }
 
@@ -43,7 +42,7 @@ impl Resignation {
         self.is_on_probation.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn end_probation(&self) {
-        self.is_on_probation.store(false, Ordering::SeqCst);
+    pub(crate) fn set_probation(&self, is_on: bool) {
+        self.is_on_probation.store(is_on, Ordering::SeqCst);
     }
 }

@@ -25,7 +25,7 @@ use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::name::ZoneName;
 
 use crate::boot::Boot;
-use crate::observe::{leads, observe};
+use crate::observe::{observe, raft_leads};
 use crate::roster::Roster;
 use crate::state_machine::Raft;
 use crate::timing::Timing;
@@ -73,7 +73,7 @@ impl Watchdog {
     /// Runs until Raft stops.
     pub(crate) async fn run(self) {
         while let Some(last_heard) = self.last_heard().await {
-            if leads(&self.raft) {
+            if raft_leads(&self.raft) {
                 self.transfer_leadership().await;
                 continue;
             }
@@ -131,7 +131,7 @@ impl Watchdog {
     async fn transfer_leadership(&self) {
         let mut metrics = self.raft.metrics();
         let elected = Instant::now();
-        while leads(&self.raft) {
+        while raft_leads(&self.raft) {
             if let Some(successor) = self.successor(elected.elapsed()) {
                 tracing::info!(successor, "the witness is transferring leadership");
                 if self.raft.trigger().transfer_leader(successor).await.is_err() {
@@ -148,12 +148,12 @@ impl Watchdog {
 
     async fn until_leader(&self) {
         let mut metrics = self.raft.metrics();
-        while !leads(&self.raft) && metrics.changed().await.is_ok() {}
+        while !raft_leads(&self.raft) && metrics.changed().await.is_ok() {}
     }
 
     async fn until_not_leader(&self) {
         let mut metrics = self.raft.metrics();
-        while leads(&self.raft) && metrics.changed().await.is_ok() {}
+        while raft_leads(&self.raft) && metrics.changed().await.is_ok() {}
     }
 
     /// Returns the data node to transfer leadership to, after leading for `led_for`.

@@ -142,8 +142,8 @@ impl Shared {
 
     /// Asks a node to take over, once that cannot cut a sync lease short.
     pub(super) async fn start_transfer(&self, successor: u64) {
-        self.end_sync_leases().await;
-        if self.leads() {
+        let term = self.end_sync_leases().await;
+        if term.is_some() && term == self.led_term() {
             // An error means that Raft has stopped, so this node no longer leads.
             let _ = self.raft.trigger().transfer_leader(successor).await;
         }

@@ -4,6 +4,7 @@ use tokio::time::{Instant, sleep_until};
 use twinkeep_core::topology::{NodeRole, Standing};
 
 use super::Shared;
+use super::zone_gate::GateState;
 use crate::lease::{Grant, LastResponse, Offer};
 use crate::observe::observe;
 use crate::timing::SYNC_LEASE;
@@ -46,27 +47,43 @@ impl Shared {
         self.leases.holder.take(grant, self.clock.elapsed(), unix_ms);
     }
 
-    /// Stops granting for the rest of this leadership, and waits until every lease has expired.
-    /// Writes continue meanwhile. Call this before a transfer: the next leader is then not bound by
-    /// an election lease, and may acknowledge a write without either zone.
-    pub(super) async fn end_sync_leases(&self) {
-        let stop = |term| self.leases.grants.lock().stop(term, Instant::now());
-        while let Some(expiry) = self.led_term().and_then(stop) {
+    /// Stops granting for a while, and waits until every lease has expired. Writes continue.
+    pub(super) async fn pause_sync_leases(&self) {
+        let expiry = self.leases.grants.lock().pause(Instant::now());
+        if let Some(expiry) = expiry {
             sleep_until(expiry).await;
+        }
+    }
+
+    /// As [`Self::pause_sync_leases`], for the rest of this leadership. Returns its term, or `None`
+    /// if this node no longer leads. Call this before a transfer: the next leader is then not bound
+    /// by an election lease, and may acknowledge a write without either zone.
+    pub(super) async fn end_sync_leases(&self) -> Option<u64> {
+        loop {
+            let term = self.led_term()?;
+            if self.leases.grants.lock().end(term, Instant::now()) {
+                return Some(term);
+            }
+            self.pause_sync_leases().await;
         }
     }
 
     /// Returns the terms for a lease. Returns `None` unless this node leads, every zone is
     /// complete, and `node` votes.
     fn offer(&self, node: u64) -> Option<Offer> {
-        let status = self.gate.status.borrow().map(|gate_state| gate_state.status)?;
+        let GateState { led, membership_index, status } = (*self.gate.status.borrow())?;
         if !status.is_complete {
             return None;
         }
         // Read this first: any response that a lease counts from, for a voter or for this node, was
         // received before.
         let awake_since = self.leases.awake_since(&*self.clock);
-        let (term, acked) = observe(&self.raft, |metrics| {
+        let acked = observe(&self.raft, |metrics| {
+            // The status says nothing about a zone that has gained its first voter since.
+            let index = metrics.membership_config.log_id().map_or(0, |id| id.index);
+            if (metrics.current_term, index) != (led.term, membership_index) {
+                return None;
+            }
             // A node recorded as a voter is promoted only once it has caught up. Until then,
             // acknowledgements do not wait for its zone.
             let voters = metrics.membership_config.membership().get_joint_config();
@@ -75,9 +92,9 @@ impl Shared {
             if !metrics.state.is_leader() || !votes(metrics.id) || !votes(node) {
                 return None;
             }
-            Some((metrics.current_term, self.links.majority_acked_at(&metrics.vote, voters)?))
+            self.links.majority_acked_at(&metrics.vote, voters)
         })?;
         let (end, mode_revision) = (acked + SYNC_LEASE, status.revision);
-        (acked >= awake_since).then_some(Offer { term, end, mode_revision })
+        (acked >= awake_since).then_some(Offer { term: led.term, end, mode_revision })
     }
 }

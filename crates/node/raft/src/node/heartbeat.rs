@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use super::Shared;
-use crate::observe::until_leading;
+use crate::observe::until_raft_leads;
 use crate::timing::HEARTBEAT;
 
 impl Shared {
@@ -17,7 +17,7 @@ impl Shared {
     /// them during a transfer and in the pause after a loss of quorum, and keeps at most one in
     /// flight per peer.
     pub(super) async fn trigger_heartbeats(self: Arc<Self>) {
-        while until_leading(&self.raft).await && self.raft.trigger().heartbeat().await.is_ok() {
+        while until_raft_leads(&self.raft).await && self.raft.trigger().heartbeat().await.is_ok() {
             sleep(HEARTBEAT).await;
         }
     }

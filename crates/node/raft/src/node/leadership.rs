@@ -91,6 +91,7 @@ impl Shared {
 
     /// Transfers leadership, and returns whether this node has stopped leading.
     pub(super) async fn transfer(&self, successor: u64, why: &'static str) -> bool {
+        self.pause_sync_leases().await;
         // The transfer is not urgent, so do not trade a working leader for one that is not ready.
         if !self.wait_successor_ready(successor).await || self.draining() {
             return false;

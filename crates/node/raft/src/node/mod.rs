@@ -65,7 +65,7 @@ use crate::config::Config;
 use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::freshness::{self, Freshness, Granted};
 use crate::lease::{Lease, Leases};
-use crate::observe::{observe, until_leading};
+use crate::observe::{observe, raft_leads, until_raft_leads};
 use crate::recovery::LogEnd;
 use crate::replication::Replication;
 use crate::roster::Roster;
@@ -208,6 +208,11 @@ impl Shared {
         term.filter(|term| !self.links.resignation.covers(*term))
     }
 
+    /// Returns whether this node is on probation, and openraft counts it as the leader.
+    pub(crate) fn leads_on_probation(&self) -> bool {
+        self.links.resignation.is_on_probation() && raft_leads(&self.raft)
+    }
+
     fn leads(&self) -> bool {
         self.led_term().is_some()
     }
@@ -215,7 +220,7 @@ impl Shared {
     /// Waits until this node leads; `false` if Raft stops first.
     async fn until_leading(&self) -> bool {
         let (mut metrics, mut resigned) = (self.raft.metrics(), self.links.resignation.subscribe());
-        while until_leading(&self.raft).await {
+        while until_raft_leads(&self.raft).await {
             if self.leads() {
                 return true;
             }

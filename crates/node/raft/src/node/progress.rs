@@ -1,19 +1,21 @@
 //! Watches the progress of the voters and of this node while it leads, and resigns when it cannot
 //! make any ([`crate::zones`], [`crate::resignation`]).
 //!
-//! This task never waits for the disk or for openraft's core before it has resigned.
+//! This task never waits for the disk. It waits for openraft's core only after it has resigned, or
+//! with a timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Instant as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use twinkeep_core::id::Revision;
 
 use super::Shared;
 use crate::metrics;
 use crate::observe::observe;
+use crate::timing::SILENCE_MAX;
 use crate::zones::{
     Assessment, BEHIND_MAX, Probation, ProgressMonitor, Sample, Stall, Timeline, VoterSample,
     has_quorum,
@@ -24,6 +26,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// A voter whose last `Hello` response is older than this gets only the regular ones.
 const PROBE_UNTIL: Duration = Duration::from_secs(2);
+/// After a resignation that elected nobody, a leader waits this long before the next. The wait
+/// doubles up to the maximum, since no freshness lease is renewed during a resignation.
+const RETRY_MIN: Duration = Duration::from_secs(8);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// The last resignation that elected nobody.
+#[derive(Clone, Copy)]
+struct Withdrawal {
+    term: u64,
+    at: Instant,
+    retry_after: Duration,
+}
 
 /// What this node knows about its own return after a resignation.
 struct Recovery {
@@ -38,7 +52,7 @@ impl Shared {
     pub(super) async fn watch_progress(self: Arc<Self>) {
         let (probation, commits) = (Probation::of_leader(), Timeline::default());
         let mut recovery = Recovery { probation, commits, well_since: None };
-        let mut probed_at = Instant::now();
+        let (mut probed_at, mut withdrawal) = (Instant::now(), None::<Withdrawal>);
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             if self.links.resignation.is_on_probation() {
                 self.poll_recovery(&mut recovery);
@@ -50,11 +64,18 @@ impl Shared {
                     probed_at = Instant::now();
                     self.probe(&sample);
                 }
-                if let Some(stall) = self.judge(term, &sample).filter(|_| self.is_replaceable()) {
-                    recovery.probation.pardon_on_change(self.leadership_revision());
-                    recovery.probation.failed(Instant::now());
-                    recovery.well_since = None;
-                    self.resign(term, stall).await;
+                withdrawal.take_if(|last| last.term != term);
+                let may_resign = || {
+                    withdrawal.is_none_or(|last| last.at.elapsed() >= last.retry_after)
+                        && self.is_replaceable()
+                };
+                if let Some(stall) = self.judge(term, &sample).filter(|_| may_resign()) {
+                    self.resign(term, stall, &mut recovery).await;
+                    let retry_after =
+                        withdrawal.map_or(RETRY_MIN, |last| RETRY_MAX.min(2 * last.retry_after));
+                    withdrawal = Some(Withdrawal { term, at: Instant::now(), retry_after });
+                } else if !sample.has_quorum {
+                    self.check_core(term).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -150,17 +171,35 @@ impl Shared {
     }
 
     /// Stays silent until another node is elected, or until it is clear that none will be.
-    async fn resign(&self, term: u64, stall: Stall) {
+    async fn resign(&self, term: u64, stall: Stall, recovery: &mut Recovery) {
+        recovery.probation.pardon_on_change(self.leadership_revision());
+        recovery.probation.failed(Instant::now());
+        recovery.well_since = None;
+        self.links.resignation.set_probation(true);
         self.links.resignation.begin(term);
-        *self.progress.lock() = None;
         metrics::resigned(stall);
         tracing::warn!(term, stalled = stall.name(), "this leader makes no progress and resigns");
         sleep(self.config.timing.last_resort()).await;
-        // A core that is blocked on the disk does not respond, and its metrics are out of date.
+        self.resume_unless_replaced(term).await;
+    }
+
+    /// Stops leading for as long as openraft's core is blocked on the disk. Its metrics would keep
+    /// naming this node, although it sends no heartbeats and the others elect a new leader.
+    async fn check_core(&self, term: u64) {
+        if timeout(SILENCE_MAX, self.raft.with_raft_state(|_| ())).await.is_err() {
+            self.links.resignation.begin(term);
+            tracing::warn!(term, "this leader is blocked on its disk and has lost its quorum");
+            self.resume_unless_replaced(term).await;
+        }
+    }
+
+    /// Waits until openraft's core responds, and leads again if it knows of no other vote.
+    async fn resume_unless_replaced(&self, term: u64) {
+        *self.progress.lock() = None;
         let current = self.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
         if current.is_ok_and(|vote| (vote.term, vote.node_id) == (term, self.me.node.get())) {
             self.links.resignation.withdraw();
-            tracing::warn!(term, "no other node was elected, so this node resumes its leadership");
+            tracing::warn!(term, "this node knows of no other leader, and resumes its leadership");
         }
     }
 
@@ -179,7 +218,7 @@ impl Shared {
         recovery.probation.pardon_on_change(self.leadership_revision());
         if recovery.probation.is_over(now - *recovery.well_since.get_or_insert(now), now) {
             recovery.probation.returned(true, now);
-            self.links.resignation.end_probation();
+            self.links.resignation.set_probation(false);
             tracing::info!("this node keeps up again, and may lead");
         }
     }

@@ -23,7 +23,6 @@ use twinkeep_state::command::SignedBatch;
 use super::clock::WriteError;
 use super::{GateError, Reached, Shared};
 use crate::config::BATCH_BYTES_MAX;
-use crate::observe::observe;
 use crate::trace;
 use crate::transport::{Purpose, reached_in, reached_out};
 use crate::types::Outcomes;
@@ -159,8 +158,8 @@ impl Shared {
     ) -> Result<Written, ProposeFailure> {
         self.until_marker_is_due(deadline).await;
         let mut resigned = self.links.resignation.subscribe();
-        let has_resigned = observe(&self.raft, |m| self.links.resignation.covers(m.current_term));
-        if self.role == NodeRole::Witness || self.draining() || has_resigned {
+        // openraft's core may be blocked on the disk, so only a leader asks it.
+        if self.role == NodeRole::Witness || self.draining() || !self.leads() {
             return Err(ProposeFailure::NotLeader(
                 self.leader().filter(|l| *l != self.me.node.get()),
             ));

@@ -14,7 +14,7 @@ use twinkeep_state::command::Command;
 use super::{Node, Shared};
 use crate::membership::{Rule, Step, next_step, target_of, toward};
 use crate::metrics::Elections;
-use crate::observe::{observe, until_leading};
+use crate::observe::{observe, until_raft_leads};
 use crate::timing::SILENCE_MAX;
 use crate::types::{Contact, LeaderId, Membership, Payload, StoredMembership};
 
@@ -209,7 +209,7 @@ impl Shared {
 
     /// Reconciles the membership with the records for as long as Raft runs.
     pub(super) async fn reconcile_membership(&self) {
-        while until_leading(&self.raft).await {
+        while until_raft_leads(&self.raft).await {
             sleep(POLL_INTERVAL).await;
             self.reconcile_once().await;
         }

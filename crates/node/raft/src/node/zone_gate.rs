@@ -72,11 +72,14 @@ pub(crate) enum GateError {
 /// A leadership of this node, and what it may acknowledge now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GateState {
-    led: LeaderTerm,
+    pub(super) led: LeaderTerm,
+    /// The index of the membership under which `status` was computed.
+    pub(super) membership_index: u64,
     pub(super) status: DurabilityStatus,
 }
 
-/// The history of zone failures. An operator's leadership command or a node's restart clears it.
+/// The history of zone failures. An operator's leadership command or a data voter's restart clears
+/// it.
 type ZoneProbation = Probation<(Option<Revision>, u64)>;
 
 /// What the leader may acknowledge.
@@ -214,11 +217,13 @@ impl Shared {
                 self.replication.await_marker(last, last);
             }
             let status = led.map(|led| {
-                let status = match self.view(&led) {
-                    Some(view) => evaluate_durability(&view, &applied.borrow_and_update()),
+                let view = self.view(&led);
+                let status = match &view {
+                    Some(view) => evaluate_durability(view, &applied.borrow_and_update()),
                     None => DurabilityStatus::UNKNOWN,
                 };
-                GateState { led, status }
+                let membership_index = view.map_or(0, |view| view.membership_index);
+                GateState { led, membership_index, status }
             });
             self.gate.status.send_if_modified(|current| {
                 let moved = *current != status;
@@ -359,8 +364,12 @@ impl Shared {
     /// Adds the applied mode to the history of zone failures, and returns that history. Every data
     /// node calls this regularly, so that the history survives an election.
     pub(super) fn zone_probation(&self, applied: &Applied) -> ZoneProbation {
+        let (roster, records) = (&self.roster, self.roster.records());
+        let voters =
+            records.keys().filter(|node| roster.is_data(**node) && roster.is_voter(**node));
+        let starts = voters.map(|node| self.boot.ledger.newest(*node)).fold(0, u64::wrapping_add);
         let mut probation = self.gate.probation.lock();
-        probation.pardon_on_change((applied.leadership_revision, self.boot.ledger.generation()));
+        probation.pardon_on_change((applied.leadership_revision, starts));
         match applied.mode {
             Mode::Degraded { .. } => probation.failed(Instant::now()),
             Mode::Recovering { .. } => probation.returned(false, Instant::now()),

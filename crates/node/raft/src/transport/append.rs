@@ -1,9 +1,8 @@
 //! Handles `AppendEntries`: validates a request, truncates it at a membership that this node does
 //! not accept, passes it to Raft and responds.
 
-use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -13,13 +12,14 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Status, Streaming};
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_state::command::{Batch, Command, SignedBatch};
 
 use super::admission::{self, malformed};
+use super::backpressure::InFlight;
 use super::boot_checks::StartsGeneration;
 use super::{server::PeerServer, wire};
 use crate::types::{Payload, TypeConfig, Vote};
@@ -41,9 +41,6 @@ struct Admitted {
     below: Option<Vote>,
 }
 
-/// The starts generation of each request on a stream that has no response yet, oldest first.
-type InFlight = Arc<Mutex<VecDeque<StartsGeneration>>>;
-
 impl PeerServer {
     fn admit_append(
         &self,
@@ -54,6 +51,9 @@ impl PeerServer {
             return Err(stopping());
         }
         let from = self.admission.admit(connection, message.header.as_ref())?;
+        if self.streams.is_stuck(Instant::now()) {
+            return Err(Status::unavailable("this node has not written earlier entries yet"));
+        }
         let lease = message.sync_lease;
         let header = message.header.take();
         let acknowledged = std::mem::take(&mut message.acknowledged);
@@ -162,14 +162,15 @@ impl PeerServer {
             // Why the request stream ended, unless the leader closed it.
             let refusal = Arc::new(Mutex::new(None));
             let from = self.admission.proven(&connection);
-            let in_flight = InFlight::default();
-            let in_flight_requests = Arc::clone(&in_flight);
+            let in_flight = self.streams.open();
+            let in_flight_requests = Arc::downgrade(&in_flight);
             let refused = Arc::clone(&refusal);
             let requests = self.clone().requests(connection, messages, in_flight_requests, refused);
             let mut matched = pin!(raft.stream_append(requests));
             while let Some(response) = matched.next().await {
                 // Each request gets one response, in order.
-                let starts_generation = in_flight.lock().pop_front();
+                let starts_generation =
+                    in_flight.lock().pop_front().map(|(generation, _)| generation);
                 let response = match (response, starts_generation) {
                     (Ok(response), Some(starts_generation)) => {
                         self.note_leader(from.unwrap_or(0), &response);
@@ -197,12 +198,12 @@ impl PeerServer {
         self,
         connection: Extensions,
         messages: Streaming<pb::AppendEntriesRequest>,
-        in_flight: InFlight,
+        in_flight: Weak<InFlight>,
         refusal: Arc<Mutex<Option<Status>>>,
     ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
         let state = Some((self, connection, messages));
         futures::stream::unfold(state, move |state| {
-            let (refusal, in_flight) = (Arc::clone(&refusal), Arc::clone(&in_flight));
+            let (refusal, in_flight) = (Arc::clone(&refusal), Weak::clone(&in_flight));
             async move {
                 let (server, connection, mut messages) = state?;
                 let message = messages.message().await.ok()??;
@@ -215,7 +216,7 @@ impl PeerServer {
                         None
                     }
                     Ok(Admitted { request, is_truncated, starts_generation, .. }) => {
-                        in_flight.lock().push_back(starts_generation);
+                        in_flight.upgrade()?.lock().push_back((starts_generation, Instant::now()));
                         pause_if_no_progress(is_truncated, &request).await;
                         let next = (!is_truncated).then_some((server, connection, messages));
                         Some((request, next))

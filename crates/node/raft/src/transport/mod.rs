@@ -12,6 +12,7 @@
 
 mod admission;
 mod append;
+mod backpressure;
 mod ballot;
 mod boot_checks;
 mod cancellation;

@@ -16,6 +16,7 @@ use twinkeep_peer_proto::v1::peer_service_server::{PeerService, PeerServiceServe
 
 use super::admission::{self, Admission, malformed};
 use super::append::{stopped, stopping};
+use super::backpressure::Streams;
 use super::snapshot_in::{self, SnapshotPermits};
 use super::{snapshot_out, wire};
 use crate::config::MESSAGE_BYTES_MAX;
@@ -37,6 +38,7 @@ pub(crate) struct PeerServer {
     pub(super) admission: Admission,
     pub(super) shared: Arc<Shared>,
     pub(super) snapshot_permits: SnapshotPermits,
+    pub(super) streams: Arc<Streams>,
     /// The last leader that sent a membership without an approval.
     pub(super) unapproved_from: Arc<Mutex<Option<LeaderId>>>,
 }
@@ -49,9 +51,16 @@ impl PeerServer {
     ) -> PeerServiceServer<Self> {
         let admission = Admission { me: shared.me, wire, roster: Arc::clone(&shared.roster) };
         let (snapshot_permits, unapproved_from) = (SnapshotPermits::default(), Arc::default());
-        PeerServiceServer::new(Self { admission, shared, snapshot_permits, unapproved_from })
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+        let streams = Arc::new(Streams::new());
+        PeerServiceServer::new(Self {
+            admission,
+            shared,
+            snapshot_permits,
+            streams,
+            unapproved_from,
+        })
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     fn hello_response(&self, request: &pb::HelloRequest) -> pb::HelloResponse {
@@ -87,6 +96,11 @@ impl PeerServer {
     ) -> Result<VoteResponse<TypeConfig>, Status> {
         if self.shared.is_stopping() {
             return Err(stopping());
+        }
+        // A vote on a hung disk would block this node. If the others have no majority, their
+        // freshness leases depend on its leadership, which it could then not resume.
+        if self.shared.leads_on_probation() && !asked.leadership_transfer {
+            return Err(Status::unavailable("this leader has resigned and does not vote"));
         }
         let raft = &self.shared.raft;
         let response = match is_pre_vote {

@@ -22,6 +22,9 @@ const LAG_MEMORY: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND: u32 = 1 << 20;
 /// How much longer than the limit an entry may stay uncommitted.
 const COMMIT_GRACE: Duration = Duration::from_secs(3);
+/// How much longer again, while the quorum needs a voter that is catching up. A witness could
+/// pretend to do so forever.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// Entries that take longer than this, plus a round trip, to reach a disk are late.
 const LATE_AFTER: Duration = Duration::from_millis(250);
 /// A node is reported as slow once it was late for this long. Time in which it is not late counts
@@ -105,6 +108,10 @@ pub(crate) struct Assessment {
     /// When it was last [`BEHIND_MAX`] behind while it responded.
     lagged_at: Option<Duration>,
     late_for: Duration,
+    /// The last committed entry that it held at the previous poll.
+    held: Option<u64>,
+    /// When it last received older entries or a snapshot, while nothing committed.
+    caught_up_at: Option<Duration>,
 }
 
 impl Assessment {
@@ -141,16 +148,15 @@ pub(crate) struct ProgressMonitor {
     first_commit: Option<u64>,
     /// The applied index, and since when it has not advanced although it could.
     applying: (Option<u64>, Duration),
-    /// The sum of the committed entries that the voters hold, and when a voter last received older
-    /// entries that it needs before it can help to commit.
-    catching_up: (u64, Duration),
+    /// For how long the commit has been overdue.
+    overdue_for: Duration,
     pub(crate) own: Assessment,
     pub(crate) voters: BTreeMap<u64, Assessment>,
 }
 
 impl ProgressMonitor {
     pub(crate) fn new(timing: Timing, now: Instant) -> Self {
-        let (clock, appends, commits, first_commit, applying, catching_up, own, voters) =
+        let (clock, appends, commits, first_commit, applying, overdue_for, own, voters) =
             Default::default();
         Self {
             timing,
@@ -160,7 +166,7 @@ impl ProgressMonitor {
             commits,
             first_commit,
             applying,
-            catching_up,
+            overdue_for,
             own,
             voters,
         }
@@ -187,7 +193,7 @@ impl ProgressMonitor {
         }
         let is_late = self.appends.age_after(sample.synced, self.clock) >= self.late_after();
         self.own.note_lateness(is_late, gap);
-        self.stall(sample)
+        self.stall(sample, gap)
     }
 
     fn assess(&self, of: &mut Assessment, voter: &VoterSample, gap: Duration, now: Instant) {
@@ -208,15 +214,17 @@ impl ProgressMonitor {
             && of.lagged_at.is_none_or(|at| self.clock - at >= LAG_MEMORY);
         of.progress = match of.progress {
             _ if is_silent || behind >= self.limit(voter.matched) => Progress::LeftOut,
+            // `Hello` alone does not show that it takes entries again.
+            Progress::LeftOut if voter.silent_for >= Some(SILENCE_MAX) => Progress::LeftOut,
             _ if keeps_up => Progress::KeepingUp,
             Progress::LeftOut if self.first_commit.is_some() => Progress::LeftOut,
             _ => Progress::Lagging,
         };
     }
 
-    fn stall(&mut self, sample: &Sample) -> Option<Stall> {
+    fn stall(&mut self, sample: &Sample, gap: Duration) -> Option<Stall> {
         let (is_apply_stuck, is_commit_stuck) =
-            (self.is_apply_stuck(sample), self.is_commit_stuck(sample));
+            (self.is_apply_stuck(sample), self.is_commit_stuck(sample, gap));
         if self.commits.age_after(sample.synced, self.clock) >= self.limit(sample.synced) {
             Some(Stall::Sync)
         } else if is_apply_stuck {
@@ -236,20 +244,31 @@ impl ProgressMonitor {
             && self.clock - self.applying.1 >= self.limit(sample.applied)
     }
 
-    fn is_commit_stuck(&mut self, sample: &Sample) -> bool {
+    fn is_commit_stuck(&mut self, sample: &Sample, gap: Duration) -> bool {
         let waited = self.appends.age_after(sample.committed, self.clock);
-        let voters = || sample.voters.values();
-        let held = voters().filter_map(|voter| voter.matched.min(sample.committed));
-        // A witness can report any index.
-        let held = held.fold(0, u64::saturating_add);
-        let has_advanced = held > std::mem::replace(&mut self.catching_up.0, held);
-        // The quorum may need a voter that is far behind. A new leader would start that over.
-        if self.commits.unchanged_for(self.clock) >= waited
-            && (has_advanced || voters().any(|voter| voter.gets_snapshot))
-        {
-            self.catching_up.1 = self.clock;
+        let unchanged_for = self.commits.unchanged_for(self.clock);
+        let limit = self.limit(sample.committed) + COMMIT_GRACE;
+        // Counts the voters that hold the pending entry, or will once they have caught up. A new
+        // leader would have to start that over.
+        let mut hopeful = usize::from(sample.synced > sample.committed);
+        for (voter, of) in sample.voters.values().zip(self.voters.values_mut()) {
+            let held = voter.matched.min(sample.committed);
+            let has_advanced = held > std::mem::replace(&mut of.held, held);
+            if (has_advanced || voter.gets_snapshot)
+                && unchanged_for > gap
+                && unchanged_for >= waited
+            {
+                of.caught_up_at = Some(self.clock);
+            }
+            let catches_up = of.caught_up_at.is_some_and(|at| self.clock - at < limit);
+            hopeful += usize::from(voter.matched > sample.committed || catches_up);
         }
-        waited.min(self.clock - self.catching_up.1) >= self.limit(sample.committed) + COMMIT_GRACE
+        if waited < limit {
+            self.overdue_for = Duration::ZERO;
+            return false;
+        }
+        self.overdue_for += gap;
+        2 * hopeful <= sample.voters.len() + 1 || self.overdue_for >= CATCH_UP_MAX
     }
 
     /// Returns for how long a node may lack the entries after `held`.

@@ -136,6 +136,10 @@ fn hello_is_no_response_from_a_voter_that_lacks_nothing() {
     let mut leader = Leader::new();
     leader.poll(|_, next| zone(next).silent_for = Some(SILENCE_MAX));
     assert_eq!(leader.zone(), Progress::LeftOut);
+    leader.poll(|before, next| {
+        *zone(next) = VoterSample { greeted_at: zone(next).greeted_at, ..before.voters[&ZONE] }
+    });
+    assert_eq!(leader.zone(), Progress::LeftOut, "it now lacks an entry, but has taken none");
 }
 
 #[test]
@@ -200,12 +204,26 @@ fn leader_waits_while_the_voter_that_it_needs_catches_up() {
         nothing_commits(before, next);
         zone(next).gets_snapshot = true;
     };
-    assert_eq!(leader.run(60 * SECOND, snapshot), None);
+    assert_eq!(leader.run(20 * SECOND, snapshot), None);
     let entries = |before: &Sample, next: &mut Sample| {
         nothing_commits(before, next);
         zone(next).gets_snapshot = false;
         zone(next).matched = zone(next).matched.map(|matched| matched + 1);
     };
-    assert_eq!(leader.run(60 * SECOND, entries), None);
+    assert_eq!(leader.run(20 * SECOND, entries), None);
     assert_eq!(leader.run(10 * SECOND, nothing_commits), Some(Stall::Commit));
+}
+
+#[test]
+fn endless_snapshot_does_not_hide_a_stalled_commit() {
+    let snapshot = |before: &Sample, next: &mut Sample| {
+        nothing_commits(before, next);
+        zone(next).gets_snapshot = true;
+    };
+    assert_eq!(Leader::new().run(CATCH_UP_MAX + 6 * SECOND, snapshot), Some(Stall::Commit));
+    // Among five voters, that voter and the leader are no majority.
+    let mut leader = Leader::new();
+    let stuck = leader.sample.voters[&WITNESS];
+    leader.sample.voters.extend([(4, stuck), (5, stuck)]);
+    assert_eq!(leader.run(6 * SECOND, snapshot), Some(Stall::Commit));
 }
