@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use twinkeep_client::{Client, v1};
 
 /// How long each node has for saying how it is.
@@ -13,7 +14,8 @@ pub async fn from_leader(
     pinned: bool,
 ) -> Result<v1::GetStatusResponse, twinkeep_client::Error> {
     let mut seen = client.get_status(v1::GetStatusRequest::default()).await?;
-    if !pinned && responder_is_removed(&seen) {
+    // A node that is cut off, or whose disk hangs, may be the only one without a leader.
+    if !pinned && (responder_is_removed(&seen) || seen.leader_node_id == 0) {
         seen = from_data_member(client, &seen).await.unwrap_or(seen);
     }
     if pinned || seen.leader_node_id == seen.node_id || seen.leader_address.is_empty() {
@@ -32,21 +34,22 @@ fn responder_is_removed(seen: &v1::GetStatusResponse) -> bool {
     seen.members.iter().any(|member| member.node_id == seen.node_id && removed(member))
 }
 
-/// Returns the status as a data node sees it that is still a member.
+/// Returns the status as another data node sees it that is still a member, preferably one that
+/// knows a leader. Returns `None` if no view is better than `seen`.
 async fn from_data_member(
     client: &Client,
     seen: &v1::GetStatusResponse,
 ) -> Option<v1::GetStatusResponse> {
     let data = i32::from(v1::NodeRole::Data);
-    let members = seen.members.iter().filter(|member| member.role == data && !removed(member));
-    for place in members.filter_map(|member| member.placement.as_ref()) {
-        let Some(node) = client.at(&place.client_address) else { continue };
-        let request = v1::GetStatusRequest::default();
-        if let Ok(response) = node.with_deadline(NODE_LIMIT).get_status(request).await {
-            return Some(response);
-        }
-    }
-    None
+    let others = seen.members.iter().filter(|member| member.node_id != seen.node_id);
+    let others = others.filter(|member| member.role == data && !removed(member));
+    let nodes = others.filter_map(|member| client.at(&member.placement.as_ref()?.client_address));
+    let ask = |node: Client| async move {
+        node.with_deadline(NODE_LIMIT).get_status(v1::GetStatusRequest::default()).await.ok()
+    };
+    let views = join_all(nodes.map(ask)).await.into_iter().flatten();
+    let best = views.max_by_key(|view| (view.leader_node_id != 0, view.term))?;
+    (best.leader_node_id != 0 || responder_is_removed(seen)).then_some(best)
 }
 
 /// Returns a member's host name with its client port. A node that moved while sealed is reachable
