@@ -199,7 +199,9 @@ impl ProgressMonitor {
     fn assess(&self, of: &mut Assessment, voter: &VoterSample, gap: Duration, now: Instant) {
         let silence = of.silence(voter.silent_for, now);
         let is_silent = silence.is_some_and(|silence| silence >= SILENCE_MAX);
-        if is_silent || silence.is_none() {
+        // A voter whose disk hung before this leader was elected responds to nothing but `Hello`.
+        let is_greeted = of.greeted_at.is_some_and(|at| now - at < SILENCE_MAX * 3 / 2);
+        if is_silent || (silence.is_none() && !is_greeted) {
             of.responds_since = self.clock;
         }
         let responds_for = self.clock - of.responds_since;

@@ -132,6 +132,15 @@ fn slow_voter_stays_in_the_gate_and_is_reported() {
 }
 
 #[test]
+fn voter_that_has_only_ever_responded_to_hello_is_reported() {
+    let mut leader = Leader::new();
+    leader.run(5 * SECOND, |_, next| (zone(next).matched, zone(next).silent_for) = (None, None));
+    assert!(leader.monitor.voters[&ZONE].is_slow());
+    leader.run(10 * SECOND, |_, next| *zone(next) = VoterSample::default());
+    assert!(!leader.monitor.voters[&ZONE].is_slow(), "it is down");
+}
+
+#[test]
 fn hello_is_no_response_from_a_voter_that_lacks_nothing() {
     let mut leader = Leader::new();
     leader.poll(|_, next| zone(next).silent_for = Some(SILENCE_MAX));
