@@ -45,6 +45,10 @@ enum FaultKind {
     Late(Vec<Node>, Duration),
     /// Each sync takes up to so many milliseconds.
     SlowDisk(Node, u64),
+    /// No sync completes.
+    HungDisk(Node),
+    /// All traffic between two nodes is held.
+    BrokenLink([Node; 2]),
     /// The wall clock is so many milliseconds ahead.
     WrongClock(Node, i64),
 }
@@ -180,9 +184,11 @@ impl<'t> Faults<'t> {
         for node in Node::ALL {
             let mut condition = world.machine(node).condition.lock();
             (condition.sync_ms_max, condition.ahead_ms) = (Machine::SYNC_MS_MAX, 0);
+            condition.syncs_hang = false;
             for kind in self.kinds() {
                 match *kind {
                     FaultKind::SlowDisk(own, ms) if own == node => condition.sync_ms_max += ms,
+                    FaultKind::HungDisk(own) if own == node => condition.syncs_hang = true,
                     FaultKind::WrongClock(own, ms) if own == node => condition.ahead_ms += ms,
                     _ => {}
                 }
@@ -197,7 +203,7 @@ impl FaultKind {
         let any = *Node::ALL.choose(random).expect("there are nodes");
         let node = leader.filter(|_| random.random_ratio(1, 3)).unwrap_or(any);
         let nodes = if random.random() { zone(random) } else { vec![node] };
-        match random.random_range(0..11) {
+        match random.random_range(0..13) {
             0 => Self::Killed(nodes),
             1 => Self::PowerCut(nodes),
             2 => Self::Drained(node),
@@ -208,6 +214,11 @@ impl FaultKind {
             7 => Self::Deaf(nodes),
             8 => Self::Late(nodes, Duration::from_millis(random.random_range(20..400))),
             9 => Self::SlowDisk(node, random.random_range(20..400)),
+            10 => Self::HungDisk(node),
+            11 => {
+                let others: Vec<_> = Node::ALL.into_iter().filter(|peer| *peer != node).collect();
+                Self::BrokenLink([node, *others.choose(random).expect("there are nodes")])
+            }
             _ => Self::WrongClock(node, random.random_range(-10_000..10_000)),
         }
     }
@@ -229,6 +240,7 @@ impl FaultKind {
         match self {
             Self::PowerCut(nodes) | Self::Silent(nodes) => link.is_silent |= leaves(nodes),
             Self::CutOff(nodes) => link.is_silent |= first.is_some() && leaves(nodes),
+            Self::BrokenLink(nodes) => link.is_silent |= among(nodes) == [true; 2],
             Self::Partitioned => {
                 link.is_silent |=
                     (first.map(Node::zone), second.zone()) == (Some(Zone::A), Zone::B);
@@ -253,6 +265,8 @@ impl FaultKind {
             Self::Mute(_) | Self::Deaf(_) => "one_way_cut_splits_no_history",
             Self::Late(..) => "bad_link_changes_no_answer",
             Self::SlowDisk(..) => "slow_disk_counts_for_what_it_has",
+            Self::HungDisk(_) => "hung_disk_loses_nothing",
+            Self::BrokenLink(_) => "broken_link_splits_no_history",
             Self::WrongClock(..) => "wrong_clock_breaks_no_lease",
         }
     }

@@ -41,6 +41,8 @@ pub(crate) struct Condition {
     pub(crate) process: Option<Process>,
     /// Longest sync of the disk.
     pub(crate) sync_ms_max: u64,
+    /// Whether syncs wait until this is cleared.
+    pub(crate) syncs_hang: bool,
     /// How far the wall clock is wrong.
     pub(crate) ahead_ms: i64,
     /// When the machine last booted, and its boot id.
@@ -67,6 +69,7 @@ impl Machine {
         let condition = Condition {
             process: None,
             sync_ms_max: Self::SYNC_MS_MAX,
+            syncs_hang: false,
             ahead_ms: 0,
             booted,
             random,
@@ -129,6 +132,9 @@ impl Machine {
             condition.random.random_range(1..=condition.sync_ms_max)
         };
         sleep(Duration::from_millis(sync_ms)).await;
+        while self.condition.lock().syncs_hang {
+            sleep(Duration::from_millis(Self::SYNC_MS_MAX)).await;
+        }
     }
 }
 
