@@ -24,7 +24,7 @@ pub(crate) enum Zones {
         /// The zone.
         zone: String,
     },
-    /// Undo a zone drain.
+    /// Undo a zone drain, or end the wait of a zone that failed repeatedly.
     Undrain {
         /// The zone.
         zone: String,
