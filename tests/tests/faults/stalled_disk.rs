@@ -16,7 +16,7 @@ use twinkeep_tests::{Cluster, Node};
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
 /// A node's data directory on the testbed's FUSE file system.
-struct TestDisk<'a> {
+pub(crate) struct TestDisk<'a> {
     cluster: &'a Cluster,
     node: &'a Node,
     files: CrashFs,
@@ -24,7 +24,7 @@ struct TestDisk<'a> {
 
 impl<'a> TestDisk<'a> {
     /// Restarts a node on a copy of its data directory.
-    fn of(cluster: &'a Cluster, node: &'a Node) -> anyhow::Result<Self> {
+    pub(crate) fn of(cluster: &'a Cluster, node: &'a Node) -> anyhow::Result<Self> {
         cluster.kill([node])?;
         let data = cluster.data(node);
         let original = data.with_extension("original");
@@ -36,7 +36,7 @@ impl<'a> TestDisk<'a> {
         Ok(disk)
     }
 
-    fn block(&self, syncs_hang: bool) {
+    pub(crate) fn block(&self, syncs_hang: bool) {
         self.files.set_faults(DiskFaults { syncs_hang, ..DiskFaults::default() });
     }
 }

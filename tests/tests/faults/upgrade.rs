@@ -14,6 +14,8 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_tests::{Cluster, Node, program};
 
+use crate::stalled_disk::TestDisk;
+
 /// The cluster version of the release that `scripts/test-upgrade` names. It may still be the
 /// newest.
 const PREVIOUS_VERSION: u32 = 25;
@@ -86,13 +88,62 @@ async fn roll(cluster: &mut Cluster, programs: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the directories of the previous release's programs and of this checkout's.
+fn releases() -> anyhow::Result<(PathBuf, PathBuf)> {
+    let previous = std::env::var_os("TWINKEEP_TEST_PREVIOUS").context("run `make test-upgrade`")?;
+    let current = program("twinkeepd")?.canonicalize()?;
+    let current = current.parent().context("no directory")?;
+    Ok((PathBuf::from(previous).canonicalize()?, current.to_owned()))
+}
+
+/// Zone a is upgraded, and its leader's disk hangs. Every majority then needs nodes of the previous
+/// release, and those are upgraded while the disk still hangs.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous release: run `make test-upgrade`"]
+async fn rolling_upgrade_continues_while_a_disk_hangs() -> anyhow::Result<()> {
+    let (previous, current) = releases()?;
+    let mut cluster = Cluster::start_from(Some(&previous), &[]).await?;
+    cluster.use_programs(&current);
+    let first = cluster.node("a1")?;
+    let disk = block_in_place(|| TestDisk::of(&cluster, first))?;
+    cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    block_in_place(|| cluster.twinkeep(&["--as", "admin", "zone", "drain", "b"]))?;
+    restart(&cluster, cluster.node("a2")?, &current).await?;
+    block_in_place(|| cluster.twinkeep(&["--as", "admin", "zone", "undrain", "b"]))?;
+    ensure!(cluster.until_mode(v1::ReplicationMode::Sync).await?.name == first.name);
+
+    let app = cluster.client("app")?.with_deadline(CALL_MAX);
+    let (running, stop) = watch::channel(());
+    let writer = tokio::spawn(write(app.clone(), cluster.new_key()?, stop.clone()));
+    let reader = tokio::spawn(read(app.clone(), cluster.first_key()?, stop));
+    disk.block(true);
+    let began = Instant::now();
+    while !cluster.messages(first).contains("resigns") {
+        ensure!(began.elapsed() < WAIT_MAX, "the leader does not resign");
+        sleep(Duration::from_millis(50)).await;
+    }
+    app.create_key(cluster.new_key()?).await.context("CreateKey with mixed releases")?;
+    for node in cluster.nodes().iter().filter(|node| node.zone != first.zone) {
+        restart(&cluster, node, &current).await.with_context(|| node.name.clone())?;
+    }
+    drop(running);
+    let (ciphertexts, calls) = (writer.await??, reader.await??);
+    ensure!(ciphertexts.len() > 10 && calls > 100, "too little load: {calls} calls");
+
+    disk.block(false);
+    cluster.until_caught_up().await?;
+    let client = cluster.client_at("app", first)?;
+    for ciphertext in ciphertexts {
+        decrypt(&client, ciphertext).await?;
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the previous release: run `make test-upgrade`"]
 async fn rolling_upgrade_and_rollback_fail_no_call_and_lose_no_key() -> anyhow::Result<()> {
-    let previous = std::env::var_os("TWINKEEP_TEST_PREVIOUS").context("run `make test-upgrade`")?;
-    let previous = PathBuf::from(previous).canonicalize()?;
-    let current = program("twinkeepd")?.canonicalize()?;
-    let current = current.parent().context("no directory")?;
+    let (previous, current) = releases()?;
+    let current = current.as_path();
     let mut cluster = Cluster::start_from(Some(&previous), &["--snapshot-every", "200"]).await?;
 
     let app = cluster.client("app")?.with_deadline(CALL_MAX);
