@@ -23,7 +23,7 @@ use twinkeep_pipeline::ports::{
     UnsealSecret,
 };
 use twinkeep_pki::{Nodes, pem, trusted_roots};
-use twinkeep_raft::Node;
+use twinkeep_raft::{Member, Node};
 use twinkeep_state::command::{Command, StandingChange};
 use twinkeep_storage::StateDb;
 
@@ -164,6 +164,12 @@ impl Cluster {
     }
 }
 
+fn peer_health(member: &Member, heard: bool) -> PeerHealth {
+    let reachable = heard || member.silent_for.is_some_and(|silence| silence <= SILENT_MAX);
+    let is_slow = member.is_slow || (reachable && member.is_left_out);
+    PeerHealth { reachable, matched_index: member.matched_index, is_slow }
+}
+
 pub(crate) fn request_error(error: IssueError) -> ClusterError {
     match error {
         IssueError::Sealed => ControlError::Sealed.into(),
@@ -211,10 +217,7 @@ impl ClusterControl for Cluster {
             // A follower receives its leader's heartbeats, and forgets the leader after an election
             // timeout of silence.
             let heard = node == self.me || leader == Some(member.node);
-            let silent_for = if heard { Some(Duration::ZERO) } else { member.silent_for };
-            let reachable = silent_for? <= SILENT_MAX;
-            let is_slow = member.is_slow || (reachable && member.is_left_out);
-            Some((node, PeerHealth { reachable, matched_index: member.matched_index, is_slow }))
+            Some((node, peer_health(&member, heard)))
         });
         health.collect()
     }
@@ -419,5 +422,28 @@ fn topology(node: &Node, me: NodeId) -> Topology {
     Topology {
         endpoints: endpoints.collect(),
         leader: status.leader.and_then(|id| NodeId::new(id).ok()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voter_whose_disk_hung_before_the_election_is_slow() {
+        let member = Member {
+            node: 1,
+            is_voter: true,
+            matched_index: None,
+            silent_for: None,
+            is_slow: true,
+            is_left_out: true,
+            applied_index: None,
+            clock_ahead_ms: None,
+            version: None,
+            peer_status: None,
+        };
+        let health = peer_health(&member, false);
+        assert!(health.is_slow && !health.reachable);
     }
 }
