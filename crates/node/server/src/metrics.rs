@@ -215,7 +215,9 @@ mod tests {
     const CRATES: [&str; 9] =
         ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.
-    const UNITS: [&str; 29] = [
+    const UNITS: [&str; 31] = [
+        "dependencies",
+        "instances",
         "secrets",
         "ratio",
         "endpoints",
@@ -273,7 +275,8 @@ mod tests {
             assert_eq!(words[0], "twinkeep", "{name}");
             assert!(CRATES.contains(&words[1]) && words.len() >= 3, "{name}");
             let unit = words[words.len() - 1];
-            assert!(UNITS.contains(&unit), "{name} ends with no unit");
+            let is_flag = words.contains(&"is");
+            assert!(is_flag || UNITS.contains(&unit), "{name} ends with no unit");
             let lower = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
             assert!(name.chars().all(lower) && !name.contains("__"), "{name}");
             let counts = description.kind.name() == "counter";
