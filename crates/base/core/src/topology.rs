@@ -257,18 +257,23 @@ pub fn check_voter_zones<'a>(
 
 /// Tells whether the cluster is in one zone by design, given the records of all nodes.
 ///
-/// A cluster that had several zones before a recovery or a restore is not: it has yet to be
-/// rebuilt.
+/// A cluster that had several zones at a recovery or a restore is not: it has yet to be rebuilt.
+/// The last incarnation that ever had several zones therefore decides, by its final members.
 #[must_use]
 pub fn is_single_zone(recorded: &[NodeRecord], current: Incarnation) -> bool {
-    let mut zones = BTreeMap::new();
-    recorded
-        .iter()
-        .filter(|node| node.standing != Standing::Removed || node.incarnation != current)
-        .all(|node| {
-            let zone = &node.placement.zone;
-            *zones.entry(node.incarnation).or_insert(zone) == zone
-        })
+    fn in_one_zone<'a>(mut nodes: impl Iterator<Item = &'a NodeRecord>) -> bool {
+        let first = nodes.next();
+        nodes.all(|node| first.is_some_and(|first| first.placement.zone == node.placement.zone))
+    }
+    let of = |incarnation| recorded.iter().filter(move |node| node.incarnation == incarnation);
+    let incarnations = recorded.iter().map(|node| node.incarnation);
+    let Some(last) = incarnations.filter(|one| !in_one_zone(of(*one))).max() else { return true };
+    if last == current {
+        return in_one_zone(of(last).filter(|node| node.standing != Standing::Removed));
+    }
+    // A recovery or a restore removes all members at one time, and records none for stopped ones.
+    let ended_ms = of(last).map(|node| node.removed_ms).max().flatten();
+    in_one_zone(of(last).filter(|node| node.removed_ms.is_none() || node.removed_ms == ended_ms))
 }
 
 /// Tells whether exactly one zone has data nodes.

@@ -33,6 +33,14 @@ fn restored_cluster_is_small_only_if_it_was_before() {
     let restored = || NodeRecord { incarnation, standing: Standing::Voter, ..old(3, "b") };
     assert!(is_single_zone(&[old(1, "a"), old(2, "a"), restored()], incarnation));
     assert!(!is_single_zone(&[old(1, "a"), old(2, "b"), restored()], incarnation));
+
+    let removed = |id, zone, ms| NodeRecord { removed_ms: Some(ms), ..old(id, zone) };
+    let shrunk = [removed(1, "a", 9), removed(2, "b", 5), restored()];
+    assert!(is_single_zone(&shrunk, incarnation), "zone b had left before the restore");
+    let mut lost = vec![removed(1, "a", 9), removed(2, "b", 9), restored()];
+    assert!(!is_single_zone(&lost, incarnation));
+    lost.push(NodeRecord { incarnation, ..removed(4, "a", 12) });
+    assert!(is_single_zone(&lost, incarnation), "it was rebuilt, and then shrunk");
 }
 
 #[test]
