@@ -44,6 +44,7 @@ pub mod create;
 pub mod credential;
 pub mod external;
 pub mod freshness;
+pub mod health;
 pub mod hsm;
 pub mod id;
 pub mod instance;

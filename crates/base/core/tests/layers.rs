@@ -15,6 +15,7 @@ fn imports_point_to_lower_layers() {
         "closed_set",
         "control",
         "freshness",
+        "health",
         "id",
         "key",
         "machine",
