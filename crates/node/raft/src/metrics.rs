@@ -11,6 +11,7 @@ use metrics::{
     histogram,
 };
 
+use twinkeep_core::health::Disk;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::replication::Mode;
 
@@ -19,9 +20,9 @@ use crate::node::{Node, ProposeError, RaftRole};
 use crate::proposal_queue::{ProposalQueue, QueueError};
 use crate::zones::Stall;
 
-/// Whether this node leads.
+/// Whether this node leads a majority.
 pub const IS_LEADER: &str = "twinkeep_raft_is_leader";
-/// Whether this node is the leader or has recently heard from its leader.
+/// Whether this node leads a majority or has recently heard from its leader.
 pub const HAS_LEADER: &str = "twinkeep_raft_has_leader";
 /// The term.
 pub const TERM: &str = "twinkeep_raft_term";
@@ -45,6 +46,12 @@ pub const PEER_SILENT_SECONDS: &str = "twinkeep_raft_peer_silent_seconds";
 pub const PEER_IS_LEFT_OUT: &str = "twinkeep_raft_peer_is_left_out";
 /// Whether a voter delays entries.
 pub const PEER_IS_SLOW: &str = "twinkeep_raft_peer_is_slow";
+/// Whether this node has trouble reaching a peer.
+pub const LINK_IS_BROKEN: &str = "twinkeep_raft_link_is_broken";
+/// Whether this node's log syncs hang or are too slow.
+pub const DISK_IS_STALLED: &str = "twinkeep_raft_disk_is_stalled";
+/// This node's id.
+pub const NODE_INFO: &str = "twinkeep_raft_node_info";
 /// Times that this node resigned as leader.
 pub const RESIGNATIONS_TOTAL: &str = "twinkeep_raft_resignations_total";
 /// Whether this node resigned and has not proven itself since.
@@ -79,8 +86,18 @@ pub fn describe() {
         "Size of the files in which a data node keeps log entries until the continuous backup has \
          shipped them; at most 256 MiB"
     );
-    describe_gauge!(IS_LEADER, "1 on the leader");
-    describe_gauge!(HAS_LEADER, "1 if the node is the leader or has recently heard from it");
+    describe_gauge!(IS_LEADER, "1 on the leader while a majority of the voters responds to it");
+    describe_gauge!(HAS_LEADER, "1 if the node leads a majority or has recently heard its leader");
+    describe_gauge!(
+        LINK_IS_BROKEN,
+        "1 while the node's connections to a peer fail, are unstable or carry no large messages, \
+         by `peer`"
+    );
+    describe_gauge!(
+        DISK_IS_STALLED,
+        "1 while the node's log syncs hang or take too long for an election"
+    );
+    describe_gauge!(NODE_INFO, "Always 1; `peer` is the id by which other nodes name the node");
     describe_gauge!(TERM, "The node's current Raft term");
     describe_gauge!(LAST_LOG_INDEX, "Index of the last entry in the node's log");
     describe_gauge!(COMMITTED_INDEX, "Index of the last entry that the node knows to be committed");
@@ -163,15 +180,9 @@ pub fn describe() {
 /// Samples the gauges of the node and its proposal queue.
 pub fn sample(node: &Node, queue: &ProposalQueue) {
     let status = node.status();
-    flag(IS_LEADER, status.role == RaftRole::Leader);
-    flag(HAS_LEADER, status.leader.is_some());
+    sample_health(node);
     flag(IS_ON_PROBATION, status.is_on_probation);
     let replication = node.replication().applied();
-    let age = match node.freshness() {
-        Freshness::Fresh => Duration::ZERO,
-        Freshness::Stale { age } => age.unwrap_or_else(|| node.uptime()),
-    };
-    gauge!(STATE_AGE_SECONDS).set(age);
     flag(IS_IN_SYNC, replication.borrow().mode == Mode::Sync);
     set_gauge(TERM, status.term);
     set_gauge(MEMBERS, status.members.len() as u64);
@@ -204,6 +215,27 @@ pub fn sample(node: &Node, queue: &ProposalQueue) {
         gauge!(PEER_IS_LEFT_OUT, "peer" => id).set(u8::from(voter.is_left_out));
     }
     set_gauge(WAITING_PROPOSALS, queue.waiting() as u64);
+}
+
+fn sample_health(node: &Node) {
+    let view = node.health();
+    flag(IS_LEADER, view.is_confirmed_leader);
+    flag(HAS_LEADER, view.is_confirmed_leader || view.leader.is_some_and(|id| id != view.node));
+    // A witness has no freshness lease.
+    if node.is_data() {
+        gauge!(STATE_AGE_SECONDS).set(match node.freshness() {
+            Freshness::Fresh => Duration::ZERO,
+            Freshness::Stale { age } => age.unwrap_or_else(|| node.uptime()),
+        });
+    }
+    gauge!(NODE_INFO, "peer" => view.node.to_string()).set(1);
+    let own = &view.reports[&view.node];
+    flag(DISK_IS_STALLED, own.disk != Disk::Working);
+    // Includes removed nodes, whose gauges would otherwise keep their last value.
+    for peer in node.roster().records().keys().filter(|peer| **peer != view.node) {
+        gauge!(LINK_IS_BROKEN, "peer" => peer.to_string())
+            .set(u8::from(own.links.contains_key(peer)));
+    }
 }
 
 fn flag(name: &'static str, is_set: bool) {

@@ -61,6 +61,7 @@ struct Responses {
     newer: BTreeMap<u64, StoredMembership>,
     /// Since when the responses form a bare quorum with this node.
     bare_quorum_since: Option<Instant>,
+    has_used_bare_quorum: bool,
     /// Since when this node has been catching up to its floor without a leader.
     leaderless_since: Option<Instant>,
     peer_confirmation: PeerConfirmation,
@@ -270,6 +271,13 @@ impl Shared {
                 let since = *collected.bare_quorum_since.get_or_insert_with(Instant::now);
                 if since.elapsed() < BARE_QUORUM_WAIT {
                     return Ok(false);
+                }
+                if !std::mem::replace(&mut collected.has_used_bare_quorum, true) {
+                    tracing::warn!(
+                        "too few peers respond to rule out that this disk is an old copy; if it \
+                         was restored from a backup or a VM snapshot, stop this node until the \
+                         other nodes are back"
+                    );
                 }
                 floor
             }

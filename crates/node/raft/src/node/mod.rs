@@ -9,6 +9,7 @@ mod clock;
 mod drain;
 mod fatal;
 mod granting;
+mod health;
 mod heartbeat;
 mod leadership;
 mod marker;
@@ -46,6 +47,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::service::Routes;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::health::View;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
 use twinkeep_core::name::ZoneName;
@@ -139,6 +141,7 @@ pub(crate) struct Shared {
     synced: SyncedIndex,
     /// The log database, which also stores the node's notes: leases and peers' acknowledgements.
     pub(crate) disk: Arc<LogDb>,
+    disk_history: Mutex<health::DiskHistory>,
     backlog: Option<Arc<Backlog>>,
     pub(crate) opened: Instant,
     /// The disk and certificate status that is reported to peers.
@@ -533,6 +536,10 @@ impl Node {
         self.shared.me.node.get()
     }
 
+    pub(crate) fn is_data(&self) -> bool {
+        self.shared.role == NodeRole::Data
+    }
+
     /// Returns the timing and the limits that this node runs with.
     #[must_use]
     pub fn config(&self) -> &Config {
@@ -543,6 +550,12 @@ impl Node {
     #[must_use]
     pub fn status(&self) -> Status {
         self.shared.status()
+    }
+
+    /// Returns what this node observes of its own progress, and the recent reports of its peers.
+    #[must_use]
+    pub fn health(&self) -> View {
+        self.shared.health()
     }
 
     /// Returns the nodes that signed commands have recorded.

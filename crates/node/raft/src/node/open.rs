@@ -130,6 +130,7 @@ impl Node {
             synced_by: Confirmations::new(),
             synced: SyncedIndex::default(),
             disk,
+            disk_history: Mutex::default(),
             backlog,
             opened: Instant::now(),
             machine: Mutex::default(),
@@ -164,6 +165,7 @@ impl Node {
         tasks.spawn(Arc::clone(shared).resign_halted_leaderships());
         tasks.spawn(Arc::clone(shared).watch_progress());
         tasks.spawn(Arc::clone(shared).persist_notes());
+        tasks.spawn(Arc::clone(shared).probe_disk());
         if shared.config.timing.heartbeat_timeout > HEARTBEAT {
             tasks.spawn(Arc::clone(shared).trigger_heartbeats());
         }

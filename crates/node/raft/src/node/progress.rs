@@ -100,6 +100,12 @@ impl Shared {
         monitor.and_then(|(_, monitor)| monitor.voters.get(&node).copied()).unwrap_or_default()
     }
 
+    /// Returns whether an entry of the leadership of a term has waited too long for a majority.
+    pub(super) fn is_commit_late(&self, term: u64) -> bool {
+        let progress = self.progress.lock();
+        progress.as_ref().is_some_and(|(of, monitor)| *of == term && monitor.is_commit_late)
+    }
+
     fn judge(&self, term: u64, sample: &Sample) -> Option<Stall> {
         let (mut progress, now) = (self.progress.lock(), Instant::now());
         progress.take_if(|(of, _)| *of != term);

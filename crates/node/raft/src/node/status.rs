@@ -12,6 +12,7 @@ use twinkeep_core::timing::TimingProfile;
 use super::Shared;
 use crate::observe::observe;
 use crate::resignation::Resignation;
+use crate::timing::SILENCE_MAX;
 use crate::transport::PeerInfo;
 use crate::types::TypeConfig;
 use crate::zones::{Assessment, Progress};
@@ -56,6 +57,15 @@ pub struct Member {
     pub version: Option<String>,
     /// The rest of its last `Hello` response; `None` for this node, and before the first response.
     pub peer_status: Option<PeerStatus>,
+}
+
+impl Member {
+    /// Whether it delays entries, or responds while writes do not wait for it.
+    #[must_use]
+    pub fn lags(&self) -> bool {
+        let responds = self.silent_for.is_some_and(|silence| silence <= SILENCE_MAX);
+        self.is_slow || (responds && self.is_left_out)
+    }
 }
 
 /// What a peer reported in its last `Hello` response.

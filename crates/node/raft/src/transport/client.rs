@@ -333,7 +333,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Purpose::Votes if !self.peer.needs_heartbeat() => {
                 Box::pin(async { Ok(futures::stream::empty().boxed()) })
             }
-            Purpose::Votes | Purpose::Snapshots | Purpose::Distant => {
+            Purpose::Votes | Purpose::Snapshots | Purpose::Distant | Purpose::Probes => {
                 stream_append_sequential(self, input, option)
             }
         }

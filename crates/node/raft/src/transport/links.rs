@@ -15,6 +15,7 @@ use tonic::body::Body;
 use tower::BoxError;
 use tower::util::BoxCloneService;
 use twinkeep_core::clock::Clock;
+use twinkeep_core::health::{LinkFault, Report};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
 use twinkeep_core::record::ClusterVersion;
@@ -24,6 +25,7 @@ use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 
 use super::ballot::Ballot;
 use super::coalesce::Wakeup;
+use super::probe::{self, LinkHistory};
 use super::round_trips::RoundTrips;
 use super::{NodeIdentity, wire};
 use crate::boot::{Boot, RejectedResponse};
@@ -99,6 +101,8 @@ pub(crate) enum Purpose {
     /// missed a change of the timing profile loses its other connections to its own pings, and gets
     /// no entries before it has finished the handshake.
     Distant = 3,
+    /// Padded calls that test the link, also always with [`KeepAlive::Relaxed`].
+    Probes = 4,
 }
 
 impl Purpose {
@@ -136,6 +140,8 @@ pub struct PeerInfo {
     pub machine: Option<Machine>,
     /// What it has [published](crate::Node::publish).
     pub report: bytes::Bytes,
+    /// The results of its probes. An older node reports no fault.
+    pub health: Report,
 }
 
 impl PeerInfo {
@@ -230,6 +236,7 @@ impl PeerLinks {
                 channels: Mutex::default(),
                 reading: Mutex::default(),
                 round_trips: Mutex::default(),
+                history: Mutex::default(),
                 response: Mutex::default(),
                 heartbeat: Mutex::default(),
                 ballot: Mutex::default(),
@@ -237,6 +244,7 @@ impl PeerLinks {
                 snapshot_call: Mutex::default(),
             });
             tokio::spawn(keep_warm(Arc::downgrade(&peer)));
+            tokio::spawn(probe::run(Arc::downgrade(&peer), self.timing));
             peer
         });
         if let Some(contact) = contact {
@@ -264,6 +272,20 @@ impl PeerLinks {
             .iter()
             .filter_map(|(node, peer)| Some((*node, peer.reading.lock().clone()?.adjusted(now_ms))))
             .collect()
+    }
+
+    /// Returns the peers that this node has trouble reaching.
+    pub(crate) fn faults(&self) -> BTreeMap<u64, LinkFault> {
+        let (peers, now) = (self.peers.lock(), Instant::now());
+        let fault = |peer: &Arc<Peer>| Some((peer.node, peer.history.lock().fault(now)?));
+        peers.values().filter_map(fault).collect()
+    }
+
+    /// Forgets the failed calls to a node that has restarted. Its link did not cause them.
+    pub(super) fn note_restart(&self, node: u64) {
+        if let Some(peer) = self.peers.lock().get(&node) {
+            *peer.history.lock() = LinkHistory::default();
+        }
     }
 
     /// Returns the send time of the newest heartbeat that a majority of each voter set has
@@ -342,9 +364,10 @@ pub(crate) struct Peer {
     links: Weak<PeerLinks>,
     pub(super) node: u64,
     contact: Mutex<Option<Contact>>,
-    channels: Mutex<[Option<Dialled>; 4]>,
+    channels: Mutex<[Option<Dialled>; 5]>,
     reading: Mutex<Option<PeerInfo>>,
     round_trips: Mutex<RoundTrips>,
+    pub(super) history: Mutex<LinkHistory>,
     /// Its last response to this node as leader.
     response: Mutex<Option<LastResponse>>,
     /// The newest heartbeat that it has acknowledged: the leader's vote, and the send time.
@@ -458,7 +481,7 @@ impl Peer {
     }
 
     /// Returns whether either end is a learner. No election or transfer waits for such channels.
-    fn has_learner_at_an_end(&self) -> bool {
+    pub(super) fn has_learner_at_an_end(&self) -> bool {
         let Some(links) = self.links.upgrade() else { return false };
         [self.node, links.me.node.get()].into_iter().any(|node| links.roster.is_learner(node))
     }
@@ -580,15 +603,15 @@ impl Peer {
     ) -> Result<Channel, NoChannel> {
         let mut channels = self.channels.lock();
         let slot = &mut channels[purpose as usize];
+        let is_relaxed = matches!(purpose, Purpose::Distant | Purpose::Probes);
         if let Some(dialled) = slot
             && dialled.address == address
-            && (purpose == Purpose::Distant || !self.needs_voter_connection(dialled.keep_alive))
+            && (is_relaxed || !self.needs_voter_connection(dialled.keep_alive))
         {
             return Ok(dialled.channel.clone());
         }
         let node = NodeId::new(self.node).map_err(|_| NoChannel::NoAddress(self.node))?;
-        let keep_alive =
-            if purpose == Purpose::Distant { KeepAlive::Relaxed } else { self.keep_alive() };
+        let keep_alive = if is_relaxed { KeepAlive::Relaxed } else { self.keep_alive() };
         let channel = links.wire.channel(node, &address, keep_alive)?;
         *slot = Some(Dialled { address, keep_alive, channel: channel.clone() });
         Ok(channel)
@@ -604,7 +627,8 @@ impl Peer {
         let sent = Instant::now();
         let addresses = links.roster.addresses().announcement();
         let node_records = Some(links.roster.records().len() as u64);
-        let call = client.hello(pb::HelloRequest { header: Some(header), addresses, node_records });
+        let (header, padding) = (Some(header), bytes::Bytes::new());
+        let call = client.hello(pb::HelloRequest { header, addresses, node_records, padding });
         let response = timeout(links.timing.connect, call).await??.into_inner();
         let (at, now_ms) = (Instant::now(), links.clock.unix_ms());
         links.roster.pin(self.node, &wire::pins_in(response.pins)?);
@@ -625,6 +649,7 @@ impl Peer {
             timing_profile: response.timing_profile.parse().unwrap_or_default(),
             machine: response.machine.map(wire::machine_in),
             report: response.report,
+            health: response.health.map(wire::health_in).unwrap_or_default(),
         });
         Ok(())
     }
@@ -643,6 +668,7 @@ async fn keep_warm(peer: Weak<Peer>) {
         let due = if alternate { &channels[..1] } else { &channels[..] };
         let results = join_all(due.iter().map(|purpose| peer.hello(*purpose))).await;
         let failure = results.into_iter().find_map(Result::err);
+        peer.history.lock().note_round(failure.is_none(), Instant::now());
         let node = peer.node;
         drop(peer);
         match &failure {

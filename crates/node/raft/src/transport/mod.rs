@@ -3,7 +3,8 @@
 //! Heartbeats and votes, entries, and snapshots each have their own channel, so that a large
 //! message never delays a heartbeat. The first two are opened early and kept warm by one `Hello` a
 //! second. While a call is in flight, HTTP/2 keep-alive closes a dead connection ([`KeepAlive`]).
-//! Idle connections are not pinged, since that would load every idle node.
+//! Idle connections are not pinged, since that would load every idle node. A further channel tests
+//! the link for operators (`probe`).
 //!
 //! Incoming traffic is checked twice: the connection by TLS ([`Transport`]), and each message by
 //! `admission`. Nothing in a message is trusted merely because of its sender. Raft messages carry
@@ -20,6 +21,7 @@ mod client;
 mod coalesce;
 mod links;
 mod membership_checks;
+mod probe;
 mod round_trips;
 mod server;
 mod snapshot_in;

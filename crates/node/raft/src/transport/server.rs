@@ -18,7 +18,7 @@ use super::admission::{self, Admission, malformed};
 use super::append::{stopped, stopping};
 use super::backpressure::Streams;
 use super::snapshot_in::{self, SnapshotPermits};
-use super::{snapshot_out, wire};
+use super::{probe, snapshot_out, wire};
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::node::{
     FORWARDED_PROPOSAL_TIMEOUT, GateError, ReadError, Reader, Round, Shared, propose_response,
@@ -71,8 +71,12 @@ impl PeerServer {
         let sealed = self.shared.signer.is_sealed();
         let machine = self.shared.machine.lock().map(wire::machine_out);
         let report = self.shared.report.lock().clone();
+        let health = Some(wire::health_out(&self.shared.health_report()));
+        let padding = &probe::PADDING[..request.padding.len().min(probe::PADDING.len())];
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
             report,
+            health,
+            padding: bytes::Bytes::from_static(padding),
             unix_ms: self.shared.clock.unix_ms(),
             applied_index: metrics.last_applied.map(|id| id.index),
             snapshot: metrics.snapshot.as_ref().map(wire::log_id_out),
@@ -125,6 +129,7 @@ impl PeerService for PeerServer {
     ) -> Result<Response<pb::AnnounceStartResponse>, Status> {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
+        self.shared.links.note_restart(from);
         self.announced(from, message.start).map(Response::new)
     }
 

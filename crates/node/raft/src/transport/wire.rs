@@ -12,6 +12,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message as _;
+use twinkeep_core::health::{Disk, LinkFault, Report};
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::machine::Machine;
 use twinkeep_core::replication::Durability;
@@ -376,4 +377,24 @@ pub(crate) fn reached_in(reached: &pb::Reached) -> Reached {
         Ok(pb::Durability::SingleZone) | Err(_) => Some(Durability::SingleZone),
     };
     Reached { index: reached.index, durability }
+}
+
+pub(super) fn health_out(report: &Report) -> pb::Health {
+    pb::Health {
+        disk_slow: report.disk == Disk::Slow,
+        disk_hung: report.disk == Disk::Hung,
+        abstains: report.abstains,
+        starting: report.is_starting,
+        down_peers: report.peers_with(LinkFault::Down),
+        unstable_peers: report.peers_with(LinkFault::Unstable),
+    }
+}
+
+pub(super) fn health_in(health: pb::Health) -> Report {
+    Report {
+        disk: Disk::of(health.disk_slow, health.disk_hung),
+        abstains: health.abstains,
+        is_starting: health.starting,
+        links: Report::links_of(&health.unstable_peers, &health.down_peers),
+    }
 }

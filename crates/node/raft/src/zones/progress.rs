@@ -150,6 +150,8 @@ pub(crate) struct ProgressMonitor {
     applying: (Option<u64>, Duration),
     /// For how long the commit has been overdue.
     overdue_for: Duration,
+    /// Whether an entry has been uncommitted for longer than a voter may lack one.
+    pub(crate) is_commit_late: bool,
     pub(crate) own: Assessment,
     pub(crate) voters: BTreeMap<u64, Assessment>,
 }
@@ -167,6 +169,7 @@ impl ProgressMonitor {
             first_commit,
             applying,
             overdue_for,
+            is_commit_late: false,
             own,
             voters,
         }
@@ -249,6 +252,7 @@ impl ProgressMonitor {
     fn is_commit_stuck(&mut self, sample: &Sample, gap: Duration) -> bool {
         let waited = self.appends.age_after(sample.committed, self.clock);
         let unchanged_for = self.commits.unchanged_for(self.clock);
+        self.is_commit_late = waited >= self.limit(sample.committed);
         let limit = self.limit(sample.committed) + COMMIT_GRACE;
         // Counts the voters that hold the pending entry, or will once they have caught up. A new
         // leader would have to start that over.

@@ -11,6 +11,7 @@ fn node(id: u64, zone: &str) -> NodeRecord {
 
 fn reading(at: Instant, clock_ahead_ms: i64) -> PeerInfo {
     PeerInfo {
+        health: Default::default(),
         own_unix_ms: 0,
         at,
         round_trip: Duration::ZERO,

@@ -1,0 +1,132 @@
+//! This node's input to [`twinkeep_core::health`]: the probe of its disk, and its view of the
+//! cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use twinkeep_core::health::{Disk, Report, View};
+
+use super::Shared;
+use crate::freshness::Freshness;
+use crate::observe::observe;
+use crate::timing::SILENCE_MAX;
+
+/// The pause between two probes of the disk. An idle node would not notice a fault without them.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A disk is slow if this many of its last five probes were, or while one takes [`SILENCE_MAX`].
+const SLOW_PROBES_MIN: usize = 3;
+const HUNG_AFTER: Duration = Duration::from_secs(3);
+/// Two `Hello` intervals, so that one late response does not drop a report.
+const REPORT_AGE_MAX: Duration = Duration::from_millis(2200);
+/// How long the peers' reports take to reflect that this node is back.
+const STARTING_FOR: Duration = Duration::from_secs(3);
+/// How long a majority's acknowledgement confirms a leader.
+const CONFIRMED_FOR: Duration = Duration::from_secs(2);
+
+/// The latest probes of the log's disk.
+#[derive(Debug, Default)]
+pub(super) struct DiskHistory {
+    pending_since: Option<Instant>,
+    were_slow: [bool; 5],
+}
+
+impl DiskHistory {
+    fn note_sync(&mut self, is_slow: bool) {
+        self.pending_since = None;
+        self.were_slow.rotate_right(1);
+        self.were_slow[0] = is_slow;
+    }
+
+    fn state(&self, now: Instant) -> Disk {
+        let pending_for = self.pending_since.map_or(Duration::ZERO, |since| now - since);
+        let slow = self.were_slow.iter().filter(|was_slow| **was_slow).count();
+        if pending_for >= HUNG_AFTER {
+            Disk::Hung
+        } else if pending_for >= SILENCE_MAX || slow >= SLOW_PROBES_MIN {
+            Disk::Slow
+        } else {
+            Disk::Working
+        }
+    }
+}
+
+impl Shared {
+    /// Times a sync of the log at intervals, until the log fails.
+    pub(super) async fn probe_disk(self: Arc<Self>) {
+        // A candidate waits this long for a vote, which must be synced first.
+        let vote_timeout = self.config.timing.election_min * 3 / 4;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let began = Instant::now();
+            self.disk_history.lock().pending_since.get_or_insert(began);
+            if !self.disk.has_room() {
+                continue;
+            }
+            let (done, synced) = oneshot::channel();
+            let done = Box::new(move |result| drop(done.send(result)));
+            // A log failure stops the node and is reported there.
+            if self.disk.save_notes_then(Vec::new(), done).is_err() || synced.await.is_err() {
+                return;
+            }
+            self.disk_history.lock().note_sync(began.elapsed() > vote_timeout);
+        }
+    }
+
+    /// Returns the results of this node's probes.
+    pub(crate) fn health_report(&self) -> Report {
+        Report {
+            disk: self.disk_history.lock().state(Instant::now()),
+            abstains: !self.boot.is_participating(),
+            is_starting: self.opened.elapsed() < STARTING_FOR,
+            links: self.links.faults(),
+        }
+    }
+
+    pub(super) fn health(&self) -> View {
+        let (node, status) = (self.me.node.get(), self.status());
+        let peers = self.links.peer_infos().into_iter();
+        let recent = peers.filter(|(_, info)| info.at.elapsed() <= REPORT_AGE_MAX);
+        let reports = recent.map(|(peer, info)| (peer, info.health));
+        let lagging = status.members.iter().filter(|member| member.lags());
+        let freshness = self.fresh.freshness(self.replication.freshness_lease(), &*self.clock);
+        View {
+            node,
+            term: status.term,
+            leader: status.leader,
+            is_confirmed_leader: self.is_confirmed_leader(),
+            is_commit_stalled: self.led_term().is_some_and(|term| self.is_commit_late(term)),
+            is_stale: !matches!(freshness, Freshness::Fresh),
+            lagging: lagging.map(|member| member.node).collect(),
+            reports: reports.chain([(node, self.health_report())]).collect(),
+        }
+    }
+
+    /// Tells whether a majority follows this node. A leader that lost its majority keeps its role.
+    fn is_confirmed_leader(&self) -> bool {
+        let acked = observe(&self.raft, |metrics| {
+            let voters = metrics.membership_config.membership().get_joint_config();
+            self.links.majority_acked_at(&metrics.vote, voters)
+        });
+        self.leads() && acked.is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_is_judged_by_most_of_its_probes_and_by_a_pending_one() {
+        let (mut disk, now) = (DiskHistory::default(), Instant::now());
+        let states = [true, false, true, true, false, false].map(|is_slow| {
+            disk.note_sync(is_slow);
+            disk.state(now) == Disk::Slow
+        });
+        assert_eq!(states, [false, false, false, true, true, false]);
+        disk.pending_since = Some(now);
+        let states = [Duration::ZERO, SILENCE_MAX, HUNG_AFTER].map(|time| disk.state(now + time));
+        assert_eq!(states, [Disk::Working, Disk::Slow, Disk::Hung]);
+    }
+}
