@@ -118,6 +118,17 @@ pub enum ClusterError {
          take over; see `twinkeep zone list` for missing nodes"
     )]
     NoSuccessor(ZoneName),
+    /// The voters outside the zone run, but could not form a majority.
+    #[error(
+        "zone {zone} cannot be drained now, because writes would stop without it: {faults}; fix \
+         that first, or use `twinkeep zone prefer` to move only the leader"
+    )]
+    ZoneNeeded {
+        /// The zone.
+        zone: ZoneName,
+        /// The broken links and slow disks outside the zone.
+        faults: String,
+    },
     /// Another zone is drained.
     #[error(
         "zone {zone} is not drained, but {drained} is; undrain it with `twinkeep zone undrain \

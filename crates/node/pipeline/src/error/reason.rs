@@ -514,6 +514,7 @@ impl Coded for ClusterError {
             | Self::NoSuchSeal { .. }
             | Self::SealNotSaved(_)
             | Self::NoSuccessor(_)
+            | Self::ZoneNeeded { .. }
             | Self::NotDrained { .. } => R::ClusterState,
             Self::BadRequest(_) | Self::BadPassphrase(_) => R::InvalidField,
             Self::RootNotHeld => R::RootKeyNotHeld,

@@ -323,6 +323,8 @@ pub struct NodeStatus {
     pub sealed: bool,
     /// The version of the program.
     pub software_version: &'static str,
+    /// What it observes of its own progress and of its peers.
+    pub health: twinkeep_core::health::View,
 }
 
 /// How another node is, as seen from this one.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use twinkeep_core::health::{Survey, Voter};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, ZoneName};
@@ -42,6 +43,11 @@ impl Cluster {
             && !self.wait_for_successor(zone, deadline).await
         {
             return Err(ClusterError::NoSuccessor(zone.clone()));
+        }
+        if let LeadershipChange::Drain(zone) = change
+            && let Some(faults) = self.faults_without(zone)
+        {
+            return Err(ClusterError::ZoneNeeded { zone: zone.clone(), faults });
         }
         if let LeadershipChange::Undrain(zone) = change
             && !self.has_data(zone)
@@ -98,6 +104,35 @@ impl Cluster {
     async fn wait_for_successor(&self, zone: &ZoneName, deadline: Instant) -> bool {
         let has_successor = || !self.node().eligible_leaders(zone).is_empty();
         poll_until(has_successor, deadline.min(Instant::now() + SUCCESSOR_WAIT_MAX)).await
+    }
+
+    /// Describes the links and disks that would keep the running voters outside the zone from
+    /// forming a majority. Too few running voters are no reason to refuse: the response warns then.
+    fn faults_without(&self, zone: &ZoneName) -> Option<String> {
+        let records = self.node().roster().records();
+        let voters = records.values().filter(|record| record.standing == Standing::Voter);
+        let voter = |record: &NodeRecord| Voter {
+            id: record.id.get(),
+            can_lead: record.role == NodeRole::Data,
+        };
+        let all: Vec<_> = voters.clone().map(voter).collect();
+        let mut view = self.node().health();
+        // The witness's report can only add a warning. A voter that lags or has just restarted
+        // needs no operator.
+        view.lagging.clear();
+        for (node, report) in &mut view.reports {
+            report.abstains = false;
+            if all.contains(&Voter { id: *node, can_lead: false }) {
+                *report = Default::default();
+            }
+        }
+        let survey = Survey::of(&[view], &all);
+        let outside = voters.filter(|record| record.placement.zone != *zone).map(voter);
+        let left: Vec<_> = outside.filter(|voter| survey.running.contains(&voter.id)).collect();
+        let is_left = |node| left.iter().any(|voter| voter.id == node);
+        let is_enough = |survey: &Survey| survey.slack(&left, all.len()).is_some();
+        (is_enough(&Survey::default()) && !is_enough(&survey))
+            .then(|| survey.faults(is_left, |node| node).join("; "))
     }
 
     /// Tells whether the zone has a data node. Other zones cannot have been drained.

@@ -166,8 +166,7 @@ impl Cluster {
 
 fn peer_health(member: &Member, heard: bool) -> PeerHealth {
     let reachable = heard || member.silent_for.is_some_and(|silence| silence <= SILENT_MAX);
-    let is_slow = member.is_slow || (reachable && member.is_left_out);
-    PeerHealth { reachable, matched_index: member.matched_index, is_slow }
+    PeerHealth { reachable, matched_index: member.matched_index, is_slow: member.lags() }
 }
 
 pub(crate) fn request_error(error: IssueError) -> ClusterError {
@@ -206,6 +205,7 @@ impl ClusterControl for Cluster {
             committed_index: status.committed_index.unwrap_or(0),
             sealed: self.unsealer.is_sealed(),
             software_version: env!("CARGO_PKG_VERSION"),
+            health: self.node().health(),
         }
     }
 

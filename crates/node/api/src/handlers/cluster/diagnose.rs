@@ -53,6 +53,7 @@ impl Handle<op::Diagnose> for Cluster {
             rotation_problems,
             job_problems: machine.job_problems,
             operator_key_files: machine.operator_key_files,
+            dependencies: Vec::new(),
             backup_on_host: self
                 .snapshot_schedule()?
                 .is_some_and(|schedule| is_on_host(&schedule.bucket, &machine.mounts)),

@@ -1,6 +1,7 @@
 //! GetStatus.
 
 use twinkeep_core::clock::now_ms;
+use twinkeep_core::health::{Disk, LinkFault, Report, View};
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _, RecoveryRecord};
 use twinkeep_core::topology::is_single_zone;
 use twinkeep_pipeline::error::CallError;
@@ -48,6 +49,7 @@ impl Handle<op::GetStatus> for Cluster {
             members: self.members()?,
             snapshot_schedule: self.snapshot_schedule()?,
             single_zone: is_single_zone(&NodeRecord::all(&*view)?, record.incarnation),
+            observations: Some(observations(&node.health, self.audit.status().outage.is_some())),
             state_index: 0,
             approvals_min: record.approvals_min.into(),
             replication: control
@@ -58,5 +60,24 @@ impl Handle<op::GetStatus> for Cluster {
                 .map(|zone| zone.to_string())
                 .unwrap_or_default(),
         })
+    }
+}
+
+fn observations(view: &View, audit_blocked: bool) -> v1::Observations {
+    let results = |(node, report): (&u64, &Report)| v1::ProbeResults {
+        node_id: *node,
+        disk_slow: report.disk == Disk::Slow,
+        disk_hung: report.disk == Disk::Hung,
+        abstains: report.abstains,
+        starting: report.is_starting,
+        down_node_ids: report.peers_with(LinkFault::Down),
+        unstable_node_ids: report.peers_with(LinkFault::Unstable),
+    };
+    v1::Observations {
+        state_fresh: !view.is_stale,
+        leader_confirmed: view.is_confirmed_leader,
+        commit_stalled: view.is_commit_stalled,
+        probes: view.reports.iter().map(results).collect(),
+        audit_blocked,
     }
 }

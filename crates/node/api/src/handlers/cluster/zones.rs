@@ -1,9 +1,6 @@
 //! DrainZone, UndrainZone and PreferZone: which zones may hold leadership.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use twinkeep_core::id::NodeId;
+use twinkeep_core::health::Survey;
 use twinkeep_core::leadership::{Leadership, RemainingVoters};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::{LeadershipRecord, NodeRecord, Record as _};
@@ -18,9 +15,6 @@ use twinkeep_proto::v1;
 use super::Cluster;
 use crate::handlers::convert;
 
-/// Silence after which a node counts as unreachable. Nodes greet each other once a second.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
-
 impl Handle<op::DrainZone> for Cluster {
     async fn handle(
         &self,
@@ -32,13 +26,17 @@ impl Handle<op::DrainZone> for Cluster {
         let LeadershipStatus { leader, moved, reached } =
             self.change_leadership(call, change).await?;
         let view = self.changes.control().view();
-        let reachable = self.reachable_nodes();
-        let is_reachable = |node: &NodeRecord| reachable.contains(&node.id);
+        let nodes = NodeRecord::all(&*view)?;
+        let survey = Survey::of(&[self.cluster.status().health], &[]);
+        let is_reachable = |node: &NodeRecord| survey.running.contains(&node.id.get());
+        let stays = |id| nodes.iter().any(|n| n.id.get() == id && n.placement.zone != zone);
+        let faults = survey.faults(stays, |node| node).into_iter();
+        let faults = faults.map(|fault| format!("{fault}, so writes may stop sooner"));
         Ok(v1::DrainZoneResponse {
             leadership: Some(leadership(&*view)?),
             leader_node_id: leader.map_or(0, |leader| leader.get()),
             lead_moved: moved,
-            at_risk: at_risk(&NodeRecord::all(&*view)?, &zone, is_reachable),
+            at_risk: at_risk(&nodes, &zone, is_reachable).into_iter().chain(faults).collect(),
             durability: convert::durability(reached),
             state_index: reached.index,
         })
@@ -75,13 +73,6 @@ impl Handle<op::PreferZone> for Cluster {
 }
 
 impl Cluster {
-    /// Returns this node and the nodes that have responded to it recently.
-    fn reachable_nodes(&self) -> BTreeSet<NodeId> {
-        let peers = self.cluster.diagnose().peers.into_iter();
-        let heard = peers.filter(|peer| peer.read_ago <= SILENCE_MAX).map(|peer| peer.node);
-        heard.chain([self.cluster.status().node]).collect()
-    }
-
     /// Commits a change, and waits until this node has applied it.
     async fn change_leadership(
         &self,

@@ -90,6 +90,7 @@ impl ClusterControl for FakeCluster {
             committed_index: index,
             sealed: self.custody.is_sealed(),
             software_version: "0.0.0-test",
+            health: Default::default(),
         }
     }
 
