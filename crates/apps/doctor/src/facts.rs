@@ -1,6 +1,7 @@
 //! The input of the checks: the report of each reachable node, and the leader's view of the others.
 
 use twinkeep_cli_base::view::schedule::ScheduleView;
+use twinkeep_core::health::{Disk, Survey, Voter};
 use twinkeep_core::timing::TimingProfile;
 
 use crate::finding::Remedy;
@@ -12,6 +13,8 @@ pub struct Facts {
     pub leader: Option<u64>,
     /// All members.
     pub nodes: Vec<Node>,
+    /// What the nodes' probes and progress show.
+    pub survey: Survey,
     /// Whether all members are in one zone by design.
     pub is_single_zone: bool,
     /// The replication mode.
@@ -97,7 +100,7 @@ pub struct Node {
 }
 
 /// A node's report on itself and its peers.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct NodeReport {
     /// Whether the node is sealed.
     pub is_sealed: bool,
@@ -157,6 +160,8 @@ pub struct NodeReport {
     pub operator_key_files: Vec<String>,
     /// Whether scheduled snapshots go to one of its own disks.
     pub backup_on_host: bool,
+    /// The servers and buckets that the cluster uses, and whether the node can use them.
+    pub dependencies: Vec<twinkeep_client::v1::Dependency>,
 }
 
 /// How a node reaches the HSM of a hardware instance.
@@ -175,7 +180,7 @@ pub struct Hsm {
 }
 
 /// A node's disk and certificates.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Machine {
     /// How many syncs of the log `log_sync_p99_us` is about.
     pub log_syncs: u64,
@@ -233,6 +238,26 @@ impl Facts {
 
     pub(super) fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
+    }
+
+    /// Returns how many of `left` may still fail before writes stop; `None` if writes are not sure
+    /// to work with only those nodes.
+    pub(super) fn slack<'a>(&self, left: impl IntoIterator<Item = &'a Node>) -> Option<usize> {
+        let voter = |node: &Node| Voter { id: node.id, can_lead: node.serves() };
+        let left: Vec<_> = left.into_iter().filter(|node| node.votes()).map(voter).collect();
+        self.survey.slack(&left, self.voters().count())
+    }
+
+    /// Whether a node completes calls. Each needs an audit record on its disk.
+    pub(super) fn completes_calls(&self, node: &Node) -> bool {
+        node.serves()
+            && node.own.as_ref().is_some_and(|own| own.audit_problem.is_empty())
+            && self.survey.disks.get(&node.id) != Some(&Disk::Hung)
+    }
+
+    /// Returns a node's id, and its name if it has one.
+    pub(super) fn label(&self, id: u64) -> String {
+        self.nodes.iter().find(|node| node.id == id).map_or_else(|| id.to_string(), Node::label)
     }
 
     /// Whether the mode comes from a leader that a majority has confirmed within a freshness lease.

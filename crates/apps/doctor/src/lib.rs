@@ -11,7 +11,7 @@ mod tolerance;
 
 pub use checks::access_changes::access_change;
 pub use finding::{Finding, Level, Parts, Remedy};
-pub use report::Report;
+pub use report::{Report, Service};
 pub use tolerance::{Lost, Tolerance};
 
 #[cfg(test)]

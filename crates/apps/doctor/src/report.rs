@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_cli_base::ui::output::{Show, columns, plain};
 
-use crate::checks::causes::group_by_cause;
+use crate::checks::causes::{OUTAGES, group_by_cause};
 use crate::checks::findings;
 use crate::facts::Facts;
 use crate::finding::{Finding, Level};
@@ -16,10 +16,37 @@ use crate::tolerance::{Tolerance, tolerances};
 pub struct Report {
     /// Whether there is no warning.
     pub healthy: bool,
+    /// Whether keys can be used and writes work right now.
+    #[serde(flatten)]
+    pub service: Service,
+    /// Printed first, because the finding about it may be hidden behind its cause.
+    #[serde(skip)]
+    zone_out_of_sync: Option<String>,
     /// The effect of each possible loss.
     pub survives: Vec<Tolerance>,
     /// All findings, warnings first.
     pub findings: Vec<Finding>,
+}
+
+/// What callers can do right now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Service {
+    /// Whether a node that responds can use keys.
+    pub keys_usable: bool,
+    /// Whether writes succeed.
+    pub writes_work: bool,
+}
+
+impl Service {
+    /// Returns the opening sentence of `doctor` and of the status.
+    #[must_use]
+    pub fn sentence(self) -> &'static str {
+        match (self.keys_usable, self.writes_work) {
+            (true, true) => "keys can be used, and writes work",
+            (true, false) => "keys can be used for their grace period, but writes are blocked",
+            (false, _) => "no key can be used, and writes are blocked",
+        }
+    }
 }
 
 impl Report {
@@ -37,7 +64,15 @@ impl Report {
             }
         }
         let healthy = findings.iter().all(|finding| finding.level != Level::Warning);
-        Self { healthy, survives: tolerances(facts), findings }
+        let keys_usable = facts.nodes.iter().any(|node| facts.completes_calls(node));
+        let writes_work = keys_usable && !findings.iter().any(|one| OUTAGES.contains(&one.code));
+        let service = Service { keys_usable, writes_work };
+        let is_hidden = |one: &Finding| {
+            one.code == "degraded" && one.caused_by.is_some_and(|cause| cause != "zone-down")
+        };
+        let is_hidden = findings.iter().any(is_hidden);
+        let zone_out_of_sync = facts.mode.missing().filter(|_| is_hidden).map(str::to_owned);
+        Self { healthy, service, zone_out_of_sync, survives: tolerances(facts), findings }
     }
 }
 
@@ -48,6 +83,14 @@ impl Show for Report {
                 .iter()
                 .filter(move |finding| finding.level == level && finding.caused_by.is_none())
         };
+        writeln!(out, "{}", self.service.sentence())?;
+        if let Some(zone) = &self.zone_out_of_sync {
+            writeln!(
+                out,
+                "new writes are stored in only one zone: zone {} lacks them",
+                plain(zone)
+            )?;
+        }
         match of(Level::Warning).count() {
             0 if of(Level::Note).next().is_some() => {
                 writeln!(out, "healthy: no action needed; see the notes below\n")?;
@@ -77,6 +120,8 @@ impl Show for Report {
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_core::health::{BrokenLink, Disk, LinkFault};
+
     use super::*;
     use crate::checks::tests::{facts, two_two_one};
 
@@ -89,7 +134,10 @@ mod tests {
     #[test]
     fn healthy_cluster_is_reported_with_the_failures_it_tolerates() {
         let text = printed(&facts(two_two_one()));
-        assert!(text.starts_with("healthy: no action needed; "), "{text}");
+        assert!(
+            text.starts_with("keys can be used, and writes work\nhealthy: no action needed; "),
+            "{text}"
+        );
         assert!(text.contains("below\n\nIF THIS IS LOST"), "{text}");
         assert!(text.contains("\n- without zone a, no further failure can be tolerated"), "{text}");
         for loss in
@@ -121,7 +169,7 @@ mod tests {
         }
         let text = printed(&facts);
         assert!(
-            text.starts_with("1 warning\n\n! zone b is unreachable: nodes 3 (b1), 4"),
+            text.contains("work\n1 warning\n\n! zone b is unreachable: nodes 3 (b1), 4"),
             "{text}"
         );
         assert!(text.contains("stored in only one zone") && text.contains("3 of 5"), "{text}");
@@ -129,6 +177,43 @@ mod tests {
         let caused = all.iter().filter(|one| one.caused_by == Some("zone-down"));
         let codes: Vec<_> = caused.map(|one| one.code).collect();
         assert_eq!(codes, ["dead-voter", "dead-voter", "no-slack", "degraded"]);
+    }
+
+    fn broken(from: u64, to: u64) -> BrokenLink {
+        BrokenLink { from, to, is_mutual: true, fault: LinkFault::Down }
+    }
+
+    #[test]
+    fn link_that_a_failover_needs_is_the_only_warning_and_changes_the_table() {
+        let mut facts = facts(two_two_one());
+        facts.survey.links = vec![broken(3, 5), broken(4, 5)];
+        let text = printed(&facts);
+        let expected = "1 warning\n\n! the link between nodes 3 and 5 is down; the link between \
+                        nodes 4 and 5 is down\n";
+        assert!(text.contains(expected), "{text}");
+        let writes: Vec<_> = Report::of(&facts).survives.iter().map(|one| one.changes).collect();
+        assert_eq!(writes[..4], [true, false, true, true], "any node, zones a and b, the witness");
+    }
+
+    #[test]
+    fn hung_zone_is_named_by_its_nodes_and_cannot_serve_alone() {
+        let mut facts = facts(two_two_one());
+        facts.mode = crate::facts::Mode::Degraded("b".to_owned());
+        facts.survey.disks = [(3, Disk::Hung), (4, Disk::Hung)].into();
+        facts.nodes[2].own.as_mut().unwrap().is_fresh = false;
+        let text = printed(&facts);
+        assert!(text.contains("zone b lacks them\n2 warnings\n\n! node 3 has a disk"), "{text}");
+        let zone_a = &Report::of(&facts).survives[1];
+        assert_eq!((zone_a.changes, zone_a.keys), (false, false));
+    }
+
+    #[test]
+    fn leader_without_a_working_majority_is_an_outage() {
+        let mut facts = facts(two_two_one());
+        facts.survey.are_writes_blocked = true;
+        let report = Report::of(&facts);
+        assert_eq!(report.service, Service { keys_usable: true, writes_work: false });
+        assert_eq!((report.healthy, report.findings[0].code), (false, "no-leader"));
     }
 
     #[test]

@@ -107,16 +107,13 @@ fn any_node(facts: &Facts) -> Tolerance {
 
 fn assess(facts: &Facts, lost: Lost, is_lost: impl Fn(&Node) -> bool) -> Tolerance {
     let left: Vec<_> = facts.nodes.iter().filter(|node| node.counts() && !is_lost(node)).collect();
-    let votes = left.iter().filter(|node| node.votes()).count();
-    let can_lead = left.iter().any(|node| node.votes() && !node.is_witness && node.serves());
-    let majority = facts.majority();
-    let changes = votes >= majority && can_lead;
+    let slack = facts.slack(left.iter().copied());
     let tolerance = Tolerance {
         loss: lost.to_string(),
         lost,
-        changes,
-        slack: if changes { votes - majority } else { 0 },
-        keys: left.iter().any(|node| node.serves()),
+        changes: slack.is_some(),
+        slack: slack.unwrap_or(0),
+        keys: left.iter().any(|node| facts.completes_calls(node)),
         without_hsm: without_hsm(facts, &left),
         durable: is_durable(facts, &is_lost),
         sentence: String::new(),

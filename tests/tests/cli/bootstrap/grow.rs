@@ -11,11 +11,11 @@ use twinkeep_tests::{eventually, in_private_network};
 use super::Workstation;
 use super::resume::{BOOTSTRAP, Hosts, OPS};
 
-const ADMIN: &str = "twinkeep --config prod/admin/admin.toml";
-const APPLY: &str = "twinkeep cluster bootstrap prod.toml --apply-changes";
+pub(super) const ADMIN: &str = "twinkeep --config prod/admin/admin.toml";
+pub(super) const APPLY: &str = "twinkeep cluster bootstrap prod.toml --apply-changes";
 
 /// Describes a cluster of one node, and sets it up after running `edits`.
-fn one_node(edits: &str) -> anyhow::Result<Hosts> {
+pub(super) fn one_node(edits: &str) -> anyhow::Result<Hosts> {
     let hosts = Hosts::new()?;
     hosts.0.succeeds(&format!(
         r#"sed -i '/^b1 =/d; /^w =/d; s/service stop/service term/
@@ -40,7 +40,7 @@ fn add(shell: &Workstation, nodes: &[(&str, &str)]) -> anyhow::Result<()> {
     shell.succeeds("approve ann; approve bob").map(drop)
 }
 
-fn doctor(shell: &Workstation) -> anyhow::Result<String> {
+pub(super) fn doctor(shell: &Workstation) -> anyhow::Result<String> {
     Ok(shell.run(&format!("{OPS} doctor"))?.1)
 }
 
@@ -98,14 +98,14 @@ async fn slow_one_node_grows_to_two_zones_without_a_failed_call_and_survives_the
 
     add(shell, &[("a2", "127.0.1.12"), ("a3", "127.0.1.13")])?;
     shell.exits(BOOTSTRAP, 0, &["is ready"])?;
-    status(&["healthy: every node is up, and any one node may be lost", "node 3 (a3)"])?;
+    status(&["healthy: keys", "every node is up, and any one node may be lost", "node 3 (a3)"])?;
 
     shell.succeeds("sed -i '/^a3 =/d' prod.toml")?;
     add(shell, &[("b1", "127.0.2.11"), ("b2", "127.0.2.12"), ("w", "127.0.3.11")])?;
     shell.exits(BOOTSTRAP, 7, &["only with --apply-changes", "remove node 3 (a3)"])?;
     status(&["node 3 (a3)", "node 6 (w)"])?;
     shell.exits(APPLY, 0, &["node 3 was removed", "is ready"])?;
-    status(&["healthy: every node is up, and any one zone may be lost"])?;
+    status(&["healthy: keys", "every node is up, and any one zone may be lost"])?;
     ensure!(shell.succeeds("cat Ann*/a1/pid")? == pid, "the first node was restarted");
     ensure!(!shell.succeeds("cat prod/ops/ops.toml")?.contains("127.0.1.13"));
 
@@ -144,7 +144,11 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
     )?;
     let shell = &hosts.0;
     let pid = shell.succeeds("cat Ann*/a1/pid")?;
-    shell.exits(&format!("{OPS} cluster status"), 0, &["healthy: a single node", "node 1 (a1)"])?;
+    shell.exits(
+        &format!("{OPS} cluster status"),
+        0,
+        &["healthy: keys", "a single node", "node 1 (a1)"],
+    )?;
     let findings =
         ["! node 1 (a1) has operator keys", "! no snapshots", "- the cluster has one node"];
     shell.exits(&format!("{OPS} doctor"), 1, &findings)?;

@@ -3,7 +3,11 @@
 use super::super::facts::{Facts, Mode, Node};
 use super::{Finding, Remedy, warning};
 
-/// Adds a finding for each lost zone, and marks the consequences of lost zones and voters.
+/// The findings which say that writes are unavailable.
+pub(crate) const OUTAGES: [&str; 3] = ["no-majority", "all-sealed", "no-leader"];
+
+/// Adds a finding for each lost zone, and marks the consequences of lost zones and voters, and of
+/// partial failures.
 pub(crate) fn group_by_cause(facts: &Facts, findings: &mut Vec<Finding>) {
     for zone in facts.data_zones() {
         let nodes: Vec<_> = facts.nodes.iter().filter(|node| node.zone == zone).collect();
@@ -21,13 +25,36 @@ pub(crate) fn group_by_cause(facts: &Facts, findings: &mut Vec<Finding>) {
             "no-slack" | "zone-needed" => has_voters,
             _ => false,
         });
-        let outages = ["no-majority", "all-sealed", "no-leader"];
-        let at = findings.iter().take_while(|finding| outages.contains(&finding.code)).count();
+        let at = findings.iter().take_while(|finding| OUTAGES.contains(&finding.code)).count();
         findings.insert(at, zone_down(facts, zone, &nodes));
     }
     if findings.iter().any(|finding| finding.code == "dead-voter") {
         mark(findings, "dead-voter", |finding| matches!(finding.code, "no-slack" | "zone-needed"));
     }
+    let survey = &facts.survey;
+    let is_slow = |node| survey.disks.contains_key(&node) || survey.lagging.contains(&node);
+    mark_effects(facts, findings, "node-slow", is_slow);
+    let is_cut = |node| survey.links.iter().any(|link| link.touches(node));
+    mark_effects(facts, findings, "link-broken", is_cut);
+}
+
+/// Marks what follows from a partial failure of the nodes that it `affects`.
+fn mark_effects(
+    facts: &Facts,
+    findings: &mut [Finding],
+    cause: &'static str,
+    affects: impl Fn(u64) -> bool,
+) {
+    let affected = || facts.nodes.iter().filter(|node| affects(node.id));
+    let is_affected = |zone: Option<&str>| affected().any(|node| Some(&*node.zone) == zone);
+    mark(findings, cause, |finding| match finding.code {
+        "state-old" | "node-behind" => finding.node.is_some_and(&affects),
+        "slow-disk" | "node-deaf" => cause == "node-slow" && finding.node.is_some_and(&affects),
+        "degraded" | "recovering" => is_affected(facts.mode.missing()),
+        "preferred-not-leading" => is_affected(facts.preferred_zone.as_deref()),
+        "zone-needed" => affected().any(|node| node.is_voter),
+        _ => false,
+    });
 }
 
 fn mark(findings: &mut [Finding], cause: &'static str, follows: impl Fn(&Finding) -> bool) {

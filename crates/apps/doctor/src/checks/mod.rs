@@ -8,6 +8,7 @@ pub(crate) mod causes;
 mod external;
 mod hsms;
 mod jobs;
+mod progress;
 mod rate_limits;
 mod root_age;
 mod root_ceremony;
@@ -46,6 +47,7 @@ const DAY_S: u64 = 24 * 3600;
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::new();
     all.extend(leader(facts));
+    all.extend(progress::findings(facts));
     all.extend(facts.nodes.iter().flat_map(|node| node_findings(facts, node)));
     all.extend(hsms::findings(facts));
     all.extend(external::findings(facts));
@@ -100,9 +102,10 @@ fn leader(facts: &Facts) -> Option<Finding> {
         ));
     }
     let is_missing = facts.leader.is_none();
-    is_missing.then(|| {
+    (is_missing || facts.survey.are_writes_blocked).then(|| {
         let hint = Remedy::from("check which nodes are unreachable").see("runbook.md", "no-leader");
-        warning("no-leader", format!("no leader: {keys}, writes are blocked"), hint)
+        let what = if is_missing { "no leader" } else { "no leader has a working majority" };
+        warning("no-leader", format!("{what}: {keys}, writes are blocked"), hint)
     })
 }
 
@@ -311,7 +314,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
         return vec![warning("no-slack", text, hint)];
     }
     let mut found = Vec::new();
-    let zones = facts.data_zones();
+    let (zones, has_faults) = (facts.data_zones(), !progress::findings(facts).is_empty());
     for tolerance in tolerances(facts) {
         let Lost::Zone(zone) = &tolerance.lost else { continue };
         let is_meant = facts.majority_zone.as_ref() == Some(zone);
@@ -325,6 +328,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
                 true if !facts.voters().any(serves_outside) => {
                     "unseal or restore the data nodes outside this zone"
                 }
+                true if has_faults => "fix the links and disks outside this zone",
                 true => "the zone has too many votes; add a voter or a witness outside it",
                 false => "restore the missing nodes outside this zone",
             };

@@ -61,6 +61,7 @@ fn own() -> NodeReport {
         settings: Vec::new(),
         operator_key_files: Vec::new(),
         backup_on_host: false,
+        dependencies: Vec::new(),
     }
 }
 
@@ -104,6 +105,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     Facts {
         access_changes: Ok(Vec::new()),
         leader: Some(1),
+        survey: Default::default(),
         is_single_zone: false,
         nodes,
         mode: Mode::Sync,

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use twinkeep_core::timing::TimingProfile;
 
+use super::health::Health;
 use super::status::{Node, Status, Zone};
 use crate::ui::output::{Show, plain};
 use crate::ui::screen::{Paint, Screen, columns, cut};
@@ -40,7 +41,9 @@ impl Status {
             Paint::Bold,
         );
         let level = format!("{:?}", self.health.level).to_lowercase();
-        say(&format!("{level}: {}", self.health.summary), self.health.level.paint());
+        let Health { service, summary, .. } = &self.health;
+        say(&format!("{level}: {}", service.sentence()), self.health.level.paint());
+        say(&plain(summary), self.health.level.paint());
         say(&self.leadership(), Paint::Plain);
         if self.timing_profile != TimingProfile::Default.name() {
             say(&format!("timing profile: {}", plain(&self.timing_profile)), Paint::Plain);
@@ -210,7 +213,6 @@ fn draw_row(boxes: &[Box], screen: Screen) -> Vec<String> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::health::Health;
     use super::super::status::NodeReport;
     use super::*;
 
@@ -237,6 +239,7 @@ pub(super) mod tests {
                 sealed_by_operator: false,
                 auto_unseal: Vec::new(),
                 disk_unconfirmed: false,
+                audit_blocked: false,
                 applied_index,
                 software_version: "0.1.0".to_owned(),
                 zone_complete_until: None,
@@ -267,7 +270,8 @@ pub(super) mod tests {
             cluster_version: 1,
             timing_profile: "default".to_owned(),
             cluster_time: "2026-11-22T22:00:00Z".to_owned(),
-            health: Health::of(&zones, 1, "", None),
+            health: Health::of(&zones, &Default::default(), 1, "", None),
+            survey: Default::default(),
             replication: None,
             leadership: Default::default(),
             snapshot_schedule: None,
@@ -286,7 +290,8 @@ pub(super) mod tests {
     fn diagram_shows_zones_side_by_side_and_each_nodes_condition() {
         let expected = "\
 cluster clu-00, incarnation 1, version 1
-degraded: silent: 4; sealed: 3; writes would stop without zone a
+degraded: keys can be used, and writes work
+silent: 4; sealed: 3; writes would stop without zone a
 node 1 leads in term 3
 reported by node 1: 42 of 42 log entries committed, 42 applied
 
@@ -312,7 +317,7 @@ reported by node 1: 42 of 42 log entries committed, 42 applied
         let mut status = status();
         status.leadership.drained_zone = Some("b".to_owned());
         let drawn = status.draw(Screen::plain(120));
-        assert!(drawn[3].starts_with("zone b is drained"), "{}", drawn.join("\n"));
+        assert!(drawn[4].starts_with("zone b is drained"), "{}", drawn.join("\n"));
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //! tolerates.
 
 use serde::Serialize;
+use twinkeep_core::health::{Disk, Survey, Voter};
+use twinkeep_doctor::Service;
 
 use super::replication::Replication;
 use super::status::{Node, Zone};
@@ -12,6 +14,8 @@ use crate::ui::screen::Paint;
 pub(super) struct Health {
     /// The severity.
     pub(super) level: Level,
+    #[serde(flatten)]
+    pub(super) service: Service,
     /// What is wrong, or what is not known.
     pub(super) summary: String,
 }
@@ -41,9 +45,9 @@ impl Level {
 
 impl Health {
     /// Judges a cluster that is in one zone by design. Needing that zone is no fault.
-    pub(super) fn of_single_zone(zones: &[Zone], leader_node_id: u64) -> Self {
+    pub(super) fn of_single_zone(zones: &[Zone], survey: &Survey, leader_node_id: u64) -> Self {
         let zone = zones.first().map_or("", |zone| zone.zone.as_str());
-        let health = Self::of(zones, leader_node_id, zone, None);
+        let health = Self::of(zones, survey, leader_node_id, zone, None);
         let nodes = zones.iter().flat_map(|zone| &zone.nodes);
         let (level, summary) = match nodes.filter(|node| node.standing == "VOTER").count() {
             _ if health.level != Level::Healthy => return health,
@@ -59,13 +63,14 @@ impl Health {
                 format!("every node is up, and any one node may be lost, but not zone {zone}"),
             ),
         };
-        Self { level, summary }
+        Self { level, summary, ..health }
     }
 
     /// `majority_zone` is the one that changes need by the cluster's set-up; empty where there is a
     /// third place.
     pub(super) fn of(
         zones: &[Zone],
+        survey: &Survey,
         leader_node_id: u64,
         majority_zone: &str,
         replication: Option<&Replication>,
@@ -76,15 +81,23 @@ impl Health {
             (!ids.is_empty()).then(|| ids.join(", "))
         };
         let sealed = |node: &Node| node.own.as_ref().is_some_and(|own| own.sealed);
-        let mut wrong = Vec::new();
+        let label = |id: u64| ids(&|node| node.node_id == id).unwrap_or_else(|| id.to_string());
+        let mut wrong = survey.faults(|_| true, label);
         wrong.extend(ids(&|node| node.is_up() == Some(false)).map(|ids| format!("silent: {ids}")));
-        wrong.extend(ids(&|node| node.slow).map(|ids| format!("slow disk or link: {ids}")));
+        let lags = |node: &Node| survey.lagging.contains(&node.node_id);
+        wrong.extend(ids(&lags).map(|ids| format!("slow disk or link: {ids}")));
         wrong.extend(ids(&sealed).map(|ids| format!("sealed: {ids}")));
         let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
-        let helps = if unconfirmed.is_some() { "doctor" } else { "unseal" };
+        let helps = if unconfirmed.is_none() && all().any(sealed) { "unseal" } else { "doctor" };
         wrong.extend(unconfirmed.map(|ids| format!("disk not confirmed: {ids}")));
-        let deaf =
-            |node: &Node| !node.is_witness() && node.own.is_none() && node.is_up() != Some(false);
+        let has_bad_disk = |node: &Node| survey.disks.contains_key(&node.node_id);
+        let is_blocked = |node: &Node| node.own.as_ref().is_some_and(|own| own.audit_blocked);
+        let blocked = ids(&|node| is_blocked(node) && !has_bad_disk(node));
+        wrong.extend(blocked.map(|ids| format!("audit log accepts no records: {ids}")));
+        let deaf = |node: &Node| {
+            let is_missing = !node.is_witness() && node.own.is_none();
+            is_missing && node.is_up() != Some(false) && !has_bad_disk(node)
+        };
         wrong.extend(ids(&deaf).map(|ids| format!("not responding to callers: {ids}")));
         wrong.extend(
             ids(&|node| node.is_witness() && node.is_up().is_none())
@@ -93,16 +106,25 @@ impl Health {
 
         // A leader that lost its majority still reports itself as the leader.
         let minority = minority(zones);
-        let is_open = |node: &Node| node.own.as_ref().is_some_and(|own| own.uses_keys());
-        let open = all().any(is_open);
-        let meanwhile =
-            if open { "keys can be used, writes are blocked" } else { "writes are blocked" };
-        if leader_node_id == 0 {
-            wrong.insert(0, format!("no leader: {meanwhile}"));
-        } else if let Some(minority) = &minority {
-            wrong.insert(0, format!("{minority}; {meanwhile}"));
+        let is_open = |node: &Node| {
+            node.own.as_ref().is_some_and(|own| own.uses_keys() && !own.audit_blocked)
+                && survey.disks.get(&node.node_id) != Some(&Disk::Hung)
+        };
+        let keys_usable = all().any(is_open);
+        let outage = match minority {
+            _ if leader_node_id == 0 => Some("no leader".to_owned()),
+            None if survey.are_writes_blocked => Some("no leader has a working majority".into()),
+            minority => minority,
+        };
+        let writes_work = keys_usable && outage.is_none();
+        if let Some(outage) = outage {
+            wrong.insert(0, outage);
         } else {
-            let needed = zones.iter().filter(|zone| !survives(zones, &zone.zone));
+            let stale = ids(&|node| survey.stale.contains(&node.node_id));
+            wrong.extend(stale.map(|ids| format!("stale: {ids}")));
+            let waiting = ids(&|node| survey.abstaining.contains(&node.node_id));
+            wrong.extend(waiting.map(|ids| format!("not voting yet: {ids}")));
+            let needed = zones.iter().filter(|zone| !survives(zones, survey, &zone.zone));
             let needed: Vec<_> = needed.map(|zone| zone.zone.as_str()).collect();
             if needed.iter().any(|zone| *zone != majority_zone) {
                 wrong.push(format!("writes would stop without zone {}", needed.join(" or ")));
@@ -115,11 +137,11 @@ impl Health {
             }
         }
         wrong.extend(replication.and_then(Replication::problem));
-        if !open {
+        if !keys_usable {
             wrong.insert(0, format!("no node can use keys: see `twinkeep {helps}`"));
         }
         let level = match () {
-            () if leader_node_id == 0 || minority.is_some() || !open => Level::Down,
+            () if !writes_work => Level::Down,
             () if wrong.is_empty() => Level::Healthy,
             () => Level::Degraded,
         };
@@ -133,7 +155,7 @@ impl Health {
             ),
             false => wrong.join("; "),
         };
-        Self { level, summary }
+        Self { level, service: Service { keys_usable, writes_work }, summary }
     }
 }
 
@@ -146,24 +168,33 @@ fn minority(zones: &[Zone]) -> Option<String> {
         .then(|| format!("no majority: {heard} of {all} voters are up and {needed} are needed"))
 }
 
-/// Whether the voters that are up are still a majority without a zone.
-fn survives(zones: &[Zone], lost: &str) -> bool {
-    let voters = |zone: &&Zone| zone.nodes.iter().filter(|node| node.standing == "VOTER").count();
+/// Whether the voters outside a zone are a majority with working disks and links.
+fn survives(zones: &[Zone], survey: &Survey, lost: &str) -> bool {
+    fn voters(zone: &Zone) -> impl Iterator<Item = &Node> {
+        zone.nodes.iter().filter(|node| node.standing == "VOTER")
+    }
     // A witness that nobody was asked about is taken for up: it is listed as not known.
-    let counts = |node: &&Node| node.is_up().unwrap_or(node.is_witness());
-    let up = |zone: &Zone| {
-        let voters = zone.nodes.iter().filter(|node| node.standing == "VOTER");
-        voters.filter(counts).count()
-    };
-    let all: usize = zones.iter().map(|zone| voters(&zone)).sum();
-    let left: usize = zones.iter().filter(|zone| zone.zone != lost).map(up).sum();
-    left > all / 2
+    let left = zones.iter().filter(|zone| zone.zone != lost).flat_map(voters);
+    let left = left.filter(|node| node.is_up().unwrap_or(node.is_witness()));
+    let left = left.map(|node| Voter { id: node.node_id, can_lead: !node.is_witness() });
+    survey.slack(&left.collect::<Vec<_>>(), zones.iter().flat_map(voters).count()).is_some()
 }
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_core::health::{BrokenLink, LinkFault};
+
     use super::*;
     use crate::commands::cluster::diagram::tests::{node, zone};
+
+    fn health_of(
+        zones: &[Zone],
+        leader: u64,
+        majority_zone: &str,
+        replication: Option<&Replication>,
+    ) -> Health {
+        Health::of(zones, &Survey::default(), leader, majority_zone, replication)
+    }
 
     fn cluster(b: [Option<(bool, u64)>; 2]) -> Vec<Zone> {
         let up = Some((false, 42));
@@ -177,7 +208,7 @@ mod tests {
     #[test]
     fn cluster_that_may_lose_any_zone_is_healthy() {
         let up = Some((false, 42));
-        let health = Health::of(&cluster([up, up]), 1, "", None);
+        let health = health_of(&cluster([up, up]), 1, "", None);
         assert_eq!(
             (health.level, health.summary.as_str()),
             (Level::Healthy, "every node is up, and any one zone may be lost")
@@ -185,11 +216,31 @@ mod tests {
     }
 
     #[test]
-    fn slow_voter_is_named() {
-        let mut zones = cluster([Some((false, 42)); 2]);
-        zones[2].nodes[0].slow = true;
-        let health = Health::of(&zones, 1, "", None);
-        assert_eq!((health.level, &*health.summary), (Level::Degraded, "slow disk or link: 5"));
+    fn partial_failures_are_named_with_the_resulting_risk() {
+        let link = BrokenLink { from: 3, to: 5, is_mutual: false, fault: LinkFault::Down };
+        let none = Survey::default;
+        let cases = [
+            (
+                Survey { links: vec![link], ..none() },
+                "the link from node 3 to node 5 is down; writes would stop without zone a",
+            ),
+            (
+                Survey { lagging: [5].into(), ..none() },
+                "slow disk or link: 5; writes would stop without zone a or b",
+            ),
+            (
+                Survey { disks: [(2, Disk::Hung)].into(), stale: [2].into(), ..none() },
+                "the disk of node 2 hangs; stale: 2; writes would stop without zone b",
+            ),
+        ];
+        let zones = cluster([Some((false, 42)); 2]);
+        for (survey, expected) in cases {
+            let health = Health::of(&zones, &survey, 1, "", None);
+            assert_eq!((health.level, &*health.summary), (Level::Degraded, expected));
+        }
+        let health =
+            Health::of(&zones, &Survey { are_writes_blocked: true, ..none() }, 1, "", None);
+        assert_eq!((health.level, health.service.keys_usable), (Level::Down, true));
     }
 
     #[test]
@@ -201,19 +252,19 @@ mod tests {
                 zone("b", vec![node(3, "DATA", b)]),
             ]
         };
-        let health = Health::of(&two_and_one(up), 1, "a", None);
+        let health = health_of(&two_and_one(up), 1, "a", None);
         assert_eq!(health.level, Level::Healthy);
         assert!(health.summary.ends_with("writes stop if zone a is lost"), "{}", health.summary);
         // Where nobody meant it, a vote is missing somewhere.
-        let health = Health::of(&two_and_one(up), 1, "", None);
+        let health = health_of(&two_and_one(up), 1, "", None);
         assert_eq!(health.summary, "writes would stop without zone a");
-        let health = Health::of(&two_and_one(None), 1, "a", None);
+        let health = health_of(&two_and_one(None), 1, "a", None);
         assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "silent: 3"));
     }
 
     #[test]
     fn unreachable_and_sealed_nodes_are_named_with_the_resulting_risk() {
-        let health = Health::of(&cluster([Some((true, 42)), None]), 1, "", None);
+        let health = health_of(&cluster([Some((true, 42)), None]), 1, "", None);
         assert_eq!(health.level, Level::Degraded);
         assert_eq!(health.summary, "silent: 4; sealed: 3; writes would stop without zone a");
     }
@@ -223,7 +274,7 @@ mod tests {
     fn lost_zone_is_reported_before_the_leader_notices() {
         let mut zones = cluster([None, None]);
         zones[1].nodes.iter_mut().for_each(|node| node.reachable = Some(true));
-        let health = Health::of(&zones, 1, "", None);
+        let health = health_of(&zones, 1, "", None);
         assert_eq!(health.level, Level::Degraded);
         assert_eq!(
             health.summary,
@@ -234,7 +285,7 @@ mod tests {
     #[test]
     fn zone_that_alone_uses_keys_is_named() {
         let sealed = Some((true, 42));
-        let health = Health::of(&cluster([sealed, sealed]), 1, "", None);
+        let health = health_of(&cluster([sealed, sealed]), 1, "", None);
         assert_eq!(health.level, Level::Degraded);
         assert_eq!(health.summary, "sealed: 3, 4; no key could be used without zone a");
     }
@@ -242,9 +293,9 @@ mod tests {
     #[test]
     fn cluster_without_a_leader_or_an_unsealed_node_is_down() {
         let up = Some((false, 42));
-        assert_eq!(Health::of(&cluster([up, up]), 0, "", None).level, Level::Down);
+        assert_eq!(health_of(&cluster([up, up]), 0, "", None).level, Level::Down);
         let sealed = vec![zone("a", vec![node(1, "DATA", Some((true, 42)))])];
-        let health = Health::of(&sealed, 1, "", None);
+        let health = health_of(&sealed, 1, "", None);
         assert_eq!(health.level, Level::Down);
         assert!(health.summary.contains("twinkeep unseal"), "{}", health.summary);
     }
@@ -254,9 +305,8 @@ mod tests {
         let mut alone = node(1, "DATA", Some((false, 42)));
         alone.own.as_mut().unwrap().disk_unconfirmed = true;
         assert_eq!(
-            Health::of(&[zone("a", vec![alone])], 0, "", None).summary,
-            "no node can use keys: see `twinkeep doctor`; no leader: writes are blocked; disk not \
-             confirmed: 1"
+            health_of(&[zone("a", vec![alone])], 0, "", None).summary,
+            "no node can use keys: see `twinkeep doctor`; no leader; disk not confirmed: 1"
         );
     }
 
@@ -265,18 +315,17 @@ mod tests {
     fn leader_without_a_majority_does_not_hide_that_changes_have_stopped() {
         let up = Some((false, 42));
         let mut zones = cluster([None, None]);
-        let health = Health::of(&zones, 1, "", None);
+        let health = health_of(&zones, 1, "", None);
         assert_eq!(health.level, Level::Degraded, "{}", health.summary);
         zones[2].nodes[0].reachable = Some(false);
-        let health = Health::of(&zones, 1, "", None);
+        let health = health_of(&zones, 1, "", None);
         assert_eq!(health.level, Level::Down);
-        let expected = "no majority: 2 of 5 voters are up and 3 are needed; keys can be used, \
-                        writes are blocked; silent: 3, 4, 5";
+        let expected = "no majority: 2 of 5 voters are up and 3 are needed; silent: 3, 4, 5";
         assert_eq!(health.summary, expected);
         zones = cluster([up, None]);
         zones[2].nodes[0].reachable = Some(false);
         assert_eq!(
-            Health::of(&zones, 1, "", None).level,
+            health_of(&zones, 1, "", None).level,
             Level::Degraded,
             "three of five are enough"
         );
@@ -287,7 +336,7 @@ mod tests {
         let up = Some((false, 42));
         let replication =
             Replication { mode: "RECOVERING", zone: "zone-b".to_owned(), since: None };
-        let health = Health::of(&cluster([up, up]), 1, "", Some(&replication));
+        let health = health_of(&cluster([up, up]), 1, "", Some(&replication));
         assert_eq!(
             (health.level, health.summary.as_str()),
             (Level::Degraded, "zone-b is catching up")
@@ -299,7 +348,7 @@ mod tests {
         let up = Some((false, 42));
         let mut zones = cluster([up, up]);
         zones[2].nodes[0].reachable = None;
-        let health = Health::of(&zones, 1, "", None);
+        let health = health_of(&zones, 1, "", None);
         assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "status unknown: 5"));
     }
 }

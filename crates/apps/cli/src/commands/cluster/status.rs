@@ -1,8 +1,7 @@
-//! `twinkeep cluster status`: the leader's view of the cluster, plus each data node's own report.
+//! `twinkeep cluster status`: the leader's view of the cluster, combined with each data node's own.
 //!
-//! Only the leader is in contact with every node. The first node that responds names the leader,
-//! which is queried next, unless the command is pinned to one node. Anything that the responding
-//! node cannot know is reported as unknown.
+//! The log indexes and the membership are the leader's, unless the command is pinned to one node.
+//! Anything that no responding node can know is reported as unknown.
 
 use std::net::SocketAddr;
 
@@ -10,13 +9,14 @@ use futures::future::join_all;
 use serde::Serialize;
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::health::{BrokenLink, LinkFault, Survey};
 use twinkeep_core::timing::TimingProfile;
 
 use super::health::Health;
 use super::rate_limits::RateLimitsView;
 use super::replication::Replication;
 use super::zones::Leadership;
-use crate::service::status::{NODE_LIMIT, from_leader, named_address, removed};
+use crate::service::status::{NODE_LIMIT, combine, from_leader, named_address, removed};
 use crate::ui::names::Named;
 use crate::ui::output::time;
 
@@ -52,6 +52,24 @@ pub(super) struct Status {
     pub(super) committed_index: u64,
     pub(super) applied_index: u64,
     pub(super) zones: Vec<Zone>,
+    #[serde(rename = "broken_links", serialize_with = "broken_links")]
+    pub(super) survey: Survey,
+}
+
+/// Writes one entry for each faulty direction of a link.
+fn broken_links<S: serde::Serializer>(survey: &Survey, serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Link {
+        from_node_id: u64,
+        to_node_id: u64,
+        state: &'static str,
+    }
+    serializer.collect_seq(survey.links.iter().flat_map(|link| {
+        let BrokenLink { from, to, is_mutual, fault } = *link;
+        let state = if fault == LinkFault::Down { "DOWN" } else { "UNSTABLE" };
+        let ways = [(from, to)].into_iter().chain(is_mutual.then_some((to, from)));
+        ways.map(move |(from_node_id, to_node_id)| Link { from_node_id, to_node_id, state })
+    }))
 }
 
 /// A zone and its nodes.
@@ -75,7 +93,7 @@ pub(super) struct Node {
     pub(super) leads: bool,
     pub(super) client_address: String,
     pub(super) peer_address: String,
-    /// Whether the responding node had recent contact with this node; `null` if unknown.
+    /// Whether a responding node had recent contact with this node; `null` if unknown.
     pub(super) reachable: Option<bool>,
     /// How many committed log entries it does not hold or has not applied; absent if that is not
     /// known.
@@ -99,6 +117,9 @@ pub(super) struct NodeReport {
     pub(super) sealed_by_operator: bool,
     pub(super) auto_unseal: Vec<String>,
     pub(super) disk_unconfirmed: bool,
+    /// Whether it refuses calls because its audit log accepts no records; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) audit_blocked: bool,
     pub(super) applied_index: u64,
     pub(super) software_version: String,
     /// Until when the node's zone is known to hold every acknowledged change; absent if it does not
@@ -122,15 +143,23 @@ impl Status {
         let client = client.any_state();
         let seen = from_leader(&client, pinned).await?;
         let members = seen.members.iter().filter(|member| !removed(member));
-        let nodes =
-            join_all(members.map(|member| Node::of(&client, member, &seen, endpoints))).await;
-        let zones = by_zone(nodes);
+        let asked = members.clone().map(|member| ask(&client, member, endpoints));
+        let own = join_all(asked).await;
+        let mut views: Vec<_> = own.iter().flatten().map(|(_, view)| view.clone()).collect();
+        if views.iter().all(|view| view.node_id != seen.node_id) {
+            // Its recorded address may not be reachable from here.
+            views.push(seen.clone());
+        }
+        let survey = combine(&seen.members, &views);
+        let nodes = members.zip(own).map(|(member, own)| Node::of(member, own, &seen, &survey));
+        let zones = by_zone(nodes.collect());
         let replication = seen.replication.as_ref().map(Replication::of);
         Ok(Self {
             health: match seen.single_zone {
-                true => Health::of_single_zone(&zones, seen.leader_node_id),
+                true => Health::of_single_zone(&zones, &survey, seen.leader_node_id),
                 false => Health::of(
                     &zones,
+                    &survey,
                     seen.leader_node_id,
                     &seen.majority_zone,
                     replication.as_ref(),
@@ -143,6 +172,7 @@ impl Status {
             rate_limits: seen.rate_limits.map(RateLimitsView::of),
             cluster_time: time(seen.cluster_time_unix_ms),
             zones,
+            survey,
             cluster_id: seen.cluster_id,
             incarnation: seen.incarnation,
             cluster_version: seen.cluster_version,
@@ -190,15 +220,22 @@ fn by_zone(nodes: Vec<(v1::Placement, Node)>) -> Vec<Zone> {
 }
 
 impl Node {
-    async fn of(
-        client: &Client,
+    fn of(
         member: &v1::Member,
+        own: Option<(String, v1::GetStatusResponse)>,
         seen: &v1::GetStatusResponse,
-        endpoints: &[String],
+        survey: &Survey,
     ) -> (v1::Placement, Self) {
         let place = member.placement.clone().unwrap_or_default();
-        let data = member.role == i32::from(v1::NodeRole::Data);
-        let own = if data { NodeReport::of(client, member, endpoints).await } else { None };
+        let own = own.map(|(address, status)| NodeReport::of(address, status));
+        // The leader notices a stop a second before the others' reports expire.
+        let is_cut_off = survey.links.iter().any(|link| link.touches(member.node_id));
+        let is_alive = member.slow || is_cut_off || survey.disks.contains_key(&member.node_id);
+        let reachable = match heard(member, seen) {
+            Some(false) if !is_alive => Some(false),
+            _ if survey.running.contains(&member.node_id) => Some(true),
+            heard => heard,
+        };
         let at = match &own {
             Some(own) => Some(own.applied_index),
             None => Some(member.matched_index).filter(|&index| index > 0),
@@ -211,7 +248,7 @@ impl Node {
             leads: member.node_id == seen.leader_node_id,
             client_address: place.client_address.clone(),
             peer_address: place.peer_address.clone(),
-            reachable: heard(member, seen),
+            reachable,
             entries_behind: at.map(|index| seen.committed_index.saturating_sub(index)),
             slow: member.slow,
             own,
@@ -240,34 +277,15 @@ impl NodeReport {
         !self.sealed && !self.disk_unconfirmed
     }
 
-    async fn of(client: &Client, member: &v1::Member, endpoints: &[String]) -> Option<Self> {
-        let place = member.placement.as_ref()?;
-        if let Some(own) = Self::at(client, member, place.client_address.clone()).await {
-            return Some(own);
-        }
-        let mut names = endpoints.to_vec();
-        names.retain(|address| address.parse::<SocketAddr>().is_err());
-        names.extend(named_address(place).filter(|name| !endpoints.contains(name)));
-        let responses =
-            join_all(names.into_iter().map(|name| Self::at(client, member, name))).await;
-        responses.into_iter().flatten().next()
-    }
-
-    async fn at(client: &Client, member: &v1::Member, address: String) -> Option<Self> {
-        let node = client.at(&address)?.with_deadline(NODE_LIMIT);
-        // An unreachable node is not an error: the diagram shows it as silent.
-        let status = node.get_status(v1::GetStatusRequest::default()).await.ok()?;
-        if status.node_id != member.node_id {
-            // A former node at the same address.
-            return None;
-        }
+    fn of(address: String, status: v1::GetStatusResponse) -> Self {
         let seal = status.seal.unwrap_or_default();
-        Some(Self {
+        Self {
             address,
             sealed: status.sealed,
             sealed_by_operator: seal.sealed_by_operator,
             auto_unseal: seal.auto_unseal,
             disk_unconfirmed: status.disk_unconfirmed,
+            audit_blocked: status.observations.is_some_and(|observed| observed.audit_blocked),
             applied_index: status.applied_index,
             software_version: status.software_version,
             zone_complete_until: status
@@ -275,8 +293,32 @@ impl NodeReport {
                 .map(|replication| replication.zone_complete_until_unix_ms)
                 .filter(|until| *until > 0)
                 .map(time),
-        })
+        }
     }
+}
+
+/// Returns a data node's own status, and the address at which it responded.
+async fn ask(
+    client: &Client,
+    member: &v1::Member,
+    endpoints: &[String],
+) -> Option<(String, v1::GetStatusResponse)> {
+    let place = member.placement.as_ref().filter(|_| member.role() == v1::NodeRole::Data)?;
+    let at = |address: String| async move {
+        let node = client.at(&address)?.with_deadline(NODE_LIMIT);
+        // An unreachable node is not an error: the diagram shows it as silent.
+        let status = node.get_status(v1::GetStatusRequest::default()).await.ok()?;
+        // Otherwise it is a former node at the same address.
+        (status.node_id == member.node_id).then_some((address, status))
+    };
+    if let Some(own) = at(place.client_address.clone()).await {
+        return Some(own);
+    }
+    let mut names = endpoints.to_vec();
+    names.retain(|address| address.parse::<SocketAddr>().is_err());
+    names.extend(named_address(place).filter(|name| !endpoints.contains(name)));
+    let asked: Vec<_> = names.into_iter().map(&at).collect();
+    join_all(asked).await.into_iter().flatten().next()
 }
 
 #[cfg(test)]

@@ -169,7 +169,11 @@ impl Show for Line {
         };
         let zones: String = status.zones.iter().map(zone).collect();
         let Status { term, committed_index, health, .. } = status;
-        writeln!(out, "{time}  term {term}  {committed_index} committed{zones}  {}", health.summary)
+        write!(out, "{time}  term {term}  {committed_index} committed{zones}  ")?;
+        if !health.service.writes_work {
+            write!(out, "{}; ", health.service.sentence())?;
+        }
+        writeln!(out, "{}", health.summary)
     }
 }
 

@@ -12,7 +12,7 @@ use super::host::{Host, retry};
 use super::membership::wait_until_serving;
 use super::prepare::{Prepared, install_drop_in};
 use super::settings;
-use crate::service::status::from_leader;
+use crate::service::status::{from_leader, survey};
 
 /// The leader reports a stopped node as reachable for one second.
 const SILENCE_NOTICED: Duration = Duration::from_millis(1500);
@@ -163,6 +163,12 @@ async fn check_settled(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<(
     let status = from_leader(ops, false).await?;
     if let Some(member) = status.members.iter().find(|member| !member.reachable) {
         bail!("node {} is unreachable", member.node_id);
+    }
+    let survey = survey(ops, &status).await;
+    let faults = survey.faults(|_| true, |node| node);
+    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    if let Some(node) = survey.lagging.union(&survey.abstaining).next() {
+        bail!("node {node} does not keep up with writes");
     }
     let behind = status.replication.unwrap_or_default().zone;
     ensure!(behind.is_empty(), "zone {behind} is not in sync");

@@ -84,6 +84,7 @@ pub(super) async fn facts(
     let facts = Facts {
         leader: Some(status.leader_node_id).filter(|leader| *leader != 0),
         nodes: nodes.collect(),
+        survey: status.survey.clone(),
         is_single_zone: status.single_zone,
         mode: mode(status),
         mode_since: status.replication.as_ref().and_then(|r| r.since.clone()).unwrap_or_default(),
@@ -187,6 +188,7 @@ fn own(response: &v1::DiagnoseResponse, zone: &str) -> NodeReport {
         settings: response.settings.clone(),
         operator_key_files: response.operator_key_files.clone(),
         backup_on_host: response.backup_on_host,
+        dependencies: response.dependencies.clone(),
     }
 }
 

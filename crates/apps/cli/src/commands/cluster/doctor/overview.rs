@@ -12,9 +12,8 @@ use crate::commands::audit::values;
 pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     let status = Status::of(client, false).await?;
     let (facts, diagnoses) = collect::facts(client, &status, None).await?;
-    let Report { survives, findings, .. } = Report::of(&facts);
-    let takes_writes =
-        findings.iter().all(|one| !["no-majority", "all-sealed", "no-leader"].contains(&one.code));
+    let Report { survives, findings, service, .. } = Report::of(&facts);
+    let takes_writes = service.writes_work;
     let zones = status.zones.iter().map(|zone| Zone {
         name: zone.zone.clone(),
         cidr: zone.cidr.clone(),
