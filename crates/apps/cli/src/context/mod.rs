@@ -107,7 +107,7 @@ pub(crate) enum Source {
     /// A context of the file.
     Named(String),
     /// A development cluster.
-    Dev(Layout),
+    Dev(Box<Layout>),
 }
 
 impl Context {
@@ -339,7 +339,7 @@ impl Context {
             return Ok(Source::Named(name.to_owned()));
         }
         let layout = self.dev_layout()?;
-        layout.map(Source::Dev).with_context(|| {
+        layout.map(Box::new).map(Source::Dev).with_context(|| {
             format!(
                 "there is no development cluster in {}; create one with `twinkeep dev up`",
                 dev_home().display()
@@ -370,10 +370,10 @@ impl Context {
         let chosen = file.current.as_ref().filter(|_| !file.unnamed);
         match (dev, chosen) {
             (Some(layout), _) if env::var_os("TWINKEEP_HOME").is_some() => {
-                Ok(Some(Source::Dev(layout)))
+                Ok(Some(Source::Dev(Box::new(layout))))
             }
             (_, Some(name)) => self.named(name).map(Some),
-            (Some(layout), None) => Ok(Some(Source::Dev(layout))),
+            (Some(layout), None) => Ok(Some(Source::Dev(Box::new(layout)))),
             (None, None) => Ok(file.current.map(Source::Named)),
         }
     }
