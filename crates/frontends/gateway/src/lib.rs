@@ -19,6 +19,7 @@
 //! | `audit`               | the audit record of a request that makes no call                  |
 //! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
+//! | `readiness`           | the response to `/readyz`                                         |
 //! | [`limits`]            | sizes and timeouts                                                |
 //! | `encoding`            | base64, and buffers that are wiped                                |
 
@@ -36,6 +37,7 @@ pub mod json;
 mod json_api;
 pub mod limits;
 pub mod openapi;
+mod readiness;
 mod routes;
 pub mod routing;
 mod server;
@@ -44,7 +46,8 @@ pub mod sigv4;
 pub mod vault;
 mod xks;
 
-pub use self::routes::{Readiness, Router, router};
+pub use self::readiness::Readiness;
+pub use self::routes::{Router, router};
 pub use self::server::serve;
 
 #[cfg(test)]
@@ -54,7 +57,7 @@ mod tests {
         twinkeep_testkit::layers::assert_layered(
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
-                &["limits", "encoding"],
+                &["limits", "encoding", "readiness"],
                 &["json", "http", "routing", "audit"],
                 &["client", "signed_body", "sigv4"],
                 &["openapi"],

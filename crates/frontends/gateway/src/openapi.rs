@@ -54,10 +54,15 @@ pub fn document() -> Value {
         check("Health", "Whether the node is running.", json!({ "200": ok })),
     );
     let responses = json!({ "200": ok, "503": { "description": "No." } });
-    paths.insert(
-        "/readyz".to_owned(),
-        check("Readiness", "Whether the node is unsealed and serves calls.", responses),
-    );
+    let mut ready = check("Readiness", "Whether the node is unsealed and serves calls.", responses);
+    ready["get"]["parameters"] = json!([{
+        "name": "fresh",
+        "in": "query",
+        "description": "Also requires a freshness lease, which a node loses without a leader.",
+        "allowEmptyValue": true,
+        "schema": { "type": "boolean" },
+    }]);
+    paths.insert("/readyz".to_owned(), ready);
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Twinkeep", "version": env!("CARGO_PKG_VERSION") },

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
@@ -26,29 +25,13 @@ use crate::error::Error;
 use crate::http::{BodyError, json_response};
 use crate::json::PATH_PREFIX;
 use crate::json_api::Route;
+use crate::readiness::{NOT_READY, Readiness};
 use crate::signed_body::BodyReader;
 use crate::vault::VaultApi;
 use crate::{audit, openapi, routing, vault, xks};
 
 /// Built at the first request, so that it does not delay a node's start.
 static OPENAPI: LazyLock<String> = LazyLock::new(|| openapi::document().to_string());
-
-/// Whether the node serves keys, for `/readyz`. Clones share the value.
-#[derive(Debug, Clone, Default)]
-pub struct Readiness(Arc<AtomicBool>);
-
-impl Readiness {
-    /// Returns the value.
-    #[must_use]
-    pub fn get(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Sets it.
-    pub fn set(&self, is_ready: bool) {
-        self.0.store(is_ready, Ordering::Relaxed);
-    }
-}
 
 /// Returns all routes. Each request must carry its sender in an `Arc<Peer>` extension, or it is
 /// anonymous.
@@ -120,12 +103,11 @@ impl FrontEnds {
             "/healthz" => "ok\n".into_response(),
             "/readyz" => {
                 let stale = [(routing::STALE, if self.operations.is_fresh() { "0" } else { "1" })];
-                match self.readiness.get() && self.operations.records_https() {
-                    true => (StatusCode::OK, stale, "ready\n").into_response(),
-                    false => {
-                        (StatusCode::SERVICE_UNAVAILABLE, stale, "not ready\n").into_response()
-                    }
-                }
+                let (status, text) = match self.operations.records_https() {
+                    true => self.readiness.response(request.uri()),
+                    false => NOT_READY,
+                };
+                (status, stale, text).into_response()
             }
             "/openapi.json" => json_response(StatusCode::OK, OPENAPI.as_str()),
             _ => return None,

@@ -462,6 +462,9 @@ impl DataNode<'_> {
         let Services { operations, audit, .. } = services;
         let (reporter, health) = health::service(shutdown.ending.clone());
         let readiness = scrape.readiness.clone();
+        // The metrics endpoint outlives the node, and must not keep its stores open.
+        let node = Arc::downgrade(operations);
+        readiness.require_lease(move || node.upgrade().is_some_and(|node| node.is_fresh()));
         let (reporting, leaving) = (reporter.clone(), shutdown.leaving.clone());
         assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
             Arc::clone(&hsms).follow(reporting.clone(), leaving.clone())

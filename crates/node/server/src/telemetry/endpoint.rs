@@ -92,8 +92,10 @@ fn response(request: &Request<Incoming>, scrape: &Scrape) -> Response<Full<Bytes
             (StatusCode::OK, (CONTENT_TYPE, exposition::CONTENT_TYPE), scrape.text())
         }
         (&Method::GET, "/healthz") => text(StatusCode::OK, "ok\n"),
-        (&Method::GET, "/readyz") if scrape.readiness.get() => text(StatusCode::OK, "ready\n"),
-        (&Method::GET, "/readyz") => text(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+        (&Method::GET, "/readyz") => {
+            let (status, body) = scrape.readiness.response(request.uri());
+            text(status, body)
+        }
         (_, "/metrics" | "/healthz" | "/readyz") => {
             (StatusCode::METHOD_NOT_ALLOWED, (ALLOW, "GET"), String::new())
         }
