@@ -59,6 +59,18 @@ def agent(cluster, proxy):
         yield child
 
 
+def haproxy(addresses, replacements):
+    """Runs the shipped HAProxy file with these addresses for a1, b1, a2 and b2."""
+    config = (REPOSITORY / "deploy/haproxy/haproxy.cfg").read_text().replace("/etc/haproxy", "callers")
+    for packaged, local in replacements.items():
+        assert packaged in config, packaged
+        config = config.replace(packaged, local)
+    addresses = iter(addresses)
+    Path("haproxy.cfg").write_text(re.sub(r"10\.66\.\d\.\d+", lambda _: next(addresses), config))
+    env = {"LD_LIBRARY_PATH": ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-*")))}
+    return process(TOOLS / "haproxy/usr/sbin/haproxy", "-q", "-f", "haproxy.cfg", env=env)
+
+
 def sdk(name, variables):
     """Starts a client that sees none of the user's settings. It calls until `finish`."""
     env = {

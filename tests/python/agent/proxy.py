@@ -4,10 +4,13 @@ import json
 import os
 import signal
 import socket
+import ssl
 import sys
 import time
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import harness
@@ -24,6 +27,7 @@ ADMIN = 'certificate = "callers/admin.pem"\nprivate-key = "callers/admin.key"\n'
 PROXY = f"{LISTENERS}node-port = {HTTPS_PORT}\n"
 APPLICATION = harness.create_application("twinkeep --as admin", "twinkeep")
 BEARER = {"Authorization": f"Bearer {APPLICATION['TOKEN']}"}
+JSON = {"Content-Type": "application/json"}
 ENCRYPT = {"keyId": APPLICATION["KMS_KEY_ID"], "plaintext": "c2VjcmV0IHRleHQ="}
 
 
@@ -225,6 +229,111 @@ def silent_name_server_fails_no_call():
                 call_for(60)
 
 
+def until_readyz(words):
+    eventually(lambda: words in request(f"http://{MONITORING}", "/readyz")[1])
+
+
+def wrong_https_port_or_name_is_not_ready():
+    for proxy in [f"{LISTENERS}node-port = 1", PROXY + 'node-name = "other.test"']:
+        with agent(CLUSTER, proxy):
+            assert request(f"http://{MONITORING}", "/readyz")[0] == 503
+            eventually(lambda: "no node is ready on its HTTPS port" in Path("agent.log").read_text())
+            assert request(f"http://{MONITORING}", "/readyz")[0] == call("Encrypt", ENCRYPT)[0] == 503
+
+
+def idle_proxy_notices_a_firewall_and_its_removal():
+    with agent(CLUSTER + 'zone = "a"', PROXY):
+        until_readyz("ready\n")
+        with dropping(f"ip daddr {A1} tcp dport {HTTPS_PORT}"):
+            for _ in range(30):
+                assert request(f"http://{MONITORING}", "/readyz")[0] == 200
+                time.sleep(0.2)
+        with dropping(f"tcp dport {HTTPS_PORT}"):
+            until_readyz("proxy.node-port")
+        until_readyz("ready\n")
+
+
+def expired_listener_certificate_is_not_ready():
+    with agent(CLUSTER, PROXY) as child:
+        assert metric("twinkeep_agent_proxy_certificate_left_seconds") > 0
+        shell("openssl x509 -in local.pem -signkey local.key -days 0 -out old.pem; mv old.pem local.pem")
+        child.send_signal(signal.SIGHUP)
+        until_readyz("proxy.tls-certificate has expired")
+
+
+def until_readiness(node, plain, fresh):
+    """Waits for the statuses of /readyz and /readyz?fresh, on both ports that serve them."""
+    nodes = tomllib.loads(Path("layout.toml").read_text())["node"]
+    [metrics] = [each["metrics-address"] for each in nodes if each["metrics-address"].startswith(node)]
+    for origin in [f"https://{node}:{HTTPS_PORT}", f"http://{metrics}"]:
+        for path, status in [("/readyz?fresh", fresh), ("/readyz", plain)]:
+            eventually(lambda at=(origin, path), status=status: request(*at)[0] == status)
+
+
+def haproxy_prefers_fresh_nodes():
+    for node in ["a1", "b1"]:
+        shell(f"""sed -i '/^dns-names = /a trusted-proxies = ["127.0.9.9/32"]' {node}/twinkeepd.toml""")
+        shell(f"twinkeep dev kill-node {node}; twinkeep dev start-node {node}")
+    replacements = {
+        "user haproxy": "",
+        "group haproxy": "",
+        "chroot /var/lib/haproxy": "",
+        "log /dev/log local0": "log stderr local0 emerg",
+        "mode tcp": "mode tcp\n    source 127.0.9.9",
+        "kms.internal": "localhost",
+        ":7103": f":{HTTPS_PORT}",
+    }
+    context = ssl.create_default_context(cafile="callers/endpoint-root.pem")
+
+    def connect():
+        return HTTPSConnection("localhost:8443", timeout=10, context=context)
+
+    def is_stale(connection):
+        connection.request("POST", "/v1/Encrypt", json.dumps(ENCRYPT), BEARER | JSON)
+        body = json.load(connection.getresponse())
+        assert "ciphertext" in body, body
+        return int(body.get("stateAgeMs", 0)) > 0
+
+    def all_are(stale):
+        return all(is_stale(connect()) == stale for _ in range(8))
+
+    def is_closed(connection):
+        try:
+            is_stale(connection)
+        except OSError as error:
+            assert not isinstance(error, TimeoutError), "HAProxy kept a connection to a silent node"
+            return True
+
+    # Two servers are missing, as after the loss of a node in each zone.
+    with harness.haproxy([A1, B1, "127.0.1.2", "127.0.2.2"], replacements):
+        # A leader would keep replicating over its outgoing connections.
+        eventually(lambda: shell("twinkeep --as admin zone drain b"))
+        eventually(lambda: json.loads(shell("twinkeep cluster status --output json"))["leader_node_id"] == 1)
+        until_readiness(B1, 200, 200)
+        with dropping(f"ip daddr {B1} tcp dport {PEER_PORT}"):
+            until_stale(B1)
+            eventually(lambda: all_are(stale=False))
+            until_readiness(B1, 200, 503)
+
+            with dropping(f"tcp dport {PEER_PORT}", "quorum"):
+                until_readiness(A1, 200, 503)
+                # Longer than HAProxy needs to mark the last fresh server down.
+                time.sleep(3)
+                eventually(lambda: all_are(stale=True))
+                kept = [connect() for _ in range(4)]
+                assert all(map(is_stale, kept))
+            # No connection may stay on b1, which is still cut off.
+            until_readiness(A1, 200, 200)
+            eventually(lambda: all(is_closed(each) or not is_stale(each) for each in kept))
+            eventually(lambda: all_are(stale=False))
+        until_readiness(B1, 200, 200)
+        kept = [connect() for _ in range(4)]
+        assert not any(map(is_stale, kept))
+        with dropping(f"ip daddr {A1} tcp dport {HTTPS_PORT}"):
+            assert any([is_closed(each) for each in kept])
+            eventually(lambda: all_are(stale=False))
+
+
 def monitoring_refuses_web_pages():
     with agent(CLUSTER, PROXY):
         assert request(f"http://{MONITORING}", "/metrics", None, {"Origin": "null"})[0] == 403
@@ -233,7 +342,7 @@ def monitoring_refuses_web_pages():
 
 def outage_is_reported_in_each_apis_format():
     with agent(CLUSTER, PROXY), ThreadPoolExecutor(4) as pool:
-        assert request(f"http://{MONITORING}", "/readyz")[0] == 200
+        until_readyz("ready\n")
         shell("twinkeep dev kill-zone a; twinkeep dev kill-zone b")
         pending = {
             "message": pool.submit(call, "Encrypt", ENCRYPT),
@@ -269,6 +378,12 @@ QUICK = [
 SUITES = {
     "quick": QUICK,
     "leaderless": [vault_write_without_a_quorum_is_retryable, write_leaves_a_zone_that_has_no_leader],
+    "readiness": [
+        wrong_https_port_or_name_is_not_ready,
+        idle_proxy_notices_a_firewall_and_its_removal,
+        expired_listener_certificate_is_not_ready,
+    ],
+    "haproxy": [haproxy_prefers_fresh_nodes],
     "dns": [silent_name_server_fails_no_call],
 }
 eventually(lambda: version("db", A1) and version("db", B1))

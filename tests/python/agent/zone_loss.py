@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import harness
-from harness import REPOSITORY, TOOLS, eventually, request, shell
+from harness import TOOLS, eventually, request, shell
 
 FAULTS = {
     "killed": "twinkeep testbed kill zone a",
@@ -46,20 +46,14 @@ def agent(token):
 
 @contextmanager
 def haproxy(token):
-    config = (REPOSITORY / "deploy/haproxy/haproxy.cfg").read_text().replace("/etc/haproxy", "callers")
     # The package is only unpacked, so its account and directory do not exist.
     Path("jail").mkdir(exist_ok=True)
-    for packaged, local in [
-        ("user haproxy", "uid 65534"),
-        ("group haproxy", "gid 65534"),
-        ("chroot /var/lib/haproxy", "chroot jail"),
-        ("log /dev/log local0", "log stderr local0 emerg"),
-    ]:
-        assert packaged in config, packaged
-        config = config.replace(packaged, local)
-    addresses = (nodes()[index] for index in (0, 2, 1, 3))
-    Path("haproxy.cfg").write_text(re.sub(r"10\.66\.\d\.\d+", lambda _: next(addresses), config))
-    env = {"LD_LIBRARY_PATH": ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-*")))}
+    replacements = {
+        "user haproxy": "uid 65534",
+        "group haproxy": "gid 65534",
+        "chroot /var/lib/haproxy": "chroot jail",
+        "log /dev/log local0": "log stderr local0 emerg",
+    }
     endpoint, ca = f"{NAME}:8443", "callers/endpoint-root.pem"
     variables = {"URL": f"https://{endpoint}", "KMS_ENDPOINT": endpoint, "KMS_CA_FILE": ca}
     bearer = {"Authorization": f"Bearer {token}"}
@@ -67,7 +61,7 @@ def haproxy(token):
     def source():
         return request(variables["URL"], "/v1/GetCallerIdentity", {}, bearer)[1]["sourceAddress"]
 
-    with harness.process(TOOLS / "haproxy/usr/sbin/haproxy", "-q", "-f", "haproxy.cfg", env=env):
+    with harness.haproxy([nodes()[index] for index in (0, 2, 1, 3)], replacements):
         assert eventually(source) == "127.0.0.1", "nodes do not see the client's address"
         yield variables
         assert source() == "127.0.0.1"

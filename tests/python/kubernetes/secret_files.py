@@ -40,7 +40,7 @@ def check_files_follow_the_secret_with_one_signal_per_change():
         run("twinkeep secret put db/billing", stdin="{}")
         process.send_signal(signal.SIGHUP)
         eventually(lambda: log().count("has no field") >= 2)
-        assert len(seen) == 1, seen
+        assert len(seen) == 1 and not is_ready(), seen
 
         # A signal that cannot be sent is sent later.
         Path("billing.pid").write_text("starting")
@@ -55,10 +55,11 @@ def check_files_follow_the_secret_with_one_signal_per_change():
 
     os.utime(files[0], (0, 0))
     with agent() as process:
-        eventually(lambda: metric("secret_age_seconds") < 1000)
+        eventually(lambda: metric("secret_age_seconds") < 1000 and is_ready())
         run("twinkeep secret delete db/billing --days 7")
         process.send_signal(signal.SIGHUP)
         eventually(lambda: metric("secret_failures_total"))
+        assert not is_ready()
     assert seen == [[account(name), f'hunter2"{name}'] for name in "ab"], seen
     assert sorted(Path("out").iterdir()) == files and files[0].read_text() == account("b")
 

@@ -1,4 +1,4 @@
-//! The agent's proxy. The checks are in `tests/python/agent/proxy.py`.
+//! The agent's proxy, and HAProxy in its place. The checks are in `tests/python/agent/proxy.py`.
 
 use anyhow::{Context as _, ensure};
 use twinkeep_tests::{Cluster, in_private_network, tools};
@@ -18,6 +18,16 @@ async fn slow_writes_find_a_leader_or_fail_as_not_done() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_agent_fails_no_call_in_five_minutes_without_dns() -> anyhow::Result<()> {
     run("dns", "nft dnsmasq").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_proxy_is_ready_only_while_it_reaches_an_https_port() -> anyhow::Result<()> {
+    run("readiness", "nft").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_haproxy_prefers_fresh_nodes_and_falls_back_to_stale_ones() -> anyhow::Result<()> {
+    run("haproxy", &format!("nft '{}/haproxy/usr/sbin/haproxy'", tools()?.display())).await
 }
 
 async fn run(suite: &str, programs: &str) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 //! the nodes' health. KMIP has a client for each caller instead.
 
 mod atomic_file;
+mod check;
 mod config;
 mod kmip;
 mod kubernetes;

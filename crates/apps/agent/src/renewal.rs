@@ -128,7 +128,7 @@ impl Renewal {
     }
 
     fn left_s(&self) -> u64 {
-        self.in_use.lock().not_after_unix.saturating_sub(now_unix())
+        left_s(self.in_use.lock().not_after_unix)
     }
 }
 
@@ -151,6 +151,11 @@ impl Module for Renewal {
         out.counter("renewal_failures_total", "Failed attempts to renew the certificate.")
             .sample(&[], self.failures.load(Relaxed));
     }
+}
+
+/// Returns the seconds until an expiry, or 0 once it has passed.
+pub(crate) fn left_s(expiry_unix: u64) -> u64 {
+    expiry_unix.saturating_sub(now_unix())
 }
 
 /// Reads the clock that TLS checks certificates against.

@@ -2,6 +2,7 @@
 
 mod guards;
 mod names;
+mod readiness;
 mod sequences;
 
 use std::fmt::Debug;
@@ -24,12 +25,18 @@ fn assert_fails<T: Debug>(result: anyhow::Result<T>, reason: Reason, words: &str
     assert!(error.reason == reason && error.message.contains(words), "{error}");
 }
 
+/// Returns the whole response of the agent's monitoring port.
+fn monitoring(agent: &Agent, path: &str) -> anyhow::Result<String> {
+    let (mut stream, mut text) =
+        (TcpStream::connect(agent.address("monitoring.listen")?)?, String::new());
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+    stream.read_to_string(&mut text)?;
+    Ok(text)
+}
+
 fn until_metric(agent: &Agent, line: &str) -> anyhow::Result<()> {
     eventually(|| {
-        let (mut stream, mut text) =
-            (TcpStream::connect(agent.address("monitoring.listen")?)?, String::new());
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-        stream.read_to_string(&mut text)?;
+        let text = monitoring(agent, "/metrics")?;
         ensure!(text.contains(line), "no {line} in {text}");
         Ok(())
     })
@@ -38,9 +45,9 @@ fn until_metric(agent: &Agent, line: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    let expired = format!("['{}', '", certificate(&cluster, "expired", 2001)?);
+    let expired = certificate(&cluster, "expired", 2001)?;
     let clients = [
-        add_client(&cluster, "ann", "main")?.replace("['", &expired),
+        add_client(&cluster, "ann", "main")?.replace("['", &format!("['{expired}', '")),
         add_client(&cluster, "bob", "main")?,
         add_client(&cluster, "eve", "main")?.replace("kmip/eve", "kmip/ann"),
     ]
@@ -54,10 +61,12 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
     names::interrupted_writes(&cluster, &mut open(0)?)?;
     names::destroy_and_restore(&cluster, &mut open(1)?)?;
     guards::certificates(&cluster, &agents[0])?;
+    readiness::expiry_is_exported(&agents[0], &expired)?;
     guards::messages(&mut open(0)?)?;
     guards::largest_ciphertext_decrypts(&mut open(0)?)?;
     lost_access_clears_readiness(&cluster, &agents[0])?;
-    guards::deleted_values_and_tokens(&cluster, &agents[0])
+    guards::deleted_values_and_tokens(&cluster, &agents[0])?;
+    readiness::agent_outside_the_vpcs_is_not_ready(&cluster, &agents[0])
 }
 
 fn lost_access_clears_readiness(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {

@@ -1,8 +1,8 @@
 //! Runs the requests of one `[[kmip.client]]`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::convert::Infallible;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -15,52 +15,54 @@ use twinkeep_kmip::{Error, Result, cipher, discovery};
 
 use super::config::ClientConfig;
 use super::folder::Folder;
+use super::pin::Pin;
+use super::probe::Probe;
 use super::store::Store;
-use super::tls::Fingerprint;
 use super::{Throttle, locate, now_unix};
+use crate::check::Check;
 
 pub(super) const CONNECTIONS_MAX: usize = 256;
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Caller {
     pub(super) name: String,
-    pub(super) fingerprints: Vec<Fingerprint>,
+    pub(super) pins: Vec<Arc<Pin>>,
     pub(super) connections: Semaphore,
     /// Counts by operation and outcome.
     pub(super) counts: Mutex<BTreeMap<(Option<Operation>, &'static str), u64>>,
+    pub(super) check: Check,
+    pub(super) probe: Probe,
     store: Store,
     warnings: Throttle,
 }
 
 impl Caller {
-    pub(super) fn new(config: &ClientConfig, client: &Client) -> Self {
+    pub(super) fn new(config: &ClientConfig, pins: Vec<Arc<Pin>>, client: &Client) -> Self {
         Self {
             name: config.name.clone(),
-            fingerprints: config.fingerprints.clone(),
+            pins,
             connections: Semaphore::new(CONNECTIONS_MAX),
             counts: Mutex::default(),
+            check: Check::default(),
+            probe: Probe::new(config, client),
             store: Store { folder: Folder::new(config, client) },
             warnings: Throttle::default(),
         }
     }
 
-    pub(super) fn is_working(&self) -> bool {
-        self.store.folder.is_working.load(Relaxed)
+    /// Tells whether the client could connect and get its objects.
+    pub(super) fn is_ready(&self) -> bool {
+        self.check.passes() && self.pins.iter().any(|pin| pin.left_s() != Some(0))
     }
 
-    /// Lets an operator verify the token and policy before a client depends on them.
-    pub(super) async fn check_while_failing(&self) {
-        loop {
-            if !self.is_working() {
-                match self.store.check().await {
-                    Ok(()) => self.store.folder.is_working.store(true, Relaxed),
-                    Err(error) => {
-                        tracing::warn!(client = self.name, %error, "cannot read kmip.client.folder")
-                    }
-                }
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
+    /// Checks an idle client too, because many storage systems call only when they boot.
+    pub(super) async fn keep_checking(&self) -> Infallible {
+        let attempt = || async {
+            self.probe.run().await.inspect_err(|error| {
+                let error = format!("{error:#}");
+                tracing::warn!(client = self.name, error, "cannot read kmip.client.folder");
+            })
+        };
+        self.check.repeat(attempt).await
     }
 
     /// Returns the response to a request message.
@@ -176,6 +178,10 @@ impl Caller {
             Some(_) => "refused",
         };
         *self.counts.lock().entry((operation, outcome)).or_default() += 1;
+        if outcome == "error" || error.is_some_and(|error| error.reason == Reason::PermissionDenied)
+        {
+            self.check.call_failed();
+        }
         if let Some(error) = error.filter(|_| self.warnings.allows()) {
             let (operation, error) = (label(operation), format!("{:.500}", error.message));
             tracing::warn!(client = self.name, operation, error, "a KMIP operation failed");

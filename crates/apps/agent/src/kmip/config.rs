@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use twinkeep_core::secret::SecretName;
 
-use super::tls::Fingerprint;
+use super::pin::{Fingerprint, Pin};
 
 /// Each client has its own connections to the nodes.
 const CLIENTS_MAX: usize = 64;
+/// Of one client's certificate files.
+const CERTIFICATES_MAX: usize = 256;
 /// Leaves room for `/names/` and a hash in a secret's name.
 const FOLDER_BYTES_MAX: usize = 120;
 
@@ -30,7 +32,11 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct ClientConfig {
     pub(super) name: String,
-    pub(super) fingerprints: Vec<Fingerprint>,
+    #[serde(default)]
+    fingerprints: Vec<Fingerprint>,
+    /// Pins certificates as `fingerprints` does, and shows their dates before the client connects.
+    #[serde(default)]
+    certificates: Vec<PathBuf>,
     pub(super) token_file: PathBuf,
     pub(super) instance: String,
     /// Has no default, so that renaming an entry cannot hide a client's keys.
@@ -41,8 +47,11 @@ pub(super) struct ClientConfig {
 
 impl Config {
     pub(crate) fn resolve(&mut self, dir: &Path) {
-        let tokens = self.clients.iter_mut().map(|client| &mut client.token_file);
-        for path in tokens.chain([&mut self.tls_certificate, &mut self.tls_key]) {
+        let files = self
+            .clients
+            .iter_mut()
+            .flat_map(|client| client.certificates.iter_mut().chain([&mut client.token_file]));
+        for path in files.chain([&mut self.tls_certificate, &mut self.tls_key]) {
             *path = dir.join(&path);
         }
     }
@@ -53,16 +62,25 @@ impl Config {
             "[kmip] needs 1 to {CLIENTS_MAX} [[kmip.client]] entries"
         );
         let (mut names, mut seen) = (BTreeSet::new(), BTreeSet::new());
-        for ClientConfig { name, fingerprints, instance, folder, .. } in &self.clients {
+        for ClientConfig { name, fingerprints, certificates, instance, folder, .. } in &self.clients
+        {
             ensure!(
                 !name.is_empty() && names.insert(name),
                 "kmip.client.name {name:?} is empty or repeated"
             );
             ensure!(!instance.is_empty(), "kmip.client.instance of {name:?} is empty");
             ensure!(
-                !fingerprints.is_empty() && fingerprints.iter().all(|one| seen.insert(one)),
-                "kmip.client.fingerprints of {name:?} is empty or repeats a fingerprint; give \
-                 each client its own certificate"
+                !fingerprints.is_empty() || !certificates.is_empty(),
+                "{name:?} needs kmip.client.certificates or kmip.client.fingerprints"
+            );
+            ensure!(
+                certificates.len() <= CERTIFICATES_MAX,
+                "kmip.client.certificates of {name:?} has more than {CERTIFICATES_MAX} files"
+            );
+            ensure!(
+                fingerprints.iter().all(|one| seen.insert(one)),
+                "kmip.client.fingerprints of {name:?} repeats a fingerprint; give each client its \
+                 own certificate"
             );
             ensure!(
                 folder.len() <= FOLDER_BYTES_MAX
@@ -73,6 +91,18 @@ impl Config {
             );
         }
         Ok(())
+    }
+}
+
+impl ClientConfig {
+    /// Reads the client's certificate files, and returns all its pins.
+    pub(super) fn pins(&self) -> anyhow::Result<Vec<Pin>> {
+        let files = self.certificates.iter().map(|path| {
+            Pin::from_file(path).with_context(|| {
+                format!("cannot use {} in kmip.client.certificates", path.display())
+            })
+        });
+        files.chain(self.fingerprints.iter().cloned().map(Pin::new).map(Ok)).collect()
     }
 }
 
@@ -100,6 +130,7 @@ mod tests {
         for (from, to, expected) in [
             ("cd", "ab", "repeats a fingerprint"),
             ("cd", "c", "SHA-256"),
+            ("fingerprints", "# fingerprints", "needs kmip.client.certificates"),
             ("'two'", "'one'", "kmip.client.name"),
             ("kmip/two", "kmip/two/*", "kmip.client.folder"),
             ("7111", "5696", "kmip.listen"),

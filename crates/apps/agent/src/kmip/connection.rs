@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use super::Kmip;
 use super::caller::{CONNECTIONS_MAX, Caller};
-use super::tls::Fingerprint;
+use super::pin::Fingerprint;
 use crate::listener::ACCEPT_PAUSE;
 
 /// A new connection displaces the oldest handshake, so that silent peers cannot lock clients out.
@@ -80,7 +80,8 @@ impl Kmip {
         let Some(mut stream) = accepted.context("no TLS handshake")?? else { return Ok(()) };
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let fingerprint = Fingerprint::of(chain.first().context("no client certificate")?);
-        let caller = self.callers.iter().find(|caller| caller.fingerprints.contains(&fingerprint));
+        let mut callers = self.callers.iter();
+        let caller = callers.find(|one| one.pins.iter().any(|pin| pin.fingerprint == fingerprint));
         let caller = caller.context("unknown client certificate")?;
         let _permit = caller.connections.try_acquire().with_context(|| {
             format!("client {} already has {CONNECTIONS_MAX} connections", caller.name)

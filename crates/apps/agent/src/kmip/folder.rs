@@ -1,6 +1,5 @@
 //! The secrets under one prefix, read and written with one caller's token.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -24,8 +23,6 @@ pub(super) struct Folder {
     instance: String,
     pub(super) prefix: String,
     key: String,
-    /// Set by a check. A refused token, a denied list or an unavailable cluster clears it.
-    pub(super) is_working: AtomicBool,
 }
 
 /// What a read found.
@@ -47,7 +44,6 @@ impl Folder {
             instance: config.instance.clone(),
             prefix: format!("{}/", config.folder),
             key: config.key.clone(),
-            is_working: AtomicBool::new(false),
         }
     }
 
@@ -73,11 +69,7 @@ impl Folder {
             ..Default::default()
         };
         let page = retried(|| self.reader.list_secrets(request.clone())).await;
-        // Other denials may concern only one object, or a write by a read-only client.
-        if matches!(page, Err(Error::Denied(_))) {
-            self.is_working.store(false, Relaxed);
-        }
-        let page = page.map_err(|error| self.failure(&error))?;
+        let page = page.map_err(|error| failure(&error))?;
         require!(
             page.linearizable,
             GeneralFailure,
@@ -107,7 +99,7 @@ impl Folder {
             }
             Err(Error::NotFound(_)) => Ok(Entry::Missing),
             Err(error) if is_pending_deletion(&error) => Ok(Entry::PendingDeletion),
-            Err(error) => Err(self.failure(&error)),
+            Err(error) => Err(failure(&error)),
         }
     }
 
@@ -135,7 +127,7 @@ impl Folder {
             Err(error) if matches!(error, Error::Exists(_)) || is_pending_deletion(&error) => {
                 Ok(false)
             }
-            Err(error) => Err(self.failure(&error)),
+            Err(error) => Err(failure(&error)),
         }
     }
 
@@ -161,7 +153,7 @@ impl Folder {
             Err(error) if matches!(error, Error::Aborted(_)) || is_pending_deletion(&error) => {
                 Ok(false)
             }
-            Err(error) => Err(self.failure(&error)),
+            Err(error) => Err(failure(&error)),
         }
     }
 
@@ -170,7 +162,7 @@ impl Folder {
         let (name, instance_id) = self.named(path);
         let request = v1::DeleteSecretRequest { name, instance_id, ..Default::default() };
         let deleted = Box::pin(self.writer.delete_secret(request)).await;
-        deleted.map(drop).map_err(|error| self.failure(&error))
+        deleted.map(drop).map_err(|error| failure(&error))
     }
 
     /// Reports an expiry that was set during the write, after the node had checked `refuse_expiry`.
@@ -189,23 +181,17 @@ impl Folder {
     fn named(&self, path: &str) -> (String, String) {
         (format!("{}{path}", self.prefix), self.instance.clone())
     }
+}
 
-    fn failure(&self, error: &Error) -> twinkeep_kmip::Error {
-        let reason = match error {
-            Error::Unauthenticated(_) => Reason::AuthenticationNotSuccessful,
-            Error::Denied(_) => Reason::PermissionDenied,
-            _ => Reason::GeneralFailure,
-        };
-        if matches!(
-            error,
-            Error::Unauthenticated(_) | Error::Unavailable { .. } | Error::DeadlineExceeded { .. }
-        ) {
-            self.is_working.store(false, Relaxed);
-        }
-        match error.outcome() {
-            Outcome::NotDone => reason.error(error.to_string()),
-            Outcome::Unknown => reason.error(format!("the change may have been applied: {error}")),
-        }
+fn failure(error: &Error) -> twinkeep_kmip::Error {
+    let reason = match error {
+        Error::Unauthenticated(_) => Reason::AuthenticationNotSuccessful,
+        Error::Denied(_) => Reason::PermissionDenied,
+        _ => Reason::GeneralFailure,
+    };
+    match error.outcome() {
+        Outcome::NotDone => reason.error(error.to_string()),
+        Outcome::Unknown => reason.error(format!("the change may have been applied: {error}")),
     }
 }
 

@@ -3,25 +3,30 @@
 //!
 //! | module         | contents                                       |
 //! |----------------|------------------------------------------------|
-//! | [`tls`]        | pinned client certificates                     |
+//! | [`pin`]        | pinned client certificates, and their dates    |
+//! | [`tls`]        | the handshake                                  |
 //! | [`connection`] | framing, and the limits of connections         |
 //! | [`caller`]     | one client's batches and operations            |
 //! | [`locate`]     | searches                                       |
 //! | [`store`]      | objects and unique names                       |
 //! | [`folder`]     | calls to the cluster, with that client's token |
+//! | [`probe`]      | the calls that decide a client's readiness     |
 
 mod caller;
 mod config;
 mod connection;
 mod folder;
 mod locate;
+mod pin;
+mod probe;
 mod store;
 mod tls;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -48,10 +53,11 @@ pub(crate) struct Kmip {
 impl Kmip {
     pub(crate) fn new(config: &Config, cluster: &Cluster) -> anyhow::Result<Self> {
         let certificate = Arc::new(certificate(config)?);
-        let pinned = config.clients.iter().flat_map(|client| client.fingerprints.clone());
+        let callers = callers(config, cluster, true)?;
+        let pins = callers.iter().flat_map(|caller| caller.pins.clone()).collect();
         Ok(Self {
-            callers: callers(config, cluster, true)?,
-            acceptor: tls::acceptor(Arc::clone(&certificate), pinned.collect())?,
+            callers,
+            acceptor: tls::acceptor(Arc::clone(&certificate), pins)?,
             listener: listener::bind("kmip.listen", config.listen)?,
             certificate,
             failed_connections: AtomicU64::new(0),
@@ -64,12 +70,35 @@ impl Kmip {
         certificate(config)?;
         callers(config, cluster, false).map(drop)
     }
+
+    fn expiry_metrics(&self, out: &mut Exposition) {
+        out.gauge("kmip_certificate_left_seconds", "Time until kmip.tls-certificate expires.")
+            .sample(&[], self.certificate.not_after_unix().map_or(0, renewal::left_s));
+        out.gauge("kmip_client_token_left_seconds", "Time until a KMIP client's token expires.");
+        for caller in &self.callers {
+            if let Some(expiry_unix) = caller.probe.token_expiry_unix() {
+                out.sample(&[("client", &caller.name)], renewal::left_s(expiry_unix));
+            }
+        }
+        out.gauge(
+            "kmip_client_certificate_left_seconds",
+            "Time until a KMIP client's pinned certificate expires.",
+        );
+        for caller in &self.callers {
+            for pin in &caller.pins {
+                if let Some(left_s) = pin.left_s() {
+                    let fingerprint = &pin.fingerprint.0;
+                    out.sample(&[("client", &caller.name), ("fingerprint", fingerprint)], left_s);
+                }
+            }
+        }
+    }
 }
 
 impl Module for Kmip {
     fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         for caller in self.callers.clone() {
-            let checks = async move { caller.check_while_failing().await };
+            let checks = async move { caller.keep_checking().await };
             tokio::spawn(stop.clone().run_until_cancelled_owned(checks));
         }
         Box::pin(async move {
@@ -80,8 +109,12 @@ impl Module for Kmip {
 
     /// One client's expired token must not take the agent out of a load balancer.
     fn problem(&self) -> Option<String> {
-        let problem = "no kmip.client can read its folder; see the agent's log";
-        (!self.callers.iter().any(|caller| caller.is_working())).then(|| problem.to_owned())
+        if self.certificate.not_after_unix().map(renewal::left_s) == Some(0) {
+            return Some("kmip.tls-certificate has expired; replace it and send SIGHUP".to_owned());
+        }
+        let problem = "no kmip.client can read its folder with an unexpired certificate; see the \
+                       agent's log and metrics";
+        (!self.callers.iter().any(|caller| caller.is_ready())).then(|| problem.to_owned())
     }
 
     fn metrics(&self, out: &mut Exposition) {
@@ -95,9 +128,9 @@ impl Module for Kmip {
                 );
             }
         }
-        out.gauge("kmip_client_ready", "Whether a KMIP client's token and folder work.");
+        out.gauge("kmip_client_ready", "Whether a KMIP client can read its objects.");
         for caller in &self.callers {
-            out.sample(&[("client", caller.name.as_str())], u8::from(caller.is_working()));
+            out.sample(&[("client", caller.name.as_str())], u8::from(caller.is_ready()));
         }
         out.gauge("kmip_connections", "Open connections of a KMIP client.");
         for caller in &self.callers {
@@ -109,12 +142,11 @@ impl Module for Kmip {
             "KMIP connections that were refused or broke.",
         )
         .sample(&[], self.failed_connections.load(Relaxed));
-        let expiry_unix = self.certificate.not_after_unix().unwrap_or(0);
-        out.gauge("kmip_certificate_left_seconds", "Time until kmip.tls-certificate expires.")
-            .sample(&[], expiry_unix.saturating_sub(renewal::now_unix()));
+        self.expiry_metrics(out);
     }
 
     fn reload(&self) {
+        self.callers.iter().for_each(|caller| caller.check.reload());
         if let Err(error) = self.certificate.reload() {
             tracing::error!(%error, "the old kmip.tls-certificate stays in use");
         }
@@ -131,13 +163,20 @@ fn callers(
     cluster: &Cluster,
     is_online: bool,
 ) -> anyhow::Result<Vec<Arc<Caller>>> {
-    let mut callers = Vec::new();
+    let (mut callers, mut pinned) = (Vec::new(), BTreeSet::new());
     for entry in &config.clients {
+        let pins: Vec<_> = entry.pins()?.into_iter().map(Arc::new).collect();
+        ensure!(
+            pins.iter().all(|pin| pinned.insert(pin.fingerprint.clone())),
+            "a certificate of {:?} is pinned twice; list it once, in kmip.client.certificates or \
+             kmip.client.fingerprints",
+            entry.name
+        );
         let builder = Client::builder().follow_topology(is_online).health_probes(is_online);
         let client = cluster.nodes(builder).token_file(&entry.token_file).build();
         let client = client
             .with_context(|| format!("cannot use kmip.client.token-file of {:?}", entry.name))?;
-        callers.push(Arc::new(Caller::new(entry, &client)));
+        callers.push(Arc::new(Caller::new(entry, pins, &client)));
     }
     Ok(callers)
 }

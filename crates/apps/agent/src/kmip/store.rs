@@ -29,12 +29,6 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Checks that the nodes support KMIP, and that the caller may read the folder.
-    pub(super) async fn check(&self) -> Result<()> {
-        self.folder.catch_up().await?;
-        self.folder.read(&path("check")).await.map(drop)
-    }
-
     /// Returns an object and its revision. Only "not found" needs a quorum.
     pub(super) async fn get(&self, id: &str) -> Result<(Object, u64)> {
         if let Some(found) = self.read(id).await? {

@@ -1,9 +1,7 @@
 //! Mutual TLS 1.2 or 1.3 with pinned client certificates, whose issuer does not matter.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
@@ -13,41 +11,17 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
 };
-use serde::Deserialize;
 use tokio_rustls::TlsAcceptor;
 use twinkeep_pki::supplied::SuppliedCertificate;
-use x509_parser::certificate::X509Certificate;
 
-/// The SHA-256 of a certificate, in lower-case hex.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "String")]
-pub(super) struct Fingerprint(String);
-
-impl Fingerprint {
-    pub(super) fn of(certificate: &CertificateDer<'_>) -> Self {
-        Self(hex::encode(digest(&SHA256, certificate)))
-    }
-}
-
-impl TryFrom<String> for Fingerprint {
-    type Error = &'static str;
-
-    /// Also accepts the whole line that OpenSSL prints.
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        let digits = text.rsplit('=').next().unwrap_or_default().trim().replace([':', ' '], "");
-        match hex::decode(digits) {
-            Ok(hash) if hash.len() == 32 => Ok(Self(hex::encode(hash))),
-            _ => Err("expected a SHA-256 fingerprint, from openssl x509 -fingerprint -sha256"),
-        }
-    }
-}
+use super::pin::{Fingerprint, Pin, parse};
 
 pub(super) fn acceptor(
     certificate: Arc<SuppliedCertificate>,
-    clients: BTreeSet<Fingerprint>,
+    pins: Vec<Arc<Pin>>,
 ) -> Result<TlsAcceptor, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = Verifier { clients, algorithms: provider.signature_verification_algorithms };
+    let verifier = Verifier { pins, algorithms: provider.signature_verification_algorithms };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -60,14 +34,8 @@ pub(super) fn acceptor(
 
 #[derive(Debug)]
 struct Verifier {
-    clients: BTreeSet<Fingerprint>,
+    pins: Vec<Arc<Pin>>,
     algorithms: WebPkiSupportedAlgorithms,
-}
-
-/// The parser of rustls refuses X.509 version 1, which `openssl x509 -req` writes before OpenSSL
-/// 3.2.
-fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
-    Ok(x509_parser::parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?.1)
 }
 
 fn public_key(der: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
@@ -86,13 +54,13 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let fingerprint = Fingerprint::of(certificate);
-        if !self.clients.contains(&fingerprint) {
+        let Some(pin) = self.pins.iter().find(|pin| pin.fingerprint == fingerprint) else {
             return Err(Error::General(format!(
                 "no kmip.client has the fingerprint {}",
                 fingerprint.0
             )));
-        }
-        let validity = parse(certificate)?.validity().clone();
+        };
+        let validity = pin.read_dates(certificate)?;
         match now.as_secs().cast_signed() {
             now if now < validity.not_before.timestamp() => {
                 Err(CertificateError::NotValidYet.into())

@@ -32,7 +32,6 @@ use crate::socket::UnixSocket;
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const CALLS_PER_CONNECTION_MAX: u32 = 128;
-const CHECK_RETRY_DELAY: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The section `[kubernetes]`.
@@ -77,16 +76,14 @@ impl Plugin {
         History::read(&config.state_file).map(drop).context("kubernetes.state-file")
     }
 
-    /// Lets an operator verify the setup before an API server depends on it.
-    async fn check_while_failing(&self) -> Infallible {
-        loop {
-            if !self.service.is_working.load(Relaxed)
-                && let Err(error) = Box::pin(self.service.check()).await
-            {
+    /// Does not rely on the API server's Status calls, which stop while the API server is down.
+    async fn keep_checking(&self) -> Infallible {
+        let attempt = || async {
+            self.service.round_trip().await.inspect_err(|error| {
                 tracing::warn!(error = format!("{error:#}"), "cannot use kubernetes.key");
-            }
-            tokio::time::sleep(CHECK_RETRY_DELAY).await;
-        }
+            })
+        };
+        self.service.check.repeat(attempt).await
     }
 
     async fn accept(&self) -> UnixStream {
@@ -114,19 +111,23 @@ impl Module for Plugin {
         Box::pin(async move {
             tokio::select! {
                 served = server => Ok(served?),
-                never = self.check_while_failing() => match never {},
+                never = self.keep_checking() => match never {},
             }
         })
     }
 
     fn problem(&self) -> Option<String> {
         let problem = "kubernetes.key has not passed its check; see the agent's log";
-        (!self.service.is_working.load(Relaxed)).then(|| problem.to_owned())
+        (!self.service.check.passes()).then(|| problem.to_owned())
     }
 
     fn metrics(&self, out: &mut Exposition) {
         out.counter("kubernetes_calls_total", "Calls of the KMS v2 plug-in.");
         out.sample(&[("outcome", "ok")], self.service.successes.load(Relaxed));
         out.sample(&[("outcome", "error")], self.service.failures.load(Relaxed));
+    }
+
+    fn reload(&self) {
+        self.service.check.reload();
     }
 }

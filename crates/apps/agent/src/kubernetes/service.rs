@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use twinkeep_envelope::ciphertext::Header;
 use super::history::{History, is_id_of};
 use super::v2::key_management_service_server::KeyManagementService;
 use super::{Config, v2};
+use crate::check::Check;
 
 /// Kubernetes sends 32 bytes, and stores ciphertexts of at most 1,024.
 const PLAINTEXT_BYTES_MAX: usize = 512;
@@ -24,8 +25,7 @@ pub(super) struct Service {
     key: String,
     state_file: PathBuf,
     state: Arc<Mutex<State>>,
-    /// Whether the last check passed.
-    pub(super) is_working: AtomicBool,
+    pub(super) check: Check,
     pub(super) successes: AtomicU64,
     pub(super) failures: AtomicU64,
 }
@@ -54,20 +54,14 @@ impl Service {
             key: config.key.clone(),
             state_file: config.state_file.clone(),
             state: Arc::new(Mutex::new(State { history, is_saved: true })),
-            is_working: AtomicBool::new(false),
+            check: Check::default(),
             successes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
         })
     }
 
-    pub(super) async fn check(&self) -> anyhow::Result<v2::StatusResponse> {
-        let result = self.round_trip().await;
-        self.is_working.store(result.is_ok(), Relaxed);
-        result
-    }
-
     /// Shows the key's state and both permissions, and needs no other permission.
-    async fn round_trip(&self) -> anyhow::Result<v2::StatusResponse> {
+    pub(super) async fn round_trip(&self) -> anyhow::Result<v2::StatusResponse> {
         let v2::EncryptResponse { ciphertext, key_id } = self.wrap("status".into()).await?;
         self.unwrap(v2::DecryptRequest { ciphertext, key_id: key_id.clone() }).await?;
         Ok(v2::StatusResponse { version: "v2".to_owned(), healthz: "ok".to_owned(), key_id })
@@ -149,6 +143,9 @@ impl Service {
                 Some(error) if error.is_retryable() => Code::Unavailable,
                 _ => Code::FailedPrecondition,
             };
+            if code != Code::InvalidArgument {
+                self.check.call_failed();
+            }
             let error = format!("{error:#}");
             tracing::warn!(call, error, "a call from Kubernetes failed");
             Status::new(code, error)
@@ -162,7 +159,9 @@ impl KeyManagementService for Service {
         &self,
         _: Request<v2::StatusRequest>,
     ) -> Result<Response<v2::StatusResponse>, Status> {
-        self.respond("Status", self.check().await)
+        let result = self.round_trip().await;
+        self.check.record(&result);
+        self.respond("Status", result)
     }
 
     async fn encrypt(

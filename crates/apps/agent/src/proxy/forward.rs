@@ -4,6 +4,7 @@
 //! the request turns out to be a write, and starts again as one. A write is never hedged, and goes
 //! to a second node only if the first certainly changed nothing.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -20,6 +21,7 @@ use twinkeep_proto::metadata::{NOT_DONE, PUSHBACK_MS};
 
 use super::classify::{Api, Class};
 use super::error::Error;
+use super::probe::Probe;
 use super::timing::{DEADLINE, RETRY_FOR, Timing, WITHOUT_LEADER};
 use super::upstream::{Connection, Target, Upstream, never_sent};
 
@@ -38,6 +40,7 @@ const READY_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Forwarder {
     client: Client,
     upstream: Upstream,
+    probe: Probe,
     /// The highest index of any response. It is separate from the client's, so that applications
     /// do not wait for state that only the agent's own calls have seen.
     state_index: AtomicU64,
@@ -62,11 +65,19 @@ struct Call {
 
 impl Forwarder {
     pub(super) fn new(client: Client, upstream: Upstream) -> Self {
-        Self { client, upstream, state_index: AtomicU64::new(0) }
+        Self { client, upstream, probe: Probe::default(), state_index: AtomicU64::new(0) }
     }
 
-    pub(super) fn has_node(&self) -> bool {
-        self.client.activity().nodes.iter().any(|node| !node.is_ejected)
+    /// Returns why no request would reach a ready node.
+    pub(super) fn problem(&self) -> Option<&'static str> {
+        if self.client.activity().nodes.iter().all(|node| node.is_ejected) {
+            return Some("no node is reachable and unsealed");
+        }
+        (!self.probe.passes()).then_some("no node is ready on proxy.node-port; see the agent's log")
+    }
+
+    pub(super) async fn keep_probing(&self) -> Infallible {
+        self.probe.repeat(&self.client, &self.upstream).await
     }
 
     pub(super) async fn forward(
@@ -127,6 +138,9 @@ impl Forwarder {
             Err(error) if error.outcome() == Outcome::Unknown => return Err(error.into()),
             Err(error) => call.failed_response.lock().take().ok_or(error)?,
         };
+        if response.headers().contains_key(STATE_INDEX) {
+            self.probe.request_served();
+        }
         let index = number(response.headers(), STATE_INDEX).unwrap_or(0);
         self.state_index.fetch_max(index, Ordering::Relaxed);
         // The node may have replicated the write before it lost its leader.
@@ -212,9 +226,7 @@ impl Call {
 /// Spends a round trip to keep a write away from a silent or sealed node, where it would be lost.
 /// Returns whether the node is in contact with a leader.
 async fn check_ready(connection: &mut Connection) -> Result<bool, Status> {
-    let mut request = Request::new(Bytes::new());
-    *request.uri_mut() = Uri::from_static("https://localhost/readyz");
-    match timeout(READY_TIMEOUT, connection.send(request)).await {
+    match timeout(READY_TIMEOUT, connection.readiness()).await {
         Ok(Ok(response)) if response.status().is_success() => {
             Ok(number(response.headers(), STALE) != Some(1))
         }

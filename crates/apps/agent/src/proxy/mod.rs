@@ -7,6 +7,7 @@
 //! | [`forward`]  | the attempts of a request, which the Rust client schedules  |
 //! | [`timing`]   | how long a request may take                                 |
 //! | [`upstream`] | HTTP/2 connections to the nodes, without any credential     |
+//! | [`probe`]    | whether any node is ready on its HTTPS port                 |
 //! | [`error`]    | the agent's own errors, in each API's format                |
 
 pub(crate) mod classify;
@@ -14,6 +15,7 @@ mod config;
 mod error;
 mod forward;
 mod guard;
+mod probe;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -48,6 +50,7 @@ use self::upstream::Upstream;
 use crate::listener::Listener;
 use crate::metrics::Exposition;
 use crate::module::Module;
+use crate::renewal::left_s;
 use crate::socket::UnixSocket;
 
 /// The socket grants no access of its own, so the agent's group may use it.
@@ -97,6 +100,10 @@ impl Proxy {
         config.socket.as_deref().map_or(Ok(()), UnixSocket::check).context("proxy.socket")
     }
 
+    fn certificate_left_s(&self) -> Option<u64> {
+        self.certificate.as_ref()?.not_after_unix().map(left_s)
+    }
+
     async fn respond(self: Arc<Self>, request: Request<Incoming>, is_tcp: bool) -> Response<Bytes> {
         let (head, body) = request.into_parts();
         let (mut api, has_target) = (Api::of(&head), head.headers.contains_key("x-amz-target"));
@@ -141,13 +148,17 @@ impl Module for Proxy {
                 let handler = move |request| Arc::clone(&proxy).respond(request, is_tcp).boxed();
                 serving.push(listener.serve(&self.connection_permits, Arc::new(handler), &stop));
             }
-            join_all(serving).await;
-            Ok(())
+            tokio::select! {
+                _ = join_all(serving) => Ok(()),
+                never = self.forwarder.keep_probing() => match never {},
+            }
         })
     }
 
     fn problem(&self) -> Option<String> {
-        (!self.forwarder.has_node()).then(|| "no node is reachable and unsealed".to_owned())
+        let expired = "proxy.tls-certificate has expired; replace it and send SIGHUP";
+        let expired = (self.certificate_left_s() == Some(0)).then_some(expired);
+        expired.or_else(|| self.forwarder.problem()).map(str::to_owned)
     }
 
     fn metrics(&self, out: &mut Exposition) {
@@ -160,6 +171,13 @@ impl Module for Proxy {
         }
         out.gauge("free_connections", "Connections that the proxy can still accept.")
             .sample(&[], self.connection_permits.available_permits());
+        if let Some(left_s) = self.certificate_left_s() {
+            out.gauge(
+                "proxy_certificate_left_seconds",
+                "Time until proxy.tls-certificate expires.",
+            )
+            .sample(&[], left_s);
+        }
     }
 
     fn reload(&self) {

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -125,6 +125,13 @@ async fn handshake(mut connector: Connector, url: String) -> io::Result<Connecti
 }
 
 impl Connection {
+    /// Returns the node's response to `/readyz`.
+    pub(super) async fn readiness(&mut self) -> Result<Response<Bytes>, Status> {
+        let mut request = Request::new(Bytes::new());
+        *request.uri_mut() = Uri::from_static("https://localhost/readyz");
+        self.send(request).await
+    }
+
     /// Reads the whole response, so that a node that fails midway is retried too.
     pub(super) async fn send(
         &mut self,

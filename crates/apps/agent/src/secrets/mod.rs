@@ -11,7 +11,7 @@ mod pending;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -42,6 +42,8 @@ pub(crate) struct SecretFiles {
     interval: Duration,
     entries: Vec<Entry>,
     failures: AtomicU64,
+    /// Whether the first round has ended.
+    has_tried: AtomicBool,
     reload: tokio::sync::Notify,
 }
 
@@ -50,6 +52,8 @@ struct Entry {
     source: Source,
     /// When the file was last known to be current.
     confirmed_unix: AtomicU64,
+    /// Whether the last update failed for another reason than an outage.
+    is_failing: AtomicBool,
     signal: PendingSignal,
 }
 
@@ -61,21 +65,36 @@ impl Entry {
             file: file.clone(),
             source: [&file.secret, &file.instance, &file.stage].map(String::clone),
             confirmed_unix: AtomicU64::new(written.unwrap_or_else(now_unix)),
+            is_failing: AtomicBool::new(false),
             signal: PendingSignal::load(&file.path),
         })
     }
 
     /// Returns whether the file changed.
     async fn apply(&self, read: &Read, has_files: bool) -> anyhow::Result<bool> {
-        let response = read.as_ref().map_err(Clone::clone)?;
+        let response = read.as_ref().map_err(|error| {
+            self.is_failing.fetch_or(!error.is_retryable(), Relaxed);
+            error.clone()
+        })?;
         // After a restart, the client no longer knows which state the file reflects.
         ensure!(
             response.state_age_ms == 0 || !has_files,
             "the node has lost contact with the leader, so its value may be outdated"
         );
-        let changed = self.file.update(&response.value, &self.signal).await?;
+        let updated = self.file.update(&response.value, &self.signal).await;
+        self.is_failing.store(updated.is_err(), Relaxed);
+        let changed = updated?;
         self.confirmed_unix.store(now_unix().saturating_sub(response.state_age_ms / 1000), Relaxed);
         Ok(changed)
+    }
+
+    fn problem(&self) -> Option<String> {
+        let problem = match self.file.path.exists() {
+            false => "has not been written",
+            true if self.is_failing.load(Relaxed) => "cannot be updated",
+            true => return None,
+        };
+        Some(format!("{} {problem}; see the agent's log", self.file.path.display()))
     }
 }
 
@@ -86,6 +105,7 @@ impl SecretFiles {
             interval: config.interval,
             entries: config.files.iter().map(Entry::new).collect::<Result<_, _>>()?,
             failures: AtomicU64::new(0),
+            has_tried: AtomicBool::new(false),
             reload: tokio::sync::Notify::new(),
         })
     }
@@ -104,6 +124,7 @@ impl SecretFiles {
         while let Some(reads) = stop.run_until_cancelled(self.read_all()).await {
             let failures = self.failures.load(Relaxed);
             let failed = self.write_all(reads).await;
+            self.has_tried.store(true, Relaxed);
             self.signal_all(&failed);
             let delay;
             (delay, retry_delay) = match self.failures.load(Relaxed) == failures {
@@ -191,11 +212,13 @@ impl Module for SecretFiles {
         })
     }
 
-    /// An old value is not a problem here: an outage of the cluster must not make applications
-    /// unready.
+    /// A refusal is a problem, but an old value is not: an outage of the cluster must not make
+    /// applications unready.
     fn problem(&self) -> Option<String> {
-        let missing = self.entries.iter().find(|entry| !entry.file.path.exists())?;
-        Some(format!("{} has not been written; see the agent's log", missing.file.path.display()))
+        if !self.has_tried.load(Relaxed) {
+            return Some("the secrets have not been read yet".to_owned());
+        }
+        self.entries.iter().find_map(Entry::problem)
     }
 
     fn metrics(&self, out: &mut Exposition) {
