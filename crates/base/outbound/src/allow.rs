@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ipnet::IpNet;
+
+use crate::server::Server;
 
 /// Cloud metadata services that are not link-local: Alibaba Cloud's, and AWS's over IPv6.
 const METADATA: [IpAddr; 2] = [
@@ -90,8 +92,9 @@ impl fmt::Display for Rule {
 pub enum Denied {
     /// No rule matches.
     #[error(
-        "{0} is not on the node's allow-list; add `allow = [\"{0}\"]` under [outbound] in every \
-         data node's configuration, and send the nodes SIGHUP"
+        "{0} is not on the node's allow-list; add it to `outbound.allow` in the cluster file and \
+         run bootstrap, or add `allow = [\"{0}\"]` under [outbound] on every data node and send \
+         SIGHUP"
     )]
     NotListed(String),
     /// No rule can allow it.
@@ -104,8 +107,9 @@ pub enum Denied {
     Unencrypted(IpAddr),
     /// The directory is under no allowed one.
     #[error(
-        "the directory is not on the node's allow-list; add `directories = [{0:?}]` under \
-         [outbound] in every data node's configuration, and send the nodes SIGHUP"
+        "the directory is not on the node's allow-list; add it to `outbound.directories` in the \
+         cluster file and run bootstrap, or add `directories = [{0:?}]` under [outbound] on every \
+         data node and send SIGHUP"
     )]
     Directory(PathBuf),
 }
@@ -225,24 +229,38 @@ fn is_public(ip: IpAddr) -> bool {
 
 /// A node's current [`AllowList`].
 #[derive(Debug, Default)]
-pub struct Guard(ArcSwap<AllowList>);
+pub struct Guard {
+    list: ArcSwap<AllowList>,
+    last_dialed: ArcSwapOption<Server>,
+}
 
 impl Guard {
     /// Starts with a list.
     #[must_use]
     pub fn new(list: AllowList) -> Self {
-        Self(ArcSwap::from_pointee(list))
+        Self { list: ArcSwap::from_pointee(list), last_dialed: ArcSwapOption::empty() }
     }
 
     /// Replaces the list.
     pub fn set(&self, list: AllowList) {
-        self.0.store(Arc::new(list));
+        self.list.store(Arc::new(list));
     }
 
     /// Returns the list.
     #[must_use]
     pub fn list(&self) -> Arc<AllowList> {
-        self.0.load_full()
+        self.list.load_full()
+    }
+
+    /// Returns the server of the latest attempt to connect, even if the list denied it. With a
+    /// guard of its own, a caller learns where a sequence of requests ended.
+    #[must_use]
+    pub fn last_dialed(&self) -> Option<Server> {
+        self.last_dialed.load().as_deref().cloned()
+    }
+
+    pub(crate) fn record_dial(&self, server: &Server) {
+        self.last_dialed.store(Some(Arc::new(server.clone())));
     }
 }
 

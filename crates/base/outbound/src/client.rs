@@ -19,15 +19,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::allow::{AllowList, Denied, Guard};
+use crate::server::Server;
 
-/// Longest wait for one address to accept.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Most addresses of one name that are tried.
-const ADDRESSES_MAX: usize = 8;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Web application firewalls block requests without a `User-Agent`.
 const AGENT: &str = concat!("twinkeep/", env!("CARGO_PKG_VERSION"));
@@ -152,6 +149,21 @@ impl Client {
         pool
     }
 
+    /// Connects to a server, completes the TLS handshake if it has TLS, and sends no request. The
+    /// caller must set a deadline.
+    ///
+    /// # Errors
+    /// [`Error::Denied`], [`Error::Connection`] or [`Error::Tls`].
+    pub async fn probe(&self, server: &Server) -> Result<(), Error> {
+        let url = format!("{}://{server}", if server.is_tls { "https" } else { "http" });
+        let uri = url.parse().map_err(|_| Error::Connection(format!("{url} is not valid")))?;
+        let connected = tower::Service::<Uri>::call(&mut self.connector.clone(), uri).await;
+        connected.map(drop).map_err(|error| match error.downcast::<Error>() {
+            Ok(own) => *own,
+            Err(other) => Error::Tls(other.to_string()),
+        })
+    }
+
     /// Sends a request and reads the whole response.
     ///
     /// # Errors
@@ -199,57 +211,12 @@ fn explain(error: &legacy::Error) -> Error {
     })
 }
 
-/// Opens a TCP connection to the first address of a host that the guard allows and that accepts.
-///
-/// # Errors
-/// [`Error::Denied`] or [`Error::Connection`].
-pub async fn dial(
-    guard: Option<&Guard>,
-    name: &str,
-    port: u16,
-    is_tls: bool,
-) -> Result<TcpStream, Error> {
-    let (list, bare) = (guard.map(Guard::list), name.trim_matches(['[', ']']));
-    if let Some(list) = &list
-        && bare.parse::<std::net::IpAddr>().is_err()
-    {
-        list.check_name(name, port)?;
-    }
-    let unresolved = |error| Error::Connection(format!("cannot resolve {name}: {error}"));
-    let addresses = lookup_host((bare, port)).await.map_err(unresolved)?;
-    let mut failure = None;
-    for address in addresses.take(ADDRESSES_MAX) {
-        if let Some(Err(denied)) =
-            list.as_ref().map(|list| list.check_address(name, address, is_tls))
-        {
-            failure.get_or_insert(denied.into());
-            continue;
-        }
-        let stream = timeout(CONNECT_MAX, TcpStream::connect(address))
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        match stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => {
-                failure =
-                    Some(Error::Connection(format!("cannot connect to {name}:{port}: {error}")))
-            }
-        }
-    }
-    Err(failure.unwrap_or_else(|| unresolved(io::ErrorKind::NotFound.into())))
-}
-
 #[derive(Clone, Debug)]
 struct Dialer(Option<Arc<Guard>>);
 
 impl Dialer {
     async fn dial(self, uri: Uri) -> Result<TokioIo<TcpStream>, Error> {
-        let is_tls = uri.scheme_str() == Some("https");
-        let (name, port) = (
-            uri.host().unwrap_or_default(),
-            uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }),
-        );
-        dial(self.0.as_deref(), name, port, is_tls).await.map(TokioIo::new)
+        Server::of_uri(&uri).dial(self.0.as_deref()).await.map(TokioIo::new)
     }
 }
 
@@ -315,6 +282,22 @@ mod tests {
         assert!(Arc::ptr_eq(&client.pool(), &client.pool()));
         guard.set(AllowList::default());
         assert!(matches!(client.send(request(), limits).await, Err(Error::Denied(_))));
+    }
+
+    #[tokio::test]
+    async fn probe_is_guarded_and_needs_the_tls_handshake() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let tls = Server::of_address(&address).unwrap();
+        let plain = Server { is_tls: false, ..tls.clone() };
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        let guard = Arc::new(Guard::default());
+        let client = Client::new(Some(Arc::clone(&guard)), trusting("").unwrap());
+        assert!(matches!(client.probe(&plain).await, Err(Error::Denied(_))));
+        assert_eq!(guard.last_dialed().as_ref(), Some(&plain));
+        guard.set(AllowList { rules: vec![address.parse().unwrap()], ..AllowList::default() });
+        assert_eq!(client.probe(&plain).await, Ok(()));
+        assert!(matches!(client.probe(&tls).await, Err(Error::Tls(_))));
     }
 
     #[tokio::test]

@@ -8,7 +8,9 @@
 mod allow;
 mod client;
 mod pinned;
+mod server;
 
 pub use self::allow::{AllowList, Denied, Guard, InvalidRule, Rule};
-pub use self::client::{Client, Error, Limits, dial, trusting};
+pub use self::client::{Client, Error, Limits, trusting};
 pub use self::pinned::{Identity, trusting_or_pinning};
+pub use self::server::{Server, dial};
