@@ -71,6 +71,7 @@ const JOBS: &[(&str, JobFn)] = &[
     ("encryption-counts", |node| node.counter.report_for_ever(&node.ports).boxed()),
     ("encryption-limits", |node| node.counter.rotate_for_ever(&node.ports).boxed()),
     ("hsm-orphans", |node| sweep_orphans(&node.ports, node.me).boxed()),
+    ("dependencies", |node| node.dependencies.check_for_ever().boxed()),
     ("peer-reports", |node| exchange_reports(node.ports.clone(), Arc::clone(&node.caches)).boxed()),
     ("external-proxies", |node| {
         let (proxies, instances) = (&node.ports.backends.external, &node.ports.instances);

@@ -37,6 +37,8 @@ pub const OPEN_STREAMS: &str = "twinkeep_api_open_streams";
 pub const IN_FLIGHT_MESSAGES: &str = "twinkeep_api_in_flight_messages";
 /// Objects in HSMs that belong to no key.
 pub const ORPHAN_OBJECTS: &str = "twinkeep_api_orphan_objects";
+/// Dependencies whose latest check failed.
+pub const FAILING_DEPENDENCIES: &str = "twinkeep_api_failing_dependencies";
 
 /// Scheduled rotations, deletions and snapshots.
 pub const SCHEDULED_TASKS_TOTAL: &str = "twinkeep_api_scheduled_tasks_total";
@@ -111,6 +113,11 @@ pub fn describe() {
     describe_gauge!(
         ORPHAN_OBJECTS,
         "HSM objects that belong to no key, as of the leader's last sweep"
+    );
+    describe_gauge!(
+        FAILING_DEPENDENCIES,
+        "Dependencies that this node cannot use, by `kind`: jwt-issuer, database, key-proxy, \
+         bucket, or hsm for an HSM that lacks keys"
     );
     describe_counter!(
         SCHEDULED_TASKS_TOTAL,

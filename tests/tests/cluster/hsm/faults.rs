@@ -205,7 +205,23 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     let only = site.cluster.client_at("app", site.cluster.node("a1")?)?;
     let seen = only.decrypt(site.encrypt().await?).await;
     ensure!(seen.is_err_and(|error| error.to_string().contains("cannot find the key")));
-    Ok(())
+
+    // SIGHUP makes a node repeat its checks.
+    for node in site.cluster.zone("a") {
+        let pid = fs::read_to_string(site.cluster.path(&format!("{}/pid", node.name)))?;
+        kill_process(Pid::from_raw(pid.trim().parse()?).context("no pid")?, Signal::HUP)?;
+    }
+    let expected = format!(
+        "nodes 1, 2 cannot find every key in the HSM of instance hardware: material is missing for \
+         {}\n",
+        site.key_id
+    );
+    until(async || {
+        let doctor = site.doctor()?;
+        ensure!(doctor.contains(&expected), "{doctor}");
+        Ok(())
+    })
+    .await
 }
 
 /// If two processes create keys at the same moment, SoftHSM hides a key from one of them

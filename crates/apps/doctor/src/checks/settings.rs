@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::dependencies::{self, NOT_ALLOWED};
 use super::{Facts, Finding, Level};
 
 /// The most values that one finding lists.
@@ -21,7 +22,13 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
     let mut dns = by_key.get("dns.address").into_iter().flatten();
     let has_dns = dns.any(|(_, values)| !values.is_empty());
-    by_key.iter().filter_map(|(key, reports)| finding(key, reports, has_dns)).collect()
+    // That finding names the entry that a node needs, and other differences show afterwards.
+    let denied = dependencies::findings(facts).iter().any(|one| one.code == NOT_ALLOWED);
+    let cause = |key: &str| (denied && key.starts_with("outbound.")).then_some(NOT_ALLOWED);
+    let found = by_key.iter().filter_map(|(key, reports)| {
+        Some(Finding { caused_by: cause(key), ..finding(key, reports, has_dns)? })
+    });
+    found.collect()
 }
 
 fn finding(key: &str, reports: &[Report<'_>], has_dns: bool) -> Option<Finding> {
@@ -43,8 +50,8 @@ fn finding(key: &str, reports: &[Report<'_>], has_dns: bool) -> Option<Finding> 
     let reload = if key.starts_with("outbound.") { "send SIGHUP to" } else { "restart" };
     let text = format!("the data nodes differ in {key} ({difference}){effect}");
     let remedy = format!(
-        "to make them agree, edit twinkeepd.toml and the cluster file, then {reload} each changed \
-         node"
+        "to make them agree, edit the cluster file and run `twinkeep cluster bootstrap`; without \
+         that file, edit twinkeepd.toml, then {reload} each changed node"
     );
     Some(Finding::new(level, "config-differs", text, remedy.into()))
 }

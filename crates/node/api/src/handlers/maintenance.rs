@@ -4,6 +4,7 @@ pub use super::backup_chain::{current_head, folder, has_snapshot, is_usable, new
 pub use super::bucket::stored as stored_bucket;
 pub use super::cluster::expiry::{Expiry, expiry, find_admins};
 pub use super::databases::load as load_connection;
+pub use super::dependencies::Dependencies;
 pub use super::hsm::sweep_orphans;
 pub use super::instances::{exchange_reports, renewed, show_metrics};
 pub use super::keys::{

@@ -13,6 +13,7 @@ mod convert;
 mod credentials;
 mod crypto;
 mod databases;
+mod dependencies;
 mod external;
 mod front_end;
 mod hsm;

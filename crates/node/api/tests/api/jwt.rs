@@ -75,7 +75,7 @@ fn claims(changes: Value) -> Value {
     claims
 }
 
-fn issuer(keys: Value) -> Value {
+pub(crate) fn issuer(keys: Value) -> Value {
     let rules = json!([
         {"claims": [{"name": "groups", "pattern": "ops-*"}], "caller": "operator"},
         {"caller": "oidc.{/team/name}.{sub}"},
@@ -332,15 +332,20 @@ async fn hashed_subjects_never_share_a_name() {
 }
 
 /// An OpenID provider on loopback. Without keys it answers with a redirect.
-struct Provider {
-    url: String,
-    ca_pem: String,
-    keys: Arc<Mutex<Option<Value>>>,
+pub(crate) struct Provider {
+    pub(crate) url: String,
+    pub(crate) ca_pem: String,
+    pub(crate) keys: Arc<Mutex<Option<Value>>>,
     fetches: Arc<AtomicUsize>,
 }
 
 impl Provider {
     async fn start() -> Self {
+        Self::with_keys_at(None).await
+    }
+
+    /// Starts a provider whose configuration names another server's URL for its keys, if given.
+    pub(crate) async fn with_keys_at(other: Option<String>) -> Self {
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let tls = rustls::ServerConfig::builder_with_provider(Arc::new(
             rustls::crypto::aws_lc_rs::default_provider(),
@@ -366,6 +371,7 @@ impl Provider {
         };
         let (url, keys, fetches) =
             (provider.url.clone(), Arc::clone(&provider.keys), Arc::clone(&provider.fetches));
+        let key_server = other.unwrap_or_else(|| url.clone());
         tokio::spawn(async move {
             loop {
                 let Ok(mut stream) = tls.accept(listener.accept().await.unwrap().0).await else {
@@ -374,7 +380,7 @@ impl Provider {
                 let mut request = [0; 1024];
                 assert!(stream.read(&mut request).await.unwrap() > 0);
                 let body = if request.starts_with(b"GET /.well-known/openid-configuration ") {
-                    Some(json!({"issuer": url, "jwks_uri": format!("{url}/keys")}))
+                    Some(json!({"issuer": url, "jwks_uri": format!("{key_server}/keys")}))
                 } else {
                     fetches.fetch_add(1, Ordering::Relaxed);
                     keys.lock().as_ref().map(|keys| json!({"keys": keys}))

@@ -43,6 +43,7 @@ mod confidentiality;
 mod credentials;
 mod crypto;
 mod default_instances;
+mod dependencies;
 mod epochs;
 mod expiry;
 mod explain_tenants;

@@ -25,7 +25,7 @@ use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
 use twinkeep_api::Operations;
-use twinkeep_api::maintenance::{EncryptionCounter, held_by_secrets, propose};
+use twinkeep_api::maintenance::{Dependencies, EncryptionCounter, held_by_secrets, propose};
 use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
@@ -62,6 +62,7 @@ pub(crate) struct Scheduler {
     pub(crate) gate: Arc<Gate>,
     pub(crate) caches: Arc<Caches>,
     pub(crate) counter: Arc<EncryptionCounter>,
+    pub(crate) dependencies: Arc<Dependencies>,
     pub(crate) me: NodeId,
 }
 
@@ -72,6 +73,7 @@ impl Scheduler {
             gate: Arc::clone(operations.gate()),
             caches: Arc::clone(operations.caches()),
             counter: Arc::clone(operations.counter()),
+            dependencies: Arc::clone(operations.dependencies()),
             me,
         }
     }

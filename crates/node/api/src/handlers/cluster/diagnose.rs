@@ -30,6 +30,8 @@ impl Handle<op::Diagnose> for Cluster {
         _: &v1::DiagnoseRequest,
     ) -> Result<v1::DiagnoseResponse, CallError> {
         call.on_cluster()?;
+        // First, because it may wait, and the other results would be out of date by then.
+        let dependencies = self.dependencies.report().await?;
         let control = self.changes.control();
         let known = self.caches.admins.lock().clone();
         let admins = match known {
@@ -53,7 +55,7 @@ impl Handle<op::Diagnose> for Cluster {
             rotation_problems,
             job_problems: machine.job_problems,
             operator_key_files: machine.operator_key_files,
-            dependencies: Vec::new(),
+            dependencies,
             backup_on_host: self
                 .snapshot_schedule()?
                 .is_some_and(|schedule| is_on_host(&schedule.bucket, &machine.mounts)),

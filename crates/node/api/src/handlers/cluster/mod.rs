@@ -30,10 +30,13 @@ use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::ports::{Backends, CallerIssuer, ClusterControl, Ports};
 use twinkeep_pipeline::state::Caches;
 
+use super::dependencies::Dependencies;
+
 /// `twinkeep.v1.ClusterService`.
 pub(crate) struct Cluster {
     changes: Changes,
     caches: Arc<Caches>,
+    dependencies: Arc<Dependencies>,
     cluster: Arc<dyn ClusterControl>,
     backends: Backends,
     issuer: Arc<dyn CallerIssuer>,
@@ -44,11 +47,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(caches: Arc<Caches>, ports: &Ports) -> Self {
+    pub(crate) fn new(caches: Arc<Caches>, dependencies: Arc<Dependencies>, ports: &Ports) -> Self {
         let cluster = Arc::clone(&ports.cluster);
         Self {
             changes: Changes::new(ports),
             caches,
+            dependencies,
             cluster,
             backends: ports.backends.clone(),
             issuer: Arc::clone(&ports.issuer),

@@ -27,6 +27,7 @@ use super::cluster::Cluster;
 use super::credentials::Credentials;
 use super::crypto::Crypto;
 use super::databases::Connections;
+use super::dependencies::Dependencies;
 use super::external::ExternalInstances;
 use super::hsm::Hardware;
 use super::instances::Instances;
@@ -43,6 +44,7 @@ pub struct Operations {
     pub(crate) gate: Arc<Gate>,
     pub(super) caches: Arc<Caches>,
     counter: Arc<EncryptionCounter>,
+    dependencies: Arc<Dependencies>,
     records_https: AtomicBool,
     access: Access,
     access_points: AccessPoints,
@@ -78,6 +80,7 @@ impl Operations {
         let caches = Arc::new(Caches::new(&ports));
         let counter = Arc::new(EncryptionCounter::new(Arc::clone(&ports.control)));
         let crypto = Crypto::new(Arc::clone(&counter), &ports);
+        let dependencies = Arc::new(Dependencies::new(&ports));
         Arc::new(Self {
             secrets: Secrets::new(crypto.clone(), &ports, Arc::clone(&caches)),
             connections: Connections::new(crypto.clone(), &ports),
@@ -90,7 +93,7 @@ impl Operations {
             access: Access::new(&ports),
             access_points: AccessPoints::new(&ports),
             audit: AuditLog::new(&ports),
-            cluster: Cluster::new(Arc::clone(&caches), &ports),
+            cluster: Cluster::new(Arc::clone(&caches), Arc::clone(&dependencies), &ports),
             crypto,
             hsm: Hardware::new(&ports),
             instances: Instances::new(Arc::clone(&caches), &ports),
@@ -99,6 +102,7 @@ impl Operations {
             external: ExternalInstances::new(&ports),
             caches,
             counter,
+            dependencies,
             ports,
         })
     }
@@ -150,6 +154,12 @@ impl Operations {
     #[must_use]
     pub const fn counter(&self) -> &Arc<EncryptionCounter> {
         &self.counter
+    }
+
+    /// Returns the checks of the servers, buckets and HSMs that the cluster depends on.
+    #[must_use]
+    pub const fn dependencies(&self) -> &Arc<Dependencies> {
+        &self.dependencies
     }
 
     /// Tells whether a sender has a client certificate or a valid bearer token. If not, its call
