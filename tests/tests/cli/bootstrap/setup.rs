@@ -62,7 +62,11 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     )?;
     shell.exits("twinkeep doctor", 1, &["ops/ops.pem", "ops/ops.toml"])?;
     ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
-    shell.succeeds("mv my*/setup/recovery .")?;
+    // The warning used to end with the keys, while the only recovery bundle was still on the host.
+    shell.succeeds("mkdir recovery; mv my*/setup/recovery/*.age recovery")?;
+    shell.exits("twinkeep doctor", 1, &["recovery directory", "my kms/setup/recovery/\n"])?;
+    shell.succeeds("mv my*/setup/recovery/* recovery; rmdir my*/setup/recovery")?;
+    ensure!(!shell.run("twinkeep doctor")?.1.contains("recovery directory"));
     shell.exits("grep -rlIE 'tkshare1|AGE-SECRET-KEY' my*", 1, &[])?;
     shell.succeeds("twinkeep access revoke admin --role KEY_ADMIN --instance main")?;
 

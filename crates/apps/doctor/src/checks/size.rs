@@ -30,11 +30,23 @@ pub(super) fn on_host(facts: &Facts) -> Vec<Finding> {
     let reports = || facts.nodes.iter().filter_map(|node| Some((node.id, node.own.as_ref()?)));
     let mut found = Vec::new();
     for (id, own) in reports().filter(|(_, own)| !own.operator_key_files.is_empty()) {
-        let text =
-            "has operator keys on its host, where an intruder could decrypt every backup with them";
-        let action = "store the keys on another machine, and delete them on the host; if they are \
-                      gone already, the node cannot search their directory: remove \
-                      `doctor.operator-key-files`";
+        let (text, action) = match own.operator_key_files.iter().any(|path| path.ends_with('/')) {
+            true => (
+                "has setup's recovery directory on its host, where an intruder could decrypt every \
+                 backup with it, and where it would be lost with the host",
+                "store the whole directory on another machine, because a restore needs its \
+                 operator keys, recovery bundle and shares; then delete the directory on the host",
+            ),
+            false => (
+                "has operator keys on its host, where an intruder could decrypt every backup with \
+                 them",
+                "store the keys on another machine, and delete them on the host",
+            ),
+        };
+        let action = format!(
+            "{action}; if that is done already, the node cannot search the path: remove \
+             `doctor.operator-key-files`"
+        );
         let files = format!(": {}", own.operator_key_files.join(", "));
         found.push(
             warning("operator-keys-on-host", text, action).with_detail(files).with_subject(id),

@@ -20,6 +20,8 @@ use crate::telemetry::Disk;
 
 /// How often a witness samples its machine.
 const MACHINE_INTERVAL: Duration = Duration::from_secs(2);
+/// How the path of the recovery directory of `twinkeep setup` ends.
+const SETUP_RECOVERY: &str = "setup/recovery";
 
 /// The sources of a node's diagnosis.
 pub(crate) struct Diagnostics {
@@ -86,11 +88,20 @@ impl Diagnostics {
     }
 }
 
-/// Returns the files that are not known to be gone.
+/// Returns the files that are not known to be gone. The keys of `twinkeep setup` stand for their
+/// whole directory, which also has the shares and the only recovery bundle. That directory is
+/// returned with a trailing slash.
 fn remaining(files: &[PathBuf]) -> Vec<String> {
-    let files = files.iter().take(ClusterRecord::OPERATORS_MAX);
-    let found = files.filter(|file| file.try_exists().unwrap_or(true));
-    found.map(|file| file.display().to_string()).collect()
+    let mut found = Vec::new();
+    for file in files.iter().take(ClusterRecord::OPERATORS_MAX) {
+        let directory = file.parent().filter(|parent| parent.ends_with(SETUP_RECOVERY));
+        let (path, slash) = directory.map_or((file.as_path(), ""), |directory| (directory, "/"));
+        let shown = format!("{}{slash}", path.display());
+        if !found.contains(&shown) && path.try_exists().unwrap_or(true) {
+            found.push(shown);
+        }
+    }
+    found
 }
 
 /// Returns each mount point of the kernel's table, and whether its file system is a local one.
