@@ -1,6 +1,7 @@
 //! `twinkeep cluster bootstrap`: the install guide on containers, and failures with local
 //! processes.
 
+mod allow_list;
 mod approval_rule;
 mod configure;
 mod grow;

@@ -69,8 +69,7 @@ impl ConfigChange {
         list(&self.new, key)
     }
 
-    /// Returns the entries that the change takes off the allow-list. Backups or audit delivery may
-    /// need them.
+    /// Returns the entries that the change takes off the allow-list.
     pub(super) fn disallowed(&self) -> Vec<String> {
         let dropped = |key| &list(&self.old, key) - &list(&self.new, key);
         ["outbound.allow", "outbound.directories"]
@@ -82,16 +81,7 @@ impl ConfigChange {
 
     /// Returns the allow-list before and after the change.
     pub(super) fn allow_lists(&self) -> [AllowList; 2] {
-        [&self.old, &self.new].map(|settings| AllowList {
-            rules: list(settings, "outbound.allow")
-                .iter()
-                .filter_map(|rule| rule.parse().ok())
-                .collect(),
-            directories: list(settings, "outbound.directories")
-                .into_iter()
-                .map(Into::into)
-                .collect(),
-        })
+        [&self.old, &self.new].map(allow_list)
     }
 
     /// Tells whether SIGHUP applies the change. systemd opens a new directory to the node only at a
@@ -111,6 +101,13 @@ impl ConfigChange {
         };
         !self.keys().iter().any(|key| key.starts_with(&prefix))
     }
+}
+
+/// Returns the allow-list of a configuration.
+pub(super) fn allow_list(settings: &Settings) -> AllowList {
+    let rules = list(settings, "outbound.allow").into_iter().filter_map(|rule| rule.parse().ok());
+    let directories = list(settings, "outbound.directories").into_iter().map(Into::into);
+    AllowList { rules: rules.collect(), directories: directories.collect() }
 }
 
 fn list<'a>(settings: &'a Settings, key: &str) -> BTreeSet<&'a str> {

@@ -4,6 +4,7 @@
 //! performs the remaining steps. It uses the same commands and RPCs as the manual procedure, so the
 //! cluster enforces the same approvals.
 
+mod allow_list;
 mod approvals;
 mod buckets;
 mod cluster_file;
@@ -132,7 +133,7 @@ impl Bootstrap {
             setup::check_members(&nodes, &status.members)?;
         }
         let steps = membership::plan(&ops, &nodes, &status).await?;
-        Box::pin(buckets::check_allowed(&ops, &nodes, &status)).await?;
+        Box::pin(allow_list::check(&ops, &nodes, &status, wait)).await?;
         Box::pin(reconfigure::reload(&ops, &mut nodes, self.apply_changes, wait)).await?;
         let mut changes = pending_changes(&nodes, &steps, &status.members);
         if self.apply_changes {
