@@ -8,6 +8,8 @@ use crate::fault::Kind;
 
 /// Endpoints of connected instances that do not serve.
 pub const DOWN_ENDPOINTS: &str = "twinkeep_pkcs11_down_endpoints";
+/// Instances that are disconnected because their password was refused.
+pub const REFUSED_INSTANCES: &str = "twinkeep_pkcs11_refused_instances";
 /// Agents that were started.
 pub const AGENT_STARTS_TOTAL: &str = "twinkeep_pkcs11_agent_starts_total";
 /// Jobs that an agent did not do, by `outcome`.
@@ -18,6 +20,10 @@ pub const PROBE_SECONDS: &str = "twinkeep_pkcs11_probe_seconds";
 /// Tells the process's recorder what the metrics of this crate mean.
 pub fn describe() {
     describe_gauge!(DOWN_ENDPOINTS, "Unavailable HSM endpoints of connected instances");
+    describe_gauge!(
+        REFUSED_INSTANCES,
+        "Instances that are disconnected because their HSM rejected the stored password"
+    );
     describe_counter!(AGENT_STARTS_TOTAL, "HSM agent processes started");
     describe_counter!(FAULTS_TOTAL, "Failed HSM agent jobs, by `outcome`");
     describe_histogram!(PROBE_SECONDS, "Latency of successful deep HSM health probes");
@@ -35,6 +41,11 @@ pub fn begin() {
 /// Notes how many endpoints do not serve.
 pub fn down_endpoints(count: usize) {
     gauge!(DOWN_ENDPOINTS).set(count as f64);
+}
+
+/// Notes how many instances are disconnected because their password was refused.
+pub fn refused_instances(count: usize) {
+    gauge!(REFUSED_INSTANCES).set(count as f64);
 }
 
 pub(crate) fn agent_started() {

@@ -54,6 +54,8 @@ pub const ROTATION_SECONDS: &str = "twinkeep_api_rotation_seconds";
 pub const BACKUP_AGE_SECONDS: &str = "twinkeep_api_backup_age_seconds";
 /// The age above which that snapshot is overdue.
 pub const BACKUP_AGE_LIMIT_SECONDS: &str = "twinkeep_api_backup_age_limit_seconds";
+/// Whether the last scheduled snapshot, or its retention, failed.
+pub const BACKUP_IS_FAILING: &str = "twinkeep_api_backup_is_failing";
 /// How far the continuous backup is behind.
 pub const BACKUP_LAG_SECONDS: &str = "twinkeep_api_backup_lag_seconds";
 /// Uploads of log objects.
@@ -141,6 +143,11 @@ pub fn describe() {
         BACKUP_AGE_SECONDS,
         "Age of the newest scheduled snapshot, or of the schedule if there is no snapshot yet; 0 \
          without a schedule"
+    );
+    describe_gauge!(
+        BACKUP_IS_FAILING,
+        "1 from a failure to save a scheduled snapshot or to delete old ones, until the next \
+         snapshot is saved"
     );
     describe_gauge!(
         BACKUP_LAG_SECONDS,

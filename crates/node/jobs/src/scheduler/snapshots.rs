@@ -32,7 +32,8 @@ use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::error::{CallError, ClusterError, failure};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{
-    BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS, SCHEDULED_TASKS_TOTAL,
+    BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_IS_FAILING, BACKUP_LAG_SECONDS,
+    SCHEDULED_TASKS_TOTAL,
 };
 use twinkeep_pipeline::ports::SavedSnapshot;
 use twinkeep_pipeline::{Actor, deadline};
@@ -63,11 +64,13 @@ impl Scheduler {
     /// Runs on every node, so that the alert does not depend on the leader.
     pub(crate) async fn report_backup_age(&self) {
         let (age, limit) = (gauge!(BACKUP_AGE_SECONDS), gauge!(BACKUP_AGE_LIMIT_SECONDS));
-        let lag = gauge!(BACKUP_LAG_SECONDS);
+        let (lag, is_failing) = (gauge!(BACKUP_LAG_SECONDS), gauge!(BACKUP_IS_FAILING));
         loop {
             let lag_s = |log: LogBackup| log.lag_s(self.ports.clock.unix_ms()).max(1);
             lag.set(self.load().map_or(0, lag_s) as f64);
-            let (age_s, limit_s) = self.schedule().map_or((0, 0), |schedule| {
+            let schedule = self.schedule();
+            is_failing.set(u8::from(schedule.as_ref().is_some_and(|one| one.failure.is_some())));
+            let (age_s, limit_s) = schedule.map_or((0, 0), |schedule| {
                 (schedule.age_s(self.ports.clock.unix_ms()).max(1), schedule.plan.age_max_s())
             });
             age.set(age_s as f64);

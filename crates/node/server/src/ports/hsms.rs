@@ -41,6 +41,8 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const LOGIN_STAGGER: Duration = Duration::from_millis(150);
 /// Timeout for one attempt to report a refused password to the cluster.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Starts the stored reason of an instance whose password was refused. Older releases use it too.
+const REFUSED: &str = "the HSM refused the credential";
 /// Maximum number of configured endpoints in a response.
 const LISTED_MAX: usize = 256;
 
@@ -140,6 +142,8 @@ impl NodeHsms {
                 }
             }
             metrics::down_endpoints(down);
+            let reasons = instances.iter().filter_map(|instance| instance.reason.as_deref());
+            metrics::refused_instances(reasons.filter(|why| why.starts_with(REFUSED)).count());
             leaving.run_until_cancelled(tokio::time::sleep(RECONCILE_INTERVAL)).await;
         }
         for instance in reported.keys() {
@@ -195,8 +199,7 @@ impl NodeHsms {
                 .cloned()
         };
         let Some(response) = self.open.read().get(&instance.id).and_then(refused) else { return };
-        let reason =
-            Some(format!("the HSM refused the credential at node {} ({response})", self.me));
+        let reason = Some(format!("{REFUSED} at node {} ({response})", self.me));
         let change = HsmChange::Move {
             instance: instance.id,
             expected: instance.revision,
