@@ -2,6 +2,7 @@
 #
 # The links are paths in this repository; put before them where you keep it.
 # Every expression ends with one comparison to a number: a test drops it and sees that what is left has data.
+# Each alert needs a case in tests/tests/cluster/alerts/cases.rs. A warning may have one in alerts_test.yml instead.
 groups:
   - name: twinkeep
     rules:
@@ -13,6 +14,15 @@ groups:
         annotations:
           summary: 'Node {{ $labels.node }} in zone {{ $labels.zone }} is down'
           runbook_url: docs/runbook.md#node-down
+      - alert: TwinkeepNodeNotScraped
+        # A node without a target has no `up` series, as happens to a pod that cannot be scheduled.
+        expr: max(twinkeep_raft_member_nodes{job="twinkeep"}) - count(up{job="twinkeep"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Prometheus has no target for {{ $value }} of the nodes, so no other alert covers them'
+          runbook_url: docs/runbook.md#node-not-scraped
       - alert: TwinkeepZoneDown
         expr: sum by (zone) (up{job="twinkeep"}) == 0
         for: 30s
@@ -22,7 +32,12 @@ groups:
           summary: 'All nodes in zone {{ $labels.zone }} are down'
           runbook_url: docs/runbook.md#zone-down
       - alert: TwinkeepNoLeader
-        expr: sum(twinkeep_raft_is_leader{job="twinkeep"}) == 0
+        # A 0.4.0 leader still reports 1 without a majority, but its state gets old. A witness has no state age.
+        expr: >-
+          sum(
+            twinkeep_raft_is_leader{job="twinkeep"} * (twinkeep_raft_state_age_seconds{job="twinkeep"} == bool 0)
+            or twinkeep_raft_is_leader{job="twinkeep"}
+          ) == 0
         for: 10s
         labels:
           severity: critical
@@ -30,15 +45,46 @@ groups:
           summary: 'The cluster has no leader: writes fail, cryptographic operations continue'
           runbook_url: docs/runbook.md#no-leader
       - alert: TwinkeepZoneNotCountedOn
-        expr: min(twinkeep_raft_is_in_sync{job="twinkeep"}) == 0
+        expr: cluster:twinkeep_raft_is_in_sync:newest == 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: 'Replication is degraded: new writes are stored in only one zone'
           runbook_url: docs/runbook.md#zone-not-counted-on
+      - alert: TwinkeepOftenDegraded
+        # Each return to `sync` resets the timer of the alert above.
+        expr: 1 - avg_over_time(cluster:twinkeep_raft_is_in_sync:newest[10m]) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Replication was degraded for over a quarter of the last ten minutes'
+          runbook_url: docs/runbook.md#often-degraded
+      - alert: TwinkeepLinkBroken
+        # The average also catches a link that flaps.
+        expr: avg_over_time(link:twinkeep_raft_link_is_broken:peer_up[1m]) > 0.2
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The link from {{ $labels.node }} to {{ $labels.peer_node }} is broken or slow, although both nodes are up'
+          runbook_url: docs/runbook.md#link-broken
+      - alert: TwinkeepNodeSlow
+        expr: avg_over_time(node:twinkeep_raft_is_slow:max[1m]) > 0.2
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Node {{ $labels.node }} is up, but its disk or link does not keep up with writes'
+          runbook_url: docs/runbook.md#node-slow
       - alert: TwinkeepStateOld
-        expr: twinkeep_raft_state_age_seconds{job="twinkeep"} > 0
+        # A 0.4.0 witness reports its uptime as the age.
+        expr: >-
+          (
+            twinkeep_raft_state_age_seconds{job="twinkeep"}
+            and on (zone, node) twinkeep_server_node_info{job="twinkeep", role="data"}
+          ) > 0
         for: 30s
         labels:
           severity: critical
@@ -46,7 +92,8 @@ groups:
           summary: 'Node {{ $labels.node }} has no contact with a leader and does not learn of disabled keys'
           runbook_url: docs/runbook.md#state-old
       - alert: TwinkeepLeaderUnstable
-        expr: max(increase(twinkeep_raft_leader_changes_total{job="twinkeep"}[10m])) > 4
+        # `increase` extrapolates, and would turn four changes into slightly more.
+        expr: round(max(increase(twinkeep_raft_leader_changes_total{job="twinkeep"}[10m]))) > 4
         for: 0s
         labels:
           severity: warning
@@ -54,7 +101,8 @@ groups:
           summary: 'The leader changed more than four times in ten minutes'
           runbook_url: docs/runbook.md#leader-unstable
       - alert: TwinkeepNodeBehind
-        expr: scalar(max(twinkeep_raft_committed_index{job="twinkeep"})) - twinkeep_raft_applied_index{job="twinkeep"} > 1000
+        # Nodes are scraped at different times. Without the offset, the writes in between would count as lag.
+        expr: scalar(max(twinkeep_raft_committed_index{job="twinkeep"} offset 10s)) - twinkeep_raft_applied_index{job="twinkeep"} > 1000
         for: 1m
         labels:
           severity: warning
@@ -71,7 +119,8 @@ groups:
           runbook_url: docs/runbook.md#node-sealed
       - alert: TwinkeepAuditOut
         expr: twinkeep_audit_is_out{job="twinkeep"} == 1
-        for: 0s
+        # A node also reports 1 for a moment while it shuts down.
+        for: 10s
         labels:
           severity: critical
         annotations:
@@ -111,7 +160,8 @@ groups:
           runbook_url: docs/runbook.md#disk-fills
       - alert: TwinkeepLogSyncSlow
         expr: histogram_quantile(0.99, sum by (zone, node, le) (rate(twinkeep_storage_log_sync_seconds_bucket{job="twinkeep"}[5m]))) > 0.1
-        for: 5m
+        # Longer than the range, because a few slow syncs set the p99 of an idle node for the whole range.
+        for: 10m
         labels:
           severity: warning
         annotations:
@@ -205,6 +255,14 @@ groups:
         annotations:
           summary: '{{ $labels.node }} has {{ $value }} open file descriptors'
           runbook_url: docs/runbook.md#files-run-out
+      - alert: TwinkeepDependencyDown
+        expr: twinkeep_api_failing_dependencies{job="twinkeep"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.node }} cannot use a dependency of the kind {{ $labels.kind }}'
+          runbook_url: docs/runbook.md#dependency-down
       - alert: TwinkeepExternalProxyDown
         expr: twinkeep_xks_down_endpoints{job="twinkeep"} > 0
         for: 1m
@@ -222,11 +280,16 @@ groups:
           summary: '{{ $labels.node }} cannot reach an HSM'
           runbook_url: docs/runbook.md#hsm-down
       - alert: TwinkeepHsmPasswordRefused
-        expr: sum by (zone, node) (increase(twinkeep_pkcs11_faults_total{job="twinkeep", outcome="credential"}[1h])) > 0
+        # No node tries the password again, so only the gauge shows that the keys are still unavailable.
+        expr: >-
+          (
+            sum by (zone, node) (increase(twinkeep_pkcs11_faults_total{job="twinkeep", outcome="credential"}[1h]))
+            or max(twinkeep_pkcs11_refused_instances{job="twinkeep"})
+          ) > 0
         labels:
           severity: critical
         annotations:
-          summary: 'An HSM has rejected a password from {{ $labels.node }}'
+          summary: 'An HSM has rejected a password{{ with $labels.node }} from {{ . }}{{ else }}, and its instance is disconnected{{ end }}'
           runbook_url: docs/runbook.md#hsm-password-refused
       - alert: TwinkeepHsmKeyMissing
         expr: sum by (zone, node) (increase(twinkeep_pkcs11_faults_total{job="twinkeep", outcome="key_not_found"}[15m])) > 0
@@ -268,8 +331,16 @@ groups:
         annotations:
           summary: The newest scheduled snapshot is too old
           runbook_url: docs/runbook.md#backup-overdue
+      - alert: TwinkeepBackupFailing
+        expr: max(twinkeep_api_backup_is_failing{job="twinkeep"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last attempt to save a scheduled snapshot, or to delete old ones, failed
+          runbook_url: docs/runbook.md#backup-failing
       - alert: TwinkeepBackupLagging
-        # As above. Nodes report 0 while continuous backup is off.
+        # As for the snapshot's age. Nodes report 0 while continuous backup is off.
         expr: (min(twinkeep_api_backup_lag_seconds{job="twinkeep"} > 0) or vector(0)) > 60
         for: 2m
         labels:
@@ -318,7 +389,7 @@ groups:
           summary: The login check of a database password keeps failing
           runbook_url: docs/runbook.md#rotation-login
       - alert: TwinkeepScheduledWorkFails
-        expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", task!="rotate-secret", outcome="failed"}[5m])) > 0
+        expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", task!~"rotate-secret|snapshot", outcome="failed"}[5m])) > 0
         for: 15m
         labels:
           severity: warning

@@ -1,42 +1,13 @@
-# `promtool test rules alerts_test.yml`: each alert fires when it should, and a healthy cluster fires none.
+# `promtool test rules alerts_test.yml`: the shipped waiting periods, older nodes, and faults that are impractical to cause.
+# tests/tests/cluster/alerts tests the same rules on real nodes.
 rule_files:
   - rules.yml
   - alerts.yml
 
 evaluation_interval: 15s
+group_eval_order: [twinkeep-rates, twinkeep-health, twinkeep]
 
 tests:
-  - name: a cluster in good health is quiet
-    interval: 15s
-    input_series:
-      - { series: 'up{job="twinkeep", zone="a", node="a1"}', values: '1x60' }
-      - { series: 'twinkeep_raft_is_leader{job="twinkeep", zone="a", node="a1"}', values: '1x60' }
-      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1x60' }
-      - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="a", node="a1"}', values: '0x60' }
-      - { series: 'twinkeep_raft_leader_changes_total{job="twinkeep", zone="a", node="a1"}', values: '1x60' }
-      - { series: 'twinkeep_raft_committed_index{job="twinkeep", zone="a", node="a1"}', values: '100+10x60' }
-      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '100+10x60' }
-      - { series: 'twinkeep_server_is_sealed{job="twinkeep", zone="a", node="a1"}', values: '0x60' }
-      - { series: 'twinkeep_audit_is_out{job="twinkeep", zone="a", node="a1"}', values: '0x60' }
-      - { series: 'twinkeep_server_data_free_bytes{job="twinkeep", zone="a", node="a1"}', values: '50x60' }
-      - { series: 'twinkeep_server_data_size_bytes{job="twinkeep", zone="a", node="a1"}', values: '100x60' }
-      - { series: 'twinkeep_api_operations_total{job="twinkeep", zone="a", node="a1", operation="Encrypt", outcome="OK"}', values: '0+1000x60' }
-      - { series: 'twinkeep_api_operations_total{job="twinkeep", zone="a", node="a1", operation="Encrypt", outcome="UNAVAILABLE"}', values: '0+1x60' }
-      - { series: 'twinkeep_server_certificate_left_seconds{job="twinkeep", zone="a", node="a1", certificate="node"}', values: '2592000x60' }
-    alert_rule_test:
-      - { eval_time: 14m, alertname: TwinkeepNodeDown }
-      - { eval_time: 14m, alertname: TwinkeepZoneDown }
-      - { eval_time: 14m, alertname: TwinkeepNoLeader }
-      - { eval_time: 14m, alertname: TwinkeepZoneNotCountedOn }
-      - { eval_time: 14m, alertname: TwinkeepStateOld }
-      - { eval_time: 14m, alertname: TwinkeepLeaderUnstable }
-      - { eval_time: 14m, alertname: TwinkeepNodeBehind }
-      - { eval_time: 14m, alertname: TwinkeepNodeSealed }
-      - { eval_time: 14m, alertname: TwinkeepAuditOut }
-      - { eval_time: 14m, alertname: TwinkeepDiskFills }
-      - { eval_time: 14m, alertname: TwinkeepFaults }
-      - { eval_time: 14m, alertname: TwinkeepCertificateEnds }
-
   - name: one node of a zone is down, and then the whole zone
     interval: 15s
     input_series:
@@ -55,10 +26,15 @@ tests:
           - exp_labels: { zone: a, severity: critical }
             exp_annotations: { summary: All nodes in zone a are down, runbook_url: docs/runbook.md#zone-down }
 
-  - name: a zone is lost and comes back
+  - name: a zone is lost and comes back, but one of its nodes stays cut off
     interval: 15s
     input_series:
       - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1x4 0x20 1x40' }
+      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="b", node="b1"}', values: '1x4 0x60' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '1+1x65' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="b", node="b1"}', values: '1+1x5 6x60' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="a", node="a1", role="data"}', values: '1x65' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="b", node="b1", role="data"}', values: '1x65' }
     alert_rule_test:
       - { eval_time: 1m, alertname: TwinkeepZoneNotCountedOn }
       - eval_time: 4m
@@ -68,10 +44,13 @@ tests:
             exp_annotations: { summary: "Replication is degraded: new writes are stored in only one zone", runbook_url: docs/runbook.md#zone-not-counted-on }
       - { eval_time: 10m, alertname: TwinkeepZoneNotCountedOn }
 
-  - name: a node is cut off
+  - name: a node is cut off, and a 0.4.0 witness reports its uptime as its state's age
     interval: 15s
     input_series:
       - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="b", node="b1"}', values: '0x4 5+15x20' }
+      - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="w", node="w"}', values: '5+15x24' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="b", node="b1", role="data"}', values: '1x24' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="w", node="w", role="witness"}', values: '1x24' }
     alert_rule_test:
       - { eval_time: 1m, alertname: TwinkeepStateOld }
       - eval_time: 3m
@@ -178,7 +157,7 @@ tests:
         exp_alerts:
           - exp_labels: { operation: Encrypt, severity: warning }
             exp_annotations: { summary: The p99 latency of Encrypt is over 100 ms, runbook_url: docs/runbook.md#calls-slow }
-      - eval_time: 10m
+      - eval_time: 14m
         alertname: TwinkeepLogSyncSlow
         exp_alerts:
           - exp_labels: { zone: a, node: a1, severity: warning }
@@ -441,3 +420,72 @@ tests:
         exp_alerts:
           - exp_labels: { job: twinkeep, node: a1, severity: critical }
             exp_annotations: { summary: 'An audit backlog of a1 is over 70 % of its limit', runbook_url: docs/runbook.md#audit-backlog-high }
+
+  - name: a 0.4.0 leader loses its majority
+    interval: 15s
+    input_series:
+      - { series: 'twinkeep_raft_is_leader{job="twinkeep", zone="a", node="a1"}', values: '1x12' }
+      - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="a", node="a1"}', values: '0x4 5+15x8' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TwinkeepNoLeader }
+      - eval_time: 2m
+        alertname: TwinkeepNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: 'The cluster has no leader: writes fail, cryptographic operations continue', runbook_url: docs/runbook.md#no-leader }
+
+  - name: a healthy node is scraped 4 s before a busy leader
+    interval: 5s
+    input_series:
+      - { series: 'twinkeep_raft_committed_index{job="twinkeep", zone="a", node="a1"}', values: '4000+5000x40' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="b", node="b1"}', values: '0+5000x40' }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: TwinkeepNodeBehind }
+
+  - name: a link flaps every 3 s, as seen by scrapes every 5 s, and a restarted peer recovers
+    interval: 5s
+    input_series:
+      - { series: 'twinkeep_raft_link_is_broken{job="twinkeep", zone="a", node="a1", peer="2"}', values: '0 0 1 1 1 0 0 0 1 1 1 0 0 0 1 1 1 0 0 0 1 1 1 0 0 0 1 1 1 0 0 0 1 1 1 0 0 0 1 1 1 0' }
+      - { series: 'twinkeep_raft_link_is_broken{job="twinkeep", zone="a", node="a1", peer="3"}', values: '0 1x25 0x14' }
+      - { series: 'twinkeep_raft_node_info{job="twinkeep", zone="b", node="b1", peer="2"}', values: '1x41' }
+      - { series: 'twinkeep_raft_node_info{job="twinkeep", zone="w", node="w", peer="3"}', values: '1 1 stale _x20 1x18' }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TwinkeepLinkBroken
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, peer_zone: b, peer_node: b1, severity: warning }
+            exp_annotations: { summary: 'The link from a1 to b1 is broken or slow, although both nodes are up', runbook_url: docs/runbook.md#link-broken }
+
+  - name: a leader without a majority blames its peers
+    interval: 15s
+    input_series:
+      - { series: 'twinkeep_raft_is_leader{job="twinkeep", zone="a", node="a1"}', values: '0x20' }
+      - { series: 'twinkeep_raft_peer_is_slow{job="twinkeep", zone="a", node="a1", peer="2"}', values: '0x20' }
+      - { series: 'twinkeep_raft_peer_is_left_out{job="twinkeep", zone="a", node="a1", peer="2"}', values: '1x20' }
+      - { series: 'twinkeep_raft_node_info{job="twinkeep", zone="b", node="b1", peer="2"}', values: '1x20' }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: TwinkeepNodeSlow }
+
+  - name: the mode flaps, and is never degraded for a minute
+    interval: 30s
+    input_series:
+      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '1x41' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="a", node="a1", role="data"}', values: '1x41' }
+    alert_rule_test:
+      - { eval_time: 1185s, alertname: TwinkeepZoneNotCountedOn }
+      - eval_time: 1185s
+        alertname: TwinkeepOftenDegraded
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'Replication was degraded for over a quarter of the last ten minutes', runbook_url: docs/runbook.md#often-degraded }
+
+  - name: a rolling restart takes each zone out for two minutes
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1x9 0 0 1 0 0 1x14' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '1x29' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="a", node="a1", role="data"}', values: '1x29' }
+    alert_rule_test:
+      - { eval_time: 21m, alertname: TwinkeepOftenDegraded }
+      - { eval_time: 23m, alertname: TwinkeepOftenDegraded }
