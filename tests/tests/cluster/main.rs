@@ -4,6 +4,7 @@ mod addresses;
 mod admin_recovery;
 mod admission;
 mod agent_proxy;
+mod alerts;
 mod alibaba_instance;
 mod alibaba_openapi;
 mod audit;

@@ -19,7 +19,7 @@ const DATA_MAX: Duration = Duration::from_secs(90);
 /// Replaces Grafana's variable.
 const RATE_INTERVAL: &str = "10s";
 
-fn folder() -> PathBuf {
+pub(crate) fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/observability")
 }
 
@@ -61,28 +61,30 @@ fn every_alert_leads_to_a_section_of_the_runbook() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies the shipped configuration and adds a cluster's targets. Shortens the scrape interval, or
-/// the test would take minutes.
-fn configuration(cluster: &Cluster) -> anyhow::Result<tempfile::TempDir> {
-    let copy = tempfile::tempdir()?;
+/// Copies the shipped configuration to a folder, with edited rule files and a cluster's targets.
+/// Shortens the scrape interval, or the test would take minutes. Returns the main file.
+pub(crate) fn configure(
+    copy: &Path,
+    cluster: &Cluster,
+    edit: fn(&str) -> String,
+) -> anyhow::Result<PathBuf> {
     for name in ["rules.yml", "alerts.yml"] {
-        std::fs::copy(folder().join(name), copy.path().join(name))?;
+        std::fs::write(copy.join(name), edit(&std::fs::read_to_string(folder().join(name))?))?;
     }
-    let shipped = std::fs::read_to_string(folder().join("prometheus.yml"))?;
+    let mut config = std::fs::read_to_string(folder().join("prometheus.yml"))?;
     let faster = [
-        ("scrape_interval: 5s", "scrape_interval: 250ms"),
-        ("scrape_timeout: 4s", "scrape_timeout: 250ms"),
-        ("evaluation_interval: 5s", "evaluation_interval: 500ms"),
+        ("scrape_interval: 5s", "scrape_interval: 1s"),
+        ("scrape_timeout: 4s", "scrape_timeout: 1s"),
+        ("evaluation_interval: 5s", "evaluation_interval: 1s"),
     ];
-    let mut config = shipped;
     for (from, to) in faster {
         ensure!(config.contains(from), "prometheus.yml has no `{from}`");
         config = config.replace(from, to);
     }
-    std::fs::write(copy.path().join("prometheus.yml"), config)?;
-    let targets = "prometheus-targets.json";
-    std::fs::copy(cluster.path(targets), copy.path().join(targets))?;
-    Ok(copy)
+    let (targets, main) = ("prometheus-targets.json", copy.join("prometheus.yml"));
+    std::fs::copy(cluster.path(targets), copy.join(targets))?;
+    std::fs::write(&main, config)?;
+    Ok(main)
 }
 
 /// Sends valid and invalid calls to every data node until the result is dropped. One node is
@@ -145,6 +147,8 @@ fn panel_queries() -> anyhow::Result<Vec<Query>> {
             ensure!(!targets.is_empty(), "{name}: {title} has no queries");
             for target in targets {
                 let expr = target["expr"].as_str().context("a target without a query")?;
+                // Some panels show only what is wrong.
+                let expr = without_comparison(expr).unwrap_or(expr);
                 let query = expr.replace("$__rate_interval", RATE_INTERVAL);
                 all.push(Query { place: format!("dashboard {name}, {title}"), query });
             }
@@ -210,8 +214,9 @@ fn selectors_are_extracted_from_an_expression() {
 async fn every_query_of_every_panel_and_rule_returns_data() -> anyhow::Result<()> {
     let Some(program) = tool("prometheus") else { return Ok(()) };
     let cluster = Cluster::start_with(&["--snapshot-every", "40"]).await?;
-    let config = configuration(&cluster)?;
-    let prometheus = Prometheus::start(&program, &config.path().join("prometheus.yml"))?;
+    let copy = tempfile::tempdir()?;
+    let config = configure(copy.path(), &cluster, str::to_owned)?;
+    let prometheus = Prometheus::start(&program, &config)?;
     let _load = load(&cluster).await?;
     let rules = prometheus.rules()?;
     ensure!(rules.iter().any(|rule| rule.is_alert), "no alerts were loaded");
