@@ -15,6 +15,7 @@ use crate::timing::SILENCE_MAX;
 
 /// The pause between two probes of the disk. An idle node would not notice a fault without them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A disk is slow if this many of its last five probes were, or while one takes [`SILENCE_MAX`].
 const SLOW_PROBES_MIN: usize = 3;
 const HUNG_AFTER: Duration = Duration::from_secs(3);
@@ -60,9 +61,10 @@ impl Shared {
         loop {
             sleep(PROBE_INTERVAL).await;
             let began = Instant::now();
-            self.disk_history.lock().pending_since.get_or_insert(began);
-            if !self.disk.has_room() {
-                continue;
+            self.disk_history.lock().pending_since = Some(began);
+            // A full queue would block this thread.
+            while !self.disk.has_room() {
+                sleep(ROOM_POLL_INTERVAL).await;
             }
             let (done, synced) = oneshot::channel();
             let done = Box::new(move |result| drop(done.send(result)));

@@ -281,13 +281,6 @@ impl PeerLinks {
         peers.values().filter_map(fault).collect()
     }
 
-    /// Forgets the failed calls to a node that has restarted. Its link did not cause them.
-    pub(super) fn note_restart(&self, node: u64) {
-        if let Some(peer) = self.peers.lock().get(&node) {
-            *peer.history.lock() = LinkHistory::default();
-        }
-    }
-
     /// Returns the send time of the newest heartbeat that a majority of each voter set has
     /// acknowledged under the leadership `vote`.
     ///

@@ -129,7 +129,6 @@ impl PeerService for PeerServer {
     ) -> Result<Response<pb::AnnounceStartResponse>, Status> {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
-        self.shared.links.note_restart(from);
         self.announced(from, message.start).map(Response::new)
     }
 
