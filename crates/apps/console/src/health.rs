@@ -9,6 +9,8 @@ pub struct Health {
     pub replication: &'static str,
     /// Whether it has a quorum and a leader.
     pub takes_writes: bool,
+    /// Whether a node can use keys.
+    pub uses_keys: bool,
     /// Whether all its data nodes are in one zone.
     pub is_single_zone: bool,
     /// The replicated cluster version.

@@ -196,6 +196,14 @@ mod tests {
     }
 
     #[test]
+    fn link_of_the_witness_hides_no_stale_node() {
+        let mut facts = facts(two_two_one());
+        facts.survey.links = vec![broken(5, 3)];
+        facts.nodes[2].own.as_mut().unwrap().is_fresh = false;
+        assert!(printed(&facts).contains("! node 3 has had no leader contact"));
+    }
+
+    #[test]
     fn hung_zone_is_named_by_its_nodes_and_cannot_serve_alone() {
         let mut facts = facts(two_two_one());
         facts.mode = crate::facts::Mode::Degraded("b".to_owned());

@@ -155,13 +155,31 @@ pub struct Survey {
     pub abstaining: BTreeSet<u64>,
     /// The nodes that responded, or have recently responded to a node that did.
     pub running: BTreeSet<u64>,
+    /// The nodes that responded, but whose release runs no probes.
+    pub unprobed: BTreeSet<u64>,
 }
 
 impl Survey {
     /// Combines the views. In `voters`, exactly the witnesses cannot lead.
     #[must_use]
     pub fn of(views: &[View], voters: &[Voter]) -> Self {
-        let reports = newest_reports(views);
+        let Self { are_writes_blocked, .. } = Self::trusted(views, voters);
+        // A witness could hide its links by pretending to start.
+        let warnings = |report: &Report| Report { is_starting: false, ..report.clone() };
+        Self { are_writes_blocked, ..Self::combine(views, voters, warnings) }
+    }
+
+    /// As [`Self::of`], but ignores what a witness reports. Refusals depend only on this.
+    #[must_use]
+    pub fn trusted(views: &[View], voters: &[Voter]) -> Self {
+        Self::combine(views, voters, |_| Report::default())
+    }
+
+    fn combine(views: &[View], voters: &[Voter], of_witness: impl Fn(&Report) -> Report) -> Self {
+        let mut reports = newest_reports(views);
+        for witness in voters.iter().filter(|voter| !voter.can_lead) {
+            reports.entry(witness.id).and_modify(|report| *report = of_witness(report));
+        }
         let running: BTreeSet<_> =
             reports.keys().copied().chain(views.iter().map(|view| view.node)).collect();
         let links = broken_links(&reports, &running);
@@ -175,11 +193,13 @@ impl Survey {
             })
         });
         let abstaining = reports.iter().filter(|(_, report)| report.abstains);
+        let unprobed = views.iter().filter(|view| view.reports.is_empty());
         let mut survey = Self {
             are_writes_blocked: false,
             lagging: lagging.collect(),
             stale: views.iter().filter(|view| view.is_stale).map(|view| view.node).collect(),
             abstaining: abstaining.map(|(node, _)| *node).collect(),
+            unprobed: unprobed.map(|view| view.node).collect(),
             links,
             disks,
             running,
@@ -248,8 +268,7 @@ impl Survey {
     /// Tells whether a write could commit, which an idle leader cannot know from its log.
     fn has_majority(&self, leader: &View, voters: &[Voter]) -> bool {
         let links = leader.reports.get(&leader.node).map(|own| &own.links);
-        let is_hung =
-            |voter: &Voter| voter.can_lead && self.disks.get(&voter.id) == Some(&Disk::Hung);
+        let is_hung = |voter: &Voter| self.disks.get(&voter.id) == Some(&Disk::Hung);
         let stores = |voter: &&Voter| {
             !is_hung(voter) && links.is_none_or(|to| to.get(&voter.id) != Some(&LinkFault::Down))
         };
@@ -261,15 +280,15 @@ impl Survey {
 }
 
 /// Returns each node's own report, or else a copy that a peer has.
-fn newest_reports(views: &[View]) -> BTreeMap<u64, &Report> {
+fn newest_reports(views: &[View]) -> BTreeMap<u64, Report> {
     let copies = views.iter().flat_map(|view| &view.reports);
     let own = views.iter().filter_map(|view| view.reports.get_key_value(&view.node));
     let mut reports = BTreeMap::new();
-    reports.extend(copies.chain(own).map(|(node, report)| (*node, report)));
+    reports.extend(copies.chain(own).map(|(node, report)| (*node, report.clone())));
     reports
 }
 
-fn broken_links(reports: &BTreeMap<u64, &Report>, running: &BTreeSet<u64>) -> Vec<BrokenLink> {
+fn broken_links(reports: &BTreeMap<u64, Report>, running: &BTreeSet<u64>) -> Vec<BrokenLink> {
     let is_settled = |node: u64| {
         running.contains(&node) && reports.get(&node).is_none_or(|report| !report.is_starting)
     };

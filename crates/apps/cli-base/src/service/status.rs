@@ -40,18 +40,24 @@ fn is_confirmed_leader(seen: &v1::GetStatusResponse) -> bool {
         && seen.observations.as_ref().is_none_or(|observed| observed.leader_confirmed)
 }
 
-/// Queries every data node that `seen` lists, and combines their views.
-pub async fn survey(client: &Client, seen: &v1::GetStatusResponse) -> Survey {
-    combine(&seen.members, &ask_data_members(client, seen, |_| true).await)
+/// Queries every data node that `seen` lists, and returns the [`Survey`] and its trusted part.
+pub async fn survey(client: &Client, seen: &v1::GetStatusResponse) -> (Survey, Survey) {
+    let responses = ask_data_members(client, seen, |_| true).await;
+    let with = |of: fn(&[View], &[Voter]) -> Survey| combine(&seen.members, &responses, of);
+    (with(Survey::of), with(Survey::trusted))
 }
 
 /// Combines the views of the data nodes that responded.
 #[must_use]
-pub fn combine(members: &[v1::Member], responses: &[v1::GetStatusResponse]) -> Survey {
+pub fn combine(
+    members: &[v1::Member],
+    responses: &[v1::GetStatusResponse],
+    of: fn(&[View], &[Voter]) -> Survey,
+) -> Survey {
     let voters = members.iter().filter(|member| member.standing() == v1::Standing::Voter);
     let voter = |member: &v1::Member| Voter { id: member.node_id, can_lead: is_data(member) };
     let views: Vec<_> = responses.iter().map(|seen| view(seen, members)).collect();
-    Survey::of(&views, &voters.map(voter).collect::<Vec<_>>())
+    of(&views, &voters.map(voter).collect::<Vec<_>>())
 }
 
 fn view(seen: &v1::GetStatusResponse, members: &[v1::Member]) -> View {

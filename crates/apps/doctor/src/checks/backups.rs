@@ -25,7 +25,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     } else if schedule.overdue {
         warning("backup-overdue", text, runbook)
     } else if schedule.is_failing() {
-        warning("backup-failing", text, runbook)
+        warning("backup-failing", text, Remedy::page("runbook.md", "backup-failing"))
     } else {
         note("backup-scheduled", text, Remedy::from("verify one regularly").see("backups.md", ""))
     })

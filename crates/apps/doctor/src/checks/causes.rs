@@ -34,8 +34,13 @@ pub(crate) fn group_by_cause(facts: &Facts, findings: &mut Vec<Finding>) {
     let survey = &facts.survey;
     let is_slow = |node| survey.disks.contains_key(&node) || survey.lagging.contains(&node);
     mark_effects(facts, findings, "node-slow", is_slow);
-    let is_cut = |node| survey.links.iter().any(|link| link.touches(node));
-    mark_effects(facts, findings, "link-broken", is_cut);
+    // A link of the witness explains none of these, and the witness could invent one.
+    let witnesses = || facts.nodes.iter().filter(|node| node.is_witness);
+    let links = || survey.links.iter().filter(|link| !witnesses().any(|w| link.touches(w.id)));
+    mark_effects(facts, findings, "link-broken", |node| links().any(|link| link.touches(node)));
+    if !survey.links.is_empty() {
+        mark(findings, "link-broken", |finding| finding.code == "zone-needed");
+    }
 }
 
 /// Marks what follows from a partial failure of the nodes that it `affects`.

@@ -5,6 +5,7 @@ mod audit;
 mod backups;
 mod callers;
 pub(crate) mod causes;
+mod dependencies;
 mod external;
 mod hsms;
 mod jobs;
@@ -48,9 +49,11 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::new();
     all.extend(leader(facts));
     all.extend(progress::findings(facts));
+    all.extend(progress::unknown(facts));
     all.extend(facts.nodes.iter().flat_map(|node| node_findings(facts, node)));
     all.extend(hsms::findings(facts));
     all.extend(external::findings(facts));
+    all.extend(dependencies::findings(facts));
     all.extend(audit::findings(facts));
     all.extend(backups::finding(facts));
     all.extend(backups::log_findings(facts));
@@ -82,7 +85,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 
 fn leader(facts: &Facts) -> Option<Finding> {
     let (all, voters_up, majority) = (facts.voters().count(), facts.voters_up(), facts.majority());
-    let serves = facts.nodes.iter().any(Node::serves);
+    let serves = facts.nodes.iter().any(|node| facts.completes_calls(node));
     let keys =
         if serves { "keys remain usable for their grace period" } else { "no key can be used" };
     if voters_up < majority {

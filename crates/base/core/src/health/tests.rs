@@ -55,9 +55,10 @@ fn one_direction_is_named() {
 
 #[test]
 fn links_to_a_stopped_or_starting_node_are_no_separate_fault() {
-    let mut all = down(&[(1, 3), (2, 3)]);
-    all.iter_mut().for_each(|view| view.reports.get_mut(&3).unwrap().is_starting = true);
+    let mut all = down(&[(1, 2), (3, 2)]);
+    all[1].reports.get_mut(&2).unwrap().is_starting = true;
     assert_eq!(survey(&all).links, []);
+    let mut all = down(&[(1, 3), (2, 3)]);
     all.iter_mut().for_each(|view| drop(view.reports.remove(&3)));
     assert_eq!((survey(&all).links, survey(&all).running), (vec![], [1, 2].into()));
 }
@@ -101,6 +102,14 @@ fn witness_adds_warnings_but_cannot_declare_an_outage() {
     all.iter_mut().for_each(|view| view.reports.get_mut(&3).unwrap().disk = Disk::Hung);
     let found = survey(&all);
     assert_eq!((found.links.len(), found.disks.len(), found.are_writes_blocked), (3, 1, false));
+}
+
+#[test]
+fn witness_can_neither_hide_a_link_nor_rule_out_an_election() {
+    let mut all = down(&[(1, 2), (1, 3)]);
+    let lie = Report { is_starting: true, abstains: true, ..Report::default() };
+    all.iter_mut().for_each(|view| drop(view.reports.insert(3, lie.clone())));
+    assert_eq!((survey(&all).links.len(), survey(&all).are_writes_blocked), (2, false));
 }
 
 #[test]

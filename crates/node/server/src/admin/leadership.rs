@@ -45,7 +45,7 @@ impl Cluster {
             return Err(ClusterError::NoSuccessor(zone.clone()));
         }
         if let LeadershipChange::Drain(zone) = change
-            && let Some(faults) = self.faults_without(zone)
+            && let Some(faults) = self.lasting_faults_without(zone, deadline).await
         {
             return Err(ClusterError::ZoneNeeded { zone: zone.clone(), faults });
         }
@@ -106,6 +106,14 @@ impl Cluster {
         poll_until(has_successor, deadline.min(Instant::now() + SUCCESSOR_WAIT_MAX)).await
     }
 
+    /// Waits for the peers' next reports, since a node that has just stopped looks like a broken
+    /// link until they all have noticed.
+    async fn lasting_faults_without(&self, zone: &ZoneName, deadline: Instant) -> Option<String> {
+        let deadline = deadline.min(Instant::now() + SUCCESSOR_WAIT_MAX);
+        poll_until(|| self.faults_without(zone).is_none(), deadline).await;
+        self.faults_without(zone)
+    }
+
     /// Describes the links and disks that would keep the running voters outside the zone from
     /// forming a majority. Too few running voters are no reason to refuse: the response warns then.
     fn faults_without(&self, zone: &ZoneName) -> Option<String> {
@@ -117,16 +125,18 @@ impl Cluster {
         };
         let all: Vec<_> = voters.clone().map(voter).collect();
         let mut view = self.node().health();
-        // The witness's report can only add a warning. A voter that lags or has just restarted
-        // needs no operator.
+        // A voter that lags or has just restarted needs no operator.
         view.lagging.clear();
-        for (node, report) in &mut view.reports {
-            report.abstains = false;
-            if all.contains(&Voter { id: *node, can_lead: false }) {
-                *report = Default::default();
+        view.reports.values_mut().for_each(|report| report.abstains = false);
+        // A voter that this node cannot reach still runs if another data voter reaches it.
+        let peers = all.iter().filter(|peer| peer.can_lead && peer.id != view.node);
+        let peers: Vec<_> = peers.filter_map(|peer| view.reports.get(&peer.id).cloned()).collect();
+        for voter in &all {
+            if peers.iter().any(|peer| !peer.links.contains_key(&voter.id)) {
+                view.reports.entry(voter.id).or_default();
             }
         }
-        let survey = Survey::of(&[view], &all);
+        let survey = Survey::trusted(&[view], &all);
         let outside = voters.filter(|record| record.placement.zone != *zone).map(voter);
         let left: Vec<_> = outside.filter(|voter| survey.running.contains(&voter.id)).collect();
         let is_left = |node| left.iter().any(|voter| voter.id == node);

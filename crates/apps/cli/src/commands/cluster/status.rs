@@ -150,7 +150,7 @@ impl Status {
             // Its recorded address may not be reachable from here.
             views.push(seen.clone());
         }
-        let survey = combine(&seen.members, &views);
+        let survey = combine(&seen.members, &views, Survey::of);
         let nodes = members.zip(own).map(|(member, own)| Node::of(member, own, &seen, &survey));
         let zones = by_zone(nodes.collect());
         let replication = seen.replication.as_ref().map(Replication::of);

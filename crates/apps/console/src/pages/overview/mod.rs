@@ -87,7 +87,7 @@ fn outage(health: &Health) -> Option<(String, &'static str)> {
     if is_sealed(health) {
         return Some((t!("overview-sealed").to_owned(), t!("overview-sealed-text")));
     }
-    if health.zones.iter().flat_map(states).all(|state| state != State::Up) {
+    if !health.uses_keys {
         return Some((t!("overview-down").to_owned(), t!("overview-down-text")));
     }
     if !health.takes_writes {

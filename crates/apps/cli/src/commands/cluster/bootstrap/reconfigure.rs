@@ -164,12 +164,15 @@ async fn check_settled(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<(
     if let Some(member) = status.members.iter().find(|member| !member.reachable) {
         bail!("node {} is unreachable", member.node_id);
     }
-    let survey = survey(ops, &status).await;
-    let faults = survey.faults(|_| true, |node| node);
+    let (all, trusted) = survey(ops, &status).await;
+    let voters = status.members.iter().filter(|member| member.standing() == v1::Standing::Voter);
+    let votes = |node| voters.clone().any(|member| member.node_id == node);
+    let faults = trusted.faults(votes, |node| node);
     ensure!(faults.is_empty(), "{}", faults.join("; "));
-    if let Some(node) = survey.lagging.union(&survey.abstaining).next() {
+    if let Some(node) = trusted.lagging.union(&trusted.abstaining).find(|node| votes(**node)) {
         bail!("node {node} does not keep up with writes");
     }
+    let warnings = all.faults(votes, |node| node);
     let behind = status.replication.unwrap_or_default().zone;
     ensure!(behind.is_empty(), "zone {behind} is not in sync");
     for host in nodes.iter().map(|node| node.host).filter(|host| host.node.is_data()) {
@@ -178,6 +181,9 @@ async fn check_settled(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<(
             own.takes_part && own.state_fresh && !own.sealed && !own.disk_unconfirmed,
             "{host} is not ready"
         );
+    }
+    for fault in warnings {
+        eprintln!("warning: the witness reports that {fault}; a restart may then stop writes");
     }
     Ok(())
 }

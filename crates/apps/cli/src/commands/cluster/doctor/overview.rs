@@ -42,6 +42,7 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     });
     Ok(Health {
         takes_writes,
+        uses_keys: service.keys_usable,
         is_single_zone: status.single_zone,
         // Without a leader, the last recorded mode says nothing about the present.
         replication: status
