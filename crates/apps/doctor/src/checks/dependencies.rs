@@ -86,8 +86,9 @@ fn failure(reports: &Reports<'_>) -> Finding {
 }
 
 fn unknown(reports: &Reports<'_>) -> Finding {
-    let text = format!("did not check {} yet, so the state is unknown", names(reports));
-    let remedy = "run `twinkeep doctor` again in a minute";
+    let text = format!("cannot say whether {} can be used", names(reports));
+    let remedy = "run `twinkeep doctor` again in a minute; a MariaDB server stays unknown, because \
+                  repeated checks would make it block the node";
     about_nodes(reports, &text, |text| note("dependency-unchecked", text, remedy))
 }
 

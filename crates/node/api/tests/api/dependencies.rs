@@ -86,17 +86,30 @@ async fn postgres_is_probed_without_a_login_and_only_if_it_is_allowed() {
     assert_eq!(node.database.0.lock().log, ["probe 127.0.0.1:5432"]);
 }
 
+#[tokio::test]
+async fn operator_does_not_learn_the_name_of_a_database_connection() {
+    let node = Json::start().await;
+    put_database(&node, "DATABASE_ENGINE_POSTGRESQL", "127.0.0.1:5432").await;
+    assert_eq!(checked(&node).await, ["denied"]);
+    for (caller, name) in [("admin", "db"), ("operator", "#1")] {
+        let one = &node.ok(caller, "Diagnose", json!({})).await["dependencies"][0];
+        assert_eq!((&one["name"], &one["notAllowed"]), (&json!(name), &json!(true)));
+    }
+}
+
 /// MariaDB blocks a host that keeps connecting without logging in.
 #[tokio::test]
-async fn mariadb_gets_one_connection_and_its_entry_stays_checked() {
+async fn mariadb_gets_one_connection_and_is_unknown_afterwards() {
     let (node, server) = (Json::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let address = server.local_addr().unwrap().to_string();
     put_database(&node, "DATABASE_ENGINE_MARIADB", &address).await;
+    allow(&node, &[&address]);
+    assert_eq!(checked(&node).await, ["works"]);
     for _ in 0..3 {
-        allow(&node, &[&address]);
-        assert_eq!(checked(&node).await, ["works"]);
         allow(&node, &[]);
         assert_eq!(checked(&node).await, ["denied"]);
+        allow(&node, &[&address]);
+        assert_eq!(states(&node).await, ["unknown"]);
     }
     let server = server.into_std().unwrap();
     assert_eq!(std::iter::from_fn(|| server.accept().ok()).count(), 1);

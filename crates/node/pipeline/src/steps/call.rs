@@ -217,6 +217,11 @@ impl AdmittedCall {
         )
     }
 
+    /// Tells whether the caller has another permission, on which a part of the response depends.
+    pub fn also_has(&self, permission: Permission, subject: Subject<'_>) -> bool {
+        self.caller.decide(&Request { permission, ..self.request(subject) }).is_allowed()
+    }
+
     /// Notes in the audit record that a resource was authorized, if it was.
     fn noted(&self, is_allowed: bool) -> bool {
         if is_allowed {

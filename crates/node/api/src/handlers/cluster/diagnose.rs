@@ -31,7 +31,7 @@ impl Handle<op::Diagnose> for Cluster {
     ) -> Result<v1::DiagnoseResponse, CallError> {
         call.on_cluster()?;
         // First, because it may wait, and the other results would be out of date by then.
-        let dependencies = self.dependencies.report().await?;
+        let dependencies = self.dependencies.report_for(call).await?;
         let control = self.changes.control();
         let known = self.caches.admins.lock().clone();
         let admins = match known {

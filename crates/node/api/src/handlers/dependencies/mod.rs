@@ -17,14 +17,17 @@ use metrics::gauge;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
+use twinkeep_core::access::Permission;
+use twinkeep_core::policy::Subject;
 use twinkeep_core::state::Fault;
 use twinkeep_outbound::{AllowList, Server};
+use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::metrics::FAILING_DEPENDENCIES;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_proto::v1;
 
 use self::probe::{Outcome, Target};
-use self::uses::{KINDS, Use};
+use self::uses::{DATABASE, JWT_ISSUER, KINDS, Use};
 
 /// Pause between two passes of the background job.
 const PASS_EVERY: Duration = Duration::from_secs(10);
@@ -69,8 +72,37 @@ impl Dependencies {
         }
     }
 
+    /// As [`Self::report`], but an issuer or database that the caller may not list gets a number
+    /// instead of its name, and no error text, which can quote its URL. The address stays, as in
+    /// the allow-list that the caller also sees.
+    pub(crate) async fn report_for(
+        &self,
+        call: &AdmittedCall,
+    ) -> Result<Vec<v1::Dependency>, Fault> {
+        let (mut all, mut numbers) = (self.report().await?, BTreeMap::new());
+        for one in &mut all {
+            let permission = match one.kind.as_str() {
+                JWT_ISSUER => Permission::ListJwtIssuers,
+                DATABASE => Permission::ListDatabaseConnections,
+                _ => continue,
+            };
+            let subject = one.instance_id.parse().map_or(Subject::Cluster, Subject::Instance);
+            if call.also_has(permission, subject) {
+                continue;
+            }
+            let next = numbers.len() + 1;
+            let key = (one.instance_id.clone(), one.name.clone());
+            one.name = format!("#{}", numbers.entry(key).or_insert(next));
+            if !one.problem.is_empty() {
+                let cause = if one.not_allowed { "outbound.allow lacks it" } else { "it fails" };
+                one.problem = format!("{cause}; a caller who may list it sees the error");
+            }
+        }
+        Ok(all)
+    }
+
     /// Returns each current dependency with the result of its latest check.
-    pub(crate) async fn report(&self) -> Result<Vec<v1::Dependency>, Fault> {
+    async fn report(&self) -> Result<Vec<v1::Dependency>, Fault> {
         let uses = uses::list(&self.ports).await?;
         let checks = self.start_due_checks(&uses);
         let unchecked = checks.values().filter(|check| !check.outcome.lock().is_checked);

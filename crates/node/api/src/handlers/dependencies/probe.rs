@@ -151,7 +151,16 @@ impl Target {
             Self::Postgres { server, ca_pem } => {
                 in_time(postgres(ports, &guard, server, ca_pem)).await
             }
-            Self::MariaDb(server) => in_time(mariadb(&guard, server, outcome)).await,
+            Self::MariaDb(server) => {
+                let had_accepted = outcome.has_accepted;
+                let result = in_time(mariadb(&guard, server, outcome)).await;
+                if had_accepted && result.is_ok() {
+                    // The server was not contacted, so its state is unknown.
+                    *outcome = outcome.expired();
+                    return None;
+                }
+                result
+            }
             // The instance's own health checks test TLS and the credential.
             Self::Proxy(server) => {
                 in_time(async { Ok(server.dial(Some(&guard)).await.map(drop)?) }).await

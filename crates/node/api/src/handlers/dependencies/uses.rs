@@ -15,8 +15,8 @@ use twinkeep_pipeline::ports::Ports;
 
 use super::probe::Target;
 
-const JWT_ISSUER: &str = "jwt-issuer";
-const DATABASE: &str = "database";
+pub(super) const JWT_ISSUER: &str = "jwt-issuer";
+pub(super) const DATABASE: &str = "database";
 const KEY_PROXY: &str = "key-proxy";
 const BUCKET: &str = "bucket";
 const HSM: &str = "hsm";

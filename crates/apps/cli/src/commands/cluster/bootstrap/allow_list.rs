@@ -45,6 +45,14 @@ pub(super) async fn check(
         return Ok(());
     }
     let report = retry("the checks of the JWT issuers", wait, async || diagnose(ops).await).await?;
+    let version = &report.software_version;
+    if ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|old| version.starts_with(old)) {
+        eprintln!(
+            "warning: a node of release {} does not report its JWT issuers, databases and key \
+             proxies; check yourself that [outbound] allows them",
+            plain(version)
+        );
+    }
     let uses = uses(&report, status)?;
     for (node, change) in shrinking {
         let (host, [old, new]) = (node.host, change.allow_lists());
