@@ -44,7 +44,7 @@ const LEADER_CHANGES_MAX: usize = 2;
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Commands in a write that exceeds every size limit.
-const LARGE_WRITE_COMMANDS: usize = 16;
+pub(crate) const LARGE_WRITE_COMMANDS: usize = 16;
 
 /// Runs a seed on a 2+2+1 cluster, which half of the seeds reduce to 1+1+1 first.
 pub(crate) fn run(

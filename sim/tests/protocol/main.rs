@@ -19,6 +19,7 @@ mod lost_side;
 mod net;
 mod partial;
 mod partitions;
+mod predictions;
 mod profile;
 mod resizing;
 mod world;
@@ -94,6 +95,7 @@ fn main() -> ExitCode {
                 first(liveness::LONG_SEEDS.start, 0, 24),
                 first(liveness::OVERLAP_SEEDS.start, 2, 96),
                 first(hung_disks::SEEDS.start, 4, 96),
+                first(predictions::SEEDS.start, 4, 240),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
@@ -178,6 +180,8 @@ fn run_scenario(
         resizing::run(scenario, faults, seed)?;
     } else if hung_disks::SEEDS.contains(&seed) {
         hung_disks::run(scenario, seed)?;
+    } else if predictions::SEEDS.contains(&seed) {
+        predictions::run(scenario, faults, seed)?;
     } else if seed >= liveness::SEEDS.start {
         liveness::run(scenario, faults, seed)?;
     } else if let Some(case) = Case::of(seed) {

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock as _;
+use twinkeep_core::health::View;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Token};
@@ -293,6 +294,12 @@ impl World {
     pub(crate) fn status(&self, number: u64) -> Status {
         let running = &self.running[&number];
         running.processor.run(async { running.node.status() })
+    }
+
+    /// Returns a node's view of the cluster's health, by that node's clock.
+    pub(crate) fn health(&self, number: u64) -> View {
+        let running = &self.running[&number];
+        running.processor.run(async { running.node.health() })
     }
 
     /// Advances time until a result arrives; `None` if the machine was killed first.
