@@ -5,6 +5,7 @@ mod clean_stop;
 mod crash;
 mod distant_witness;
 mod exactly_once;
+mod health;
 mod jobs;
 mod pkcs11_module;
 mod recovery;

@@ -1,0 +1,114 @@
+//! Status, `doctor` and `zone drain` name faults that leave every node running, also while the
+//! cluster is idle.
+
+use std::fs::{self, File};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use twinkeep_tests::network::{Fault, among_clients};
+use twinkeep_tests::{Cluster, eventually, until};
+
+/// Waits until the status contains all of these texts.
+fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
+    eventually(|| {
+        let status = cluster.twinkeep(&["cluster", "status", "--output", "json"])?;
+        ensure!(texts.iter().all(|text| status.contains(text)), "{texts:?} is not in {status}");
+        Ok(())
+    })
+}
+
+fn doctor(cluster: &Cluster) -> anyhow::Result<Value> {
+    let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
+    Ok(serde_json::from_slice(&output.stdout)?)
+}
+
+/// Waits until `doctor` has this finding, and says that writes would stop without zone a.
+fn until_zone_a_is_needed(cluster: &Cluster, code: &str, text: &str) -> anyhow::Result<()> {
+    eventually(|| {
+        let report = doctor(cluster)?;
+        let mut findings = report["findings"].as_array().into_iter().flatten();
+        let has_text = |finding: &Value| finding["text"].as_str().is_some_and(|t| t.contains(text));
+        let row = &report["survives"][1];
+        ensure!(
+            findings.any(|finding| finding["code"] == code && has_text(finding))
+                && (&row["loss"], &row["changes"]) == (&json!("zone a"), &json!(false))
+                && report["writes_work"] == true,
+            "{report:#}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn link_that_only_a_failover_needs_is_reported_and_stops_a_drain() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let Some(network) = network else { return Ok(()) };
+        let cluster = Cluster::small_with(&["--namespaces", network.beginning()]).await?;
+        cluster.twinkeep(&["zone", "drain", "b"])?;
+        cluster.twinkeep(&["zone", "undrain", "b"])?;
+        // The second passes small packets, and is below the peers' segment size.
+        for fault in [Fault::Cut("b", "w"), Fault::LargerThan("b", "w", 1000)] {
+            network.inject(fault)?;
+            let link = "the link between nodes 2 and 3 is down";
+            until_zone_a_is_needed(&cluster, "link-broken", link)?;
+            until_status(&cluster, &["DEGRADED", link, "\"to_node_id\": 3"])?;
+            for node in cluster.data_nodes() {
+                // The node's copy of b1's results can be a second older than what the status shows.
+                let client = cluster.client_at("admin", node)?;
+                until(async || {
+                    let seen = client.get_status(Default::default()).await?.observations;
+                    let mut probes = seen.iter().flat_map(|seen| &seen.probes);
+                    ensure!(probes.any(|of| of.node_id == 2 && of.down_node_ids == [3]));
+                    Ok(())
+                })
+                .await?;
+                let at = node.client_address.to_string();
+                let drain = cluster.try_twinkeep(&[
+                    "--as",
+                    "admin",
+                    "--endpoint",
+                    &at,
+                    "zone",
+                    "drain",
+                    "a",
+                ])?;
+                let error = String::from_utf8_lossy(&drain.stderr);
+                ensure!(
+                    drain.status.code() == Some(4) && error.contains("node 2 to node 3"),
+                    "{error}"
+                );
+            }
+            network.heal()?;
+            until_status(&cluster, &["HEALTHY"])?;
+        }
+        Ok(())
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hung_disk_of_an_idle_witness_is_reported() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    let path = cluster.path("w/sync-delay");
+    fs::write(&path, "3600000")?;
+    let control = File::open(path)?;
+    control.lock()?;
+    until_zone_a_is_needed(&cluster, "node-slow", "node 3 has a disk that hangs")?;
+    until_status(&cluster, &["DEGRADED", "the disk of node 3 hangs"])?;
+    control.unlock()?;
+    until_status(&cluster, &["HEALTHY"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restart_during_a_zone_loss_warns_about_old_disks() -> anyhow::Result<()> {
+    const WARNING: &str = "too few peers respond to rule out that this disk is an old copy";
+    let cluster = Cluster::small().await?;
+    let (a1, b1) = (cluster.node("a1")?, cluster.node("b1")?);
+    cluster.until_caught_up().await?;
+    cluster.kill([a1, b1])?;
+    let _running = cluster.spawn(a1)?;
+    eventually(|| {
+        let count = cluster.messages(a1).matches(WARNING).count();
+        ensure!(count == 1, "{count} warnings");
+        Ok(())
+    })
+}
