@@ -13,6 +13,7 @@ mod revocation;
 mod rollback;
 mod root_key;
 mod saturation;
+mod slow_false_alarms;
 mod slow_secret_rotation;
 mod stalled_disk;
 mod stream_storm;
