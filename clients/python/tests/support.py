@@ -1,5 +1,6 @@
 """A real development cluster, and scripted nodes for faults that a real one cannot produce on demand."""
 
+import json
 import os
 import subprocess
 import threading
@@ -45,11 +46,24 @@ class Cluster:
         return [node["client-address"] for node in self.nodes()]
 
     def client(self, endpoints=None, cls=twinkeep.Client, **settings):
-        if not settings.keys() & {"certificate", "token", "token_file"}:
+        if not settings.keys() & {"certificate", "token", "token_file", "login"}:
             settings.update(
                 certificate=self.home / "callers/app.pem", private_key=self.home / "callers/app.key"
             )
         return cls(endpoints or self.addresses(), **{"root": self.root, **settings})
+
+
+def approle(cluster, name, role_flags="", secret_flags=""):
+    """Creates a caller and its AppRole. The secret id is in NAME.secret in the cluster's directory."""
+    cluster.cli(f"--as admin access grant {name} --role KEY_USER --instance main")
+    role = f"approle/{name} --instance main"
+    created = cluster.cli(
+        f"--as admin access login-role put {role} --caller {name} {role_flags} --output json"
+    )
+    cluster.cli(f"--as admin access secret-id create {role} {secret_flags} -o {name}.secret")
+    return twinkeep.Login(
+        role_id=json.loads(created)["role_id"], secret_id_file=cluster.home / f"{name}.secret"
+    )
 
 
 class ScriptedNode(grpc.GenericRpcHandler):

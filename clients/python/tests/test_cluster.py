@@ -262,7 +262,7 @@ def test_idle_client_does_not_delay_a_shutdown(cluster):
     pid = int((folder / "pid").read_text())
     with cluster.client([node["client-address"]]) as kms:
         kms.get_caller_identity()
-        eventually(lambda: sum(node.healthy for node in kms.nodes()) == 4)
+        eventually(lambda: sum(node.healthy for node in kms.nodes()) == len(cluster.nodes()))
         with open(os.pidfd_open(pid)) as process:
             os.kill(pid, signal.SIGTERM)
             assert select.select([process], [], [], 60)[0]

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from support import eventually
+from support import approle, eventually
 
 import twinkeep
 
@@ -87,6 +87,8 @@ def test_zone_loss_fails_no_call(cluster, kms, fault):
     # This client knows the other zone only by discovery, and the asyncio client knows no zones at all.
     client = cluster.client([lost[0]["client-address"]], zone=zone)
     async_client = cluster.client(cls=twinkeep.AsyncClient, discover=False)
+    # Its tokens expire during the fault, also while there is no leader to renew them.
+    signed_in = cluster.client(login=approle(cluster, name, "--ttl 2s"), zone=zone)
     ciphertext = client.encrypt(key, b"data", min_state_index=kms.state_index).ciphertext
     created = {}
 
@@ -105,6 +107,9 @@ def test_zone_loss_fails_no_call(cluster, kms, fault):
             == b"data"
         )
 
+    def login_crypto(_):
+        assert signed_in.decrypt(ciphertext, min_state_index=kms.state_index).plaintext == b"data"
+
     def keys(_):
         new = client.create_key("AES_256", description=name).key.key_id
         created[new] = client.encrypt(new, new.encode()).ciphertext
@@ -117,18 +122,18 @@ def test_zone_loss_fails_no_call(cluster, kms, fault):
         )
         assert client.get_secret_value(name).value == value
 
-    with client:
-        eventually(lambda: healthy() == 4)
-        with Load(crypto, async_crypto, keys, secrets) as load:
+    with client, signed_in:
+        eventually(lambda: healthy() == len(cluster.nodes()))
+        with Load(crypto, async_crypto, login_crypto, keys, secrets) as load:
             load.advance()
             with fault(cluster, lost):
                 with cluster.client(
                     [f"{n['zone']}={n['client-address']}" for n in cluster.nodes()], zone=zone
                 ) as late:
                     assert late.decrypt(ciphertext).plaintext == b"data"
-                eventually(lambda: healthy() == 2)
+                eventually(lambda: healthy() == len(cluster.nodes()) - len(lost))
                 load.advance()
-            eventually(lambda: healthy() == 4)
+            eventually(lambda: healthy() == len(cluster.nodes()))
             before = local_attempts()
             load.advance()
             eventually(lambda: local_attempts() > before + 20)

@@ -5,19 +5,22 @@ import queue
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Self
 
 from . import _context
 from ._call import Call
 from ._convert import from_message
-from ._credentials import Credentials
+from ._credentials import Credentials, Metadata
 from ._endpoint import Endpoint
-from ._files import StrPath
+from ._files import StrPath, as_path
+from ._login import Login
 from ._node import NodeStatus
 from ._pool import Pool
 from ._request import Kind, Request, to_result
 from ._router import Router
-from .errors import Error, InvalidArgument
+from ._session import Session
+from .errors import ConfigError, Error, InvalidArgument
 
 TIMEOUT_MAX_S = 86_400
 Values = dict[str, Any]
@@ -33,6 +36,8 @@ class Base:
         private_key: StrPath | None = None,
         token: str | None = None,
         token_file: StrPath | None = None,
+        login: Login | None = None,
+        renew_certificate: bool = False,
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
@@ -46,14 +51,30 @@ class Base:
             private_key: PEM file with that certificate's key.
             token: A bearer token or JWT, instead of a certificate.
             token_file: A file with such a token.
+            login: An AppRole or a JWT file with which the client keeps itself signed in.
+            renew_certificate: Whether to renew the certificate and replace its file.
             zone: The zone to prefer.
             timeout: Seconds for each call, including retries. The default depends on the call.
             discover: Whether to learn nodes, zones and the leader from the cluster.
         """
         listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-        credentials = Credentials(root, certificate, private_key, token, token_file)
-        self._pool = Pool([Endpoint.parse(text) for text in listed], credentials, discover)
+        if login is not None and not isinstance(login, Login):
+            raise ConfigError("login must be a twinkeep.Login")
+        credentials = Credentials(root, certificate, private_key, token, token_file, login is not None)
+        session = Session(login) if login else None
+        self._pool = Pool([Endpoint.parse(text) for text in listed], credentials, session, discover)
         self._router = Router(zone)
+        # The tasks must not refer to the client, or it would never be collected.
+        send = partial(_send_for_task, self._pool, self._router)
+        if session:
+            self._pool.tasks.append(partial(session.run, send))
+        if renew_certificate:
+            if certificate is None or private_key is None:
+                raise ConfigError("renew_certificate needs certificate and private_key")
+            from ._renewal import Renewal  # It needs an optional package.
+
+            renewal = Renewal(as_path("certificate", certificate), as_path("private_key", private_key))
+            self._pool.tasks.append(partial(renewal.run, send, self._pool.closed))
         self._timeout = _check_timeout(timeout)
         weakref.finalize(self, self._pool.close_soon)
 
@@ -63,15 +84,22 @@ class Base:
         name: str | None = None,
         *,
         config: StrPath | None = None,
+        login: Login | None = None,
+        renew_certificate: bool = False,
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
     ) -> Self:
-        """Uses the same cluster and caller as `twinkeep --context NAME --config CONFIG`."""
+        """Uses the same cluster and caller as `twinkeep --context NAME --config CONFIG`.
+
+        A `login` replaces the context's certificate or token.
+        """
         settings = _context.load(name, config)
         if zone:
             settings["zone"] = zone
-        return cls(**settings, timeout=timeout, discover=discover)
+        if login is not None:
+            settings.update(login=login, certificate=None, private_key=None, token_file=None)
+        return cls(**settings, renew_certificate=renew_certificate, timeout=timeout, discover=discover)
 
     @property
     def state_index(self) -> int:
@@ -113,10 +141,7 @@ class SyncBase(Base):
     def _send(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
         events: queue.SimpleQueue[None] = queue.SimpleQueue()
         with self._start(method, kind, values, timeout, lambda: events.put(None)) as call:
-            while (wait := call.step()) is not None:
-                with suppress(queue.Empty):
-                    events.get(timeout=wait)
-            return call.response
+            return _wait(call, events)
 
     def _call(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
         return to_result(kind, self._send(method, kind, values, timeout))
@@ -165,6 +190,28 @@ class AsyncBase(Base):
             for entry in _entries(page):
                 yield entry
             values["page_token"] = page.next_page_token
+
+
+def _wait(call: Call, events: queue.SimpleQueue[None]) -> Any:
+    while (wait := call.step()) is not None:
+        with suppress(queue.Empty):
+            events.get(timeout=wait)
+    return call.response
+
+
+def _send_for_task(
+    pool: Pool, router: Router, method: str, values: Values, authorization: Metadata, timeout: float
+) -> Any:
+    """Makes a login or a renewal. As a write it waits for all its attempts, one of which may have used up
+    a secret id, before it reports a refusal.
+    """
+    events: queue.SimpleQueue[None] = queue.SimpleQueue()
+    request = Request(f"twinkeep.v1.{method}", Kind.WRITE, values, 0)
+    call = Call(pool, router, request, timeout, lambda: events.put(None), authorization)
+    try:
+        return _wait(call, events)
+    finally:
+        call.cancel()
 
 
 def _entries(page: Any) -> Iterator[Any]:

@@ -13,6 +13,7 @@ from typing import Any
 import grpc
 
 from . import errors
+from ._credentials import Metadata
 from ._node import Node
 from ._pool import Pool
 from ._request import Kind, Request
@@ -36,17 +37,29 @@ _RETRIED_WRITES = (errors.Unavailable, errors.DataLoss)
 _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class _Attempt:
     future: Any
     started: float
     may_shed: bool
+    authorization: Metadata
 
 
 class Call:
     def __init__(
-        self, pool: Pool, router: Router, request: Request, timeout: float, wake: Callable[[], None]
+        self,
+        pool: Pool,
+        router: Router,
+        request: Request,
+        timeout: float,
+        wake: Callable[[], None],
+        authorization: Metadata | None = None,
     ) -> None:
+        """`authorization` replaces the client's own header, for logins and renewals."""
+        self._authorization = authorization
+        self._session = pool.session if authorization is None else None
+        self._refused_token: Metadata | None = None
+        self._awaits_login = False
         self.response: Any = None
         self._pool, self._router, self._request, self._wake = pool, router, request, wake
         self._is_write = request.kind is Kind.WRITE
@@ -87,7 +100,11 @@ class Call:
         if self._is_final:
             return self._deadline - now
         if now >= self._next_at:
-            self._start_attempt(now)
+            authorization = self._authorize()
+            self._awaits_login = authorization is None
+            if authorization is None:
+                return self._deadline - now
+            self._start_attempt(now, authorization)
         return min(self._next_at, self._deadline) - now
 
     def annotate(self, error: errors.Error) -> None:
@@ -96,12 +113,25 @@ class Call:
         error.idempotency_token = self._request.token
 
     def cancel(self) -> None:
+        if self._session:
+            self._session.release(self._wake)
         while self._open:
             node, attempt = self._open.popitem()
             attempt.future.cancel()
             self._router.release(node)
 
-    def _start_attempt(self, now: float) -> None:
+    def _authorize(self) -> Metadata | None:
+        """Returns the header for the next attempt, or None if the call must wait."""
+        if not self._session:
+            return self._pool.credentials.metadata if self._authorization is None else self._authorization
+        try:
+            return self._session.acquire(self._wake)
+        except errors.Error:
+            if self._open:  # An earlier attempt may still succeed.
+                return None
+            raise
+
+    def _start_attempt(self, now: float, authorization: Metadata) -> None:
         zones = [node.zone for node in self._open if node.zone]
         untried = (node for node in self._pool.nodes if node not in self._round)
         candidates = [node for node in untried if zones.count(node.zone or "") < OPEN_PER_ZONE_MAX]
@@ -116,7 +146,7 @@ class Call:
         node = self._router.acquire(candidates, self._round, self._request.kind)
         self._round.append(node)
         may_shed = self._may_shed(node, now)
-        metadata = (*self._pool.credentials.metadata, *(_MAY_SHED if may_shed else ()))
+        metadata = (*authorization, *(_MAY_SHED if may_shed else ()))
         try:
             future = node.channel.unary_unary(self._request.path).future(
                 self._request.body, timeout=self._deadline - now, metadata=metadata
@@ -125,7 +155,7 @@ class Call:
             self._router.release(node)
             self._next_at = now
             return
-        self._open[node] = _Attempt(future, now, may_shed)
+        self._open[node] = _Attempt(future, now, may_shed, authorization)
         self._is_hedge = True
         future.add_done_callback(lambda _: self._wake())
 
@@ -138,9 +168,22 @@ class Call:
         """Treats the attempt as never made: the next one is free, and may go to the same node."""
         node.mark_slow()
         self._sheds += 1
+        self._repeat(node)
+
+    def _repeat(self, node: Node) -> None:
         self._round = [tried for tried in self._round if tried is not node]
         self._is_hedge = False
         self._next_at = self._throttled_until
+
+    def _replaces_token(self, attempt: _Attempt, error: errors.Error) -> bool:
+        """Asks for a new token if the node refused this one. A call does so for only one token."""
+        if not self._session or not isinstance(error, errors.Unauthenticated):
+            return False
+        self._refused_token = self._refused_token or attempt.authorization
+        if self._refused_token != attempt.authorization:
+            return False
+        self._session.reject(attempt.authorization)
+        return True
 
     def _judge(self, node: Node, attempt: _Attempt) -> bool:
         """Handles a finished attempt, and returns whether it completes the call."""
@@ -148,6 +191,8 @@ class Call:
             failure = from_status(attempt.future)
             if attempt.may_shed and failure.error.reason == "NODE_SLOW":
                 self._shed(node)
+            elif self._replaces_token(attempt, failure.error):
+                self._repeat(node)
             else:
                 self._failed(node, failure)
             return False
@@ -222,9 +267,13 @@ class Call:
         last = self._error
         if last and self._is_final:
             return last
+        login_error = self._session.error if self._session and self._awaits_login else None
+        last = login_error or last
         cause = "no node responded" if self._pool.nodes else self._pool.dns_error
         if last:
-            cause = f"{last.address}: {last.args[0]}"
+            cause = f"{last.address}: {last.args[0]}" if last.address else last.args[0]
+        if self._awaits_login:
+            cause = f"cannot sign in: {cause}"
         error = errors.DeadlineExceeded(f"{self._request.name} timed out after {self._timeout:g} s: {cause}")
         if last:
             vars(error).update(vars(last))

@@ -11,6 +11,7 @@ from ._files import StrPath, as_path, read_text
 from .errors import ConfigError
 
 TOKEN_BYTES_MAX = 16 << 10
+Metadata = tuple[tuple[str, str], ...]
 
 
 class Credentials:
@@ -21,25 +22,28 @@ class Credentials:
         private_key: StrPath | None,
         token: str | None,
         token_file: StrPath | None,
+        has_login: bool,
     ) -> None:
         if (certificate is None) != (private_key is None):
             raise ConfigError("certificate and private_key must be given together")
-        if sum(value is not None for value in (certificate, token, token_file)) != 1:
-            raise ConfigError("give exactly one of certificate (with private_key), token and token_file")
+        if sum(value is not None for value in (certificate, token, token_file)) + has_login != 1:
+            raise ConfigError(
+                "give exactly one of certificate (with private_key), token, token_file and login"
+            )
         self._paths = {"root": as_path("root", root)}
         if certificate is not None and private_key is not None:
             self._paths["private_key"] = as_path("private_key", private_key)
             self._paths["certificate"] = as_path("certificate", certificate)
         self._token_file = None if token_file is None else as_path("token_file", token_file)
         self._pems: dict[str, bytes] = {}
-        self.metadata = () if token is None else _authorization("token", token)
+        self.metadata = () if token is None else authorization("token", token)
         self.reload()
 
     def reload(self) -> bool:
         """Reads the files again and returns whether TLS changed. Invalid files replace nothing."""
         if self._token_file:
             # The error omits the path, in case the token itself was passed as one.
-            self.metadata = _authorization("token_file", read_text(self._token_file, "token_file"))
+            self.metadata = authorization("token_file", read_text(self._token_file, "token_file"))
         pems = self._read_pems()
         if pems == self._pems:
             return False
@@ -58,7 +62,7 @@ class Credentials:
         return grpc.ssl_channel_credentials(pems["root"], pems.get("private_key"), pems.get("certificate"))
 
 
-def _authorization(setting: str, token: str) -> tuple[tuple[str, str], ...]:
+def authorization(setting: str, token: str) -> Metadata:
     if not isinstance(token, str) or not re.fullmatch(rf"[!-~]{{1,{TOKEN_BYTES_MAX}}}", token.strip()):
         raise ConfigError(
             f"{setting} must hold one token: 1 to {TOKEN_BYTES_MAX} ASCII characters, no spaces"

@@ -12,10 +12,11 @@ from typing import Any
 import grpc
 
 from . import _fork
-from ._credentials import Credentials
+from ._credentials import Credentials, Metadata
 from ._endpoint import Endpoint
 from ._node import Node, log
 from ._schema import message_class
+from ._session import Session
 from .errors import ConfigError
 
 NODES_MAX = 64
@@ -23,6 +24,8 @@ RELOAD_S = 5.0
 RESOLVE_S = 3.0
 TOPOLOGY_RETRY_S = 0.25
 TOPOLOGY_REFUSED_RETRY_S = 30.0
+# A stream also ends with its token, which a login soon replaces.
+TOPOLOGY_LOGIN_RETRY_S = 5.0
 _REFUSALS = (
     grpc.StatusCode.PERMISSION_DENIED,
     grpc.StatusCode.UNAUTHENTICATED,
@@ -31,10 +34,15 @@ _REFUSALS = (
 
 
 class Pool:
-    def __init__(self, endpoints: list[Endpoint], credentials: Credentials, discover: bool) -> None:
+    def __init__(
+        self, endpoints: list[Endpoint], credentials: Credentials, session: Session | None, discover: bool
+    ) -> None:
         if not 1 <= len(endpoints) <= NODES_MAX:
             raise ConfigError(f"endpoints must list 1 to {NODES_MAX} addresses")
         self.credentials = credentials
+        self.session = session
+        # Each runs in its own thread from the first call until `closed` is set.
+        self.tasks: list[Callable[[], None]] = []
         # Replaced as a whole, so readers need no lock.
         self.nodes: list[Node] = []
         self.dns_error = "the endpoints' names have not resolved"
@@ -44,7 +52,7 @@ class Pool:
         # An instance's name selects that instance. Calls to a bare address would lose the selection.
         self._adds_nodes = not any(".cryptoservice.kms." in endpoint.host for endpoint in endpoints)
         self._lock = threading.Lock()
-        self._closed = threading.Event()
+        self.closed = threading.Event()
         self._close_requests: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._is_started = False
 
@@ -52,7 +60,7 @@ class Pool:
         """Connects on first use, so that an unused client can be inherited by forked workers."""
         _fork.check()
         with self._lock:
-            if self._closed.is_set():
+            if self.closed.is_set():
                 raise ConfigError("the client is closed")
             if self._is_started:
                 return
@@ -61,7 +69,7 @@ class Pool:
             self._reload()
             self._update()
             atexit.register(self.close)
-            tasks: list[Callable[[], None]] = [self._follow_credentials]
+            tasks = [self._follow_credentials, *self.tasks]
             tasks += [
                 partial(self._follow_dns, endpoint) for endpoint in self._resolved if not endpoint.is_ip
             ]
@@ -73,8 +81,10 @@ class Pool:
     def close(self) -> None:
         if _fork.is_grpc_inherited():
             return
-        self._closed.set()
+        self.closed.set()
         self.close_soon()
+        if self.session:
+            self.session.close()
         with self._lock:
             self._replace([])
         atexit.unregister(self.close)
@@ -85,7 +95,7 @@ class Pool:
 
     def _update(self, *, reconnect: bool = False) -> None:
         """Rebuilds the node list. The caller holds the lock."""
-        if self._closed.is_set():
+        if self.closed.is_set():
             return
         wanted = {endpoint.address: endpoint for found in self._resolved.values() for endpoint in found}
         members = {member.address: member for member in self._topology.endpoints}
@@ -125,7 +135,7 @@ class Pool:
                     self._update(reconnect=True)
 
     def _follow_dns(self, endpoint: Endpoint) -> None:
-        while not self._closed.is_set():
+        while not self.closed.is_set():
             try:
                 found = endpoint.resolve()
             except (OSError, UnicodeError) as error:
@@ -135,26 +145,30 @@ class Pool:
                 with self._lock:
                     self._resolved[endpoint] = found
                     self._update()
-            self._closed.wait(RESOLVE_S)
+            self.closed.wait(RESOLVE_S)
 
     def _follow_topology(self) -> None:
-        while not self._closed.is_set():
+        while not self.closed.is_set():
             pause = TOPOLOGY_RETRY_S
             try:
-                if nodes := [node for node in self.nodes if node.is_healthy is not False] or self.nodes:
-                    self._read_topology(random.choice(nodes).channel)
+                nodes = [node for node in self.nodes if node.is_healthy is not False] or self.nodes
+                metadata = self.session.metadata() if self.session else self.credentials.metadata
+                if nodes and (metadata or not self.session):
+                    self._read_topology(random.choice(nodes).channel, metadata)
             except grpc.RpcError as error:
                 log.debug("cannot watch the topology: %s", error.details())
-                if error.code() in _REFUSALS:
+                if self.session and error.code() == grpc.StatusCode.UNAUTHENTICATED:
+                    pause = TOPOLOGY_LOGIN_RETRY_S
+                elif error.code() in _REFUSALS:
                     pause = TOPOLOGY_REFUSED_RETRY_S
             except ValueError:
                 pass  # The channel was closed.
-            self._closed.wait(pause)
+            self.closed.wait(pause)
 
-    def _read_topology(self, channel: Any) -> None:
+    def _read_topology(self, channel: Any, metadata: Metadata) -> None:
         parse = type(self._topology).FromString
         watch = channel.unary_stream("/twinkeep.v1.ClusterService/WatchTopology", None, parse)
-        for topology in watch(b"", metadata=self.credentials.metadata):
+        for topology in watch(b"", metadata=metadata):
             with self._lock:
                 if topology.state_index >= self._topology.state_index:
                     self._topology = topology

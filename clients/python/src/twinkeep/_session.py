@@ -1,0 +1,156 @@
+"""Keeps a client signed in. docs/adr/0109-clients-keep-themselves-signed-in.md has the rules.
+
+One thread makes all logins and renewals. Calls only take the token, wait for one, or report that a node
+refused it. Times are monotonic, so the host's clock does not have to agree with the cluster's.
+"""
+
+import random
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from . import errors
+from ._credentials import Metadata, authorization
+from ._login import Login
+from ._node import log
+
+# Makes a call with a method's name, the request's fields, metadata and a timeout.
+Send = Callable[[str, dict[str, Any], Metadata, float], Any]
+
+TIMEOUT_S = 10.0
+PAUSE_MIN_S = 1.0
+PAUSE_UNAVAILABLE_MAX_S = 2.0
+PAUSE_REFUSED_MAX_S = 30.0
+# A restore ends the tokens of all clients at once.
+SPREAD_S = 0.25
+_TEMPORARY = (errors.Unavailable, errors.ResourceExhausted, errors.Aborted, errors.Internal, errors.DataLoss)
+
+
+@dataclass(frozen=True, repr=False)
+class _Token:
+    metadata: Metadata
+    expires: float
+    expires_unix_ms: int
+
+
+class Session:
+    def __init__(self, login: Login) -> None:
+        self.error: errors.Error | None = None
+        """Why the last attempt failed."""
+        self._login = login
+        self._token: _Token | None = None
+        self._changed = threading.Condition()
+        self._waiters: set[Callable[[], None]] = set()
+        self._due = 0.0
+        self._not_before = 0.0
+        self._pause = PAUSE_MIN_S
+        self._is_closed = False
+
+    def metadata(self) -> Metadata:
+        """Returns the header with a valid token, or no header."""
+        token = self._token
+        return token.metadata if token and time.monotonic() < token.expires else ()
+
+    def acquire(self, wake: Callable[[], None]) -> Metadata | None:
+        """Returns the header, or None if the call must wait for `wake`. Raises if the login was refused."""
+        with self._changed:
+            if metadata := self.metadata():
+                return metadata
+            if self.error and not isinstance(self.error, _TEMPORARY):
+                # Each call needs its own exception, which gets a traceback and a write's token.
+                error = type(self.error)(f"cannot sign in: {self.error.args[0]}")
+                vars(error).update(vars(self.error))
+                raise error
+            self._waiters.add(wake)
+            return None
+
+    def release(self, wake: Callable[[], None]) -> None:
+        with self._changed:
+            self._waiters.discard(wake)
+
+    def reject(self, metadata: Metadata) -> None:
+        """Replaces a token that a node has refused, unless that has already happened."""
+        with self._changed:
+            if self._token and self._token.metadata == metadata:
+                self._token = None
+                self._due = max(time.monotonic() + random.uniform(0, SPREAD_S), self._not_before)
+                self._changed.notify()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+            self._wake_calls()
+
+    def run(self, send: Send) -> None:
+        while self._wait_until_due():
+            try:
+                self._succeeded(self._renew(send) or self._sign_in(send))
+            except errors.Error as error:
+                self._failed(error)
+
+    def _wait_until_due(self) -> bool:
+        with self._changed:
+            while not self._is_closed and (wait := self._due - time.monotonic()) > 0:
+                self._changed.wait(wait)
+            return not self._is_closed
+
+    def _renew(self, send: Send) -> _Token | None:
+        """Returns the token if its expiry was extended."""
+        token = self._token
+        if not token or (left := token.expires - time.monotonic()) <= 0:
+            return None
+        try:
+            # The other half of the time is for a login.
+            details = send("LoginService.RenewOwnToken", {}, token.metadata, min(TIMEOUT_S, left / 2)).details
+        except errors.Error as error:
+            if not self._is_closed:
+                log.warning("cannot renew the token, signing in again: %s", error)
+            if isinstance(error, errors.Unauthenticated):
+                self.reject(token.metadata)
+            return None
+        gain = (details.expires_unix_ms - token.expires_unix_ms) / 1000
+        if gain <= 0:
+            return None
+        # If the cluster's clock has jumped ahead, the gain includes the jump.
+        expires = min(token.expires + gain, time.monotonic() + details.ttl_s)
+        return _Token(token.metadata, expires, details.expires_unix_ms)
+
+    def _sign_in(self, send: Send) -> _Token:
+        response = send("LoginService.Login", self._login._read(), (), TIMEOUT_S)
+        details = response.details
+        log.info("signed in as %s with token %s", details.caller, details.id)
+        metadata = authorization("the login's response", response.token)
+        return _Token(metadata, time.monotonic() + details.ttl_s, details.expires_unix_ms)
+
+    def _succeeded(self, token: _Token) -> None:
+        with self._changed:
+            now = time.monotonic()
+            self._token, self.error, self._pause = token, None, PAUSE_MIN_S
+            self._not_before = now + PAUSE_MIN_S * random.uniform(0.5, 1)
+            self._due = max(now + (token.expires - now) * random.uniform(0.4, 0.6), self._not_before)
+            self._wake_calls()
+
+    def _failed(self, error: errors.Error) -> None:
+        with self._changed:
+            if self._is_closed:
+                return
+            now, pause = time.monotonic(), self._pause
+            self._pause = min(2 * pause, PAUSE_REFUSED_MAX_S)
+            if isinstance(error, _TEMPORARY):
+                pause = min(pause, PAUSE_UNAVAILABLE_MAX_S)
+            if self._token and now < self._token.expires:
+                # A secret id that is used up leaves only renewals, so try again before the expiry.
+                pause = min(pause, max((self._token.expires - now) / 2, PAUSE_MIN_S))
+            pause = max(pause * random.uniform(0.5, 1), min(error.retry_after or 0, PAUSE_REFUSED_MAX_S))
+            # The traceback's frames hold the secret id.
+            self.error = error.with_traceback(None)
+            self._due = self._not_before = now + pause
+            self._wake_calls()
+        log.warning("cannot sign in, trying again in %.1f s: %s", pause, error)
+
+    def _wake_calls(self) -> None:
+        while self._waiters:
+            self._waiters.pop()()
