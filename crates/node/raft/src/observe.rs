@@ -35,8 +35,8 @@ pub(crate) fn raft_leads(raft: &Raft) -> bool {
     observe(raft, |metrics| metrics.state.is_leader())
 }
 
-/// Waits until [`raft_leads`] holds; `false` if Raft stops first. Avoids waiting on the full metrics,
-/// which change several times per entry.
+/// Waits until [`raft_leads`] holds; `false` if Raft stops first. Avoids waiting on the full
+/// metrics, which change several times per entry.
 pub(crate) async fn until_raft_leads(raft: &Raft) -> bool {
     let (mut server, mut all) = (raft.server_metrics(), raft.metrics());
     while !observe(raft, |metrics| metrics.state.is_leader() && metrics.running_state.is_ok()) {

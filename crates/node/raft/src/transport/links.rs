@@ -38,8 +38,9 @@ use crate::roster::Roster;
 use crate::timing::{LEARNER_HEARTBEAT, Timing};
 use crate::types::{Contact, LogId, TypeConfig, Vote};
 
-/// How often `Hello` is sent over the channels that are kept warm.
-const HELLO_INTERVAL: Duration = Duration::from_secs(1);
+/// The pauses between `Hello` calls on the channels that are kept warm. They vary, so that a peer
+/// that is paused periodically is not always called while it runs.
+const HELLO_INTERVALS_MS: [u64; 5] = [1000, 860, 940, 790, 900];
 /// How soon a channel that failed is tried again.
 const HELLO_RETRY: Duration = Duration::from_millis(200);
 
@@ -652,7 +653,7 @@ impl Peer {
 async fn keep_warm(peer: Weak<Peer>) {
     // Whether the last round succeeded on every channel; `None` before the first round.
     let mut reached = None;
-    let mut channels = Purpose::KEPT_WARM;
+    let (mut channels, mut intervals_ms) = (Purpose::KEPT_WARM, HELLO_INTERVALS_MS);
     while let Some(peer) = peer.upgrade() {
         // Every node sends `Hello` to every other, which is quadratic, so a learner's channels
         // alternate.
@@ -677,7 +678,10 @@ async fn keep_warm(peer: Weak<Peer>) {
             Some(_) => HELLO_RETRY,
             // This round included connection setup, so measure the round-trip time again at once.
             None if reached != Some(true) => Duration::ZERO,
-            None => HELLO_INTERVAL,
+            None => {
+                intervals_ms.rotate_left(1);
+                Duration::from_millis(intervals_ms[0])
+            }
         };
         reached = Some(failure.is_none());
         sleep(pause).await;
