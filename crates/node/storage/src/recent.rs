@@ -1,11 +1,13 @@
 //! Recent sync latencies, for disk diagnostics. Available even if metrics are disabled.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 /// Number of syncs in the window.
 const WINDOW_LEN: usize = 1024;
+/// Older syncs are ignored, so that a fault of an idle node's disk is not reported long after it.
+const AGE_MAX: Duration = Duration::from_secs(120);
 
 /// The latencies of the most recent syncs.
 #[derive(Debug, Default)]
@@ -15,7 +17,8 @@ pub(crate) struct RecentSyncs {
 
 #[derive(Debug, Default)]
 struct Ring {
-    times: Vec<Duration>,
+    /// When each sync ended, and how long it took.
+    times: Vec<(Instant, Duration)>,
     /// The slot to overwrite next, once the ring is full.
     next: usize,
 }
@@ -30,7 +33,8 @@ pub struct Syncs {
 }
 
 impl RecentSyncs {
-    pub(crate) fn record(&self, time: Duration) {
+    pub(crate) fn record(&self, took: Duration) {
+        let time = (Instant::now(), took);
         let Ring { times, next } = &mut *self.ring.lock();
         if times.len() < WINDOW_LEN {
             times.push(time);
@@ -40,8 +44,10 @@ impl RecentSyncs {
         }
     }
 
-    pub(crate) fn summary(&self) -> Syncs {
-        let mut times = self.ring.lock().times.clone();
+    pub(crate) fn summary(&self, now: Instant) -> Syncs {
+        let all = self.ring.lock().times.clone();
+        let recent = all.into_iter().filter(|(ended, _)| now.duration_since(*ended) <= AGE_MAX);
+        let mut times: Vec<_> = recent.map(|(_, took)| took).collect();
         times.sort_unstable();
         let count = times.len();
         // Rounded up, so that with few samples the p99 is the slowest.
@@ -57,7 +63,7 @@ mod tests {
     fn summary_of(millis: impl IntoIterator<Item = u64>) -> Syncs {
         let recent = RecentSyncs::default();
         millis.into_iter().for_each(|ms| recent.record(Duration::from_millis(ms)));
-        recent.summary()
+        recent.summary(Instant::now())
     }
 
     #[test]
@@ -66,6 +72,13 @@ mod tests {
         assert_eq!(summary_of([7]), Syncs { count: 1, p99: Duration::from_millis(7) });
         assert_eq!(summary_of(1..=10).p99, Duration::from_millis(10));
         assert_eq!(summary_of(1..=100).p99, Duration::from_millis(99));
+    }
+
+    #[test]
+    fn samples_expire_without_new_ones() {
+        let recent = RecentSyncs::default();
+        recent.record(Duration::from_secs(2));
+        assert_eq!(recent.summary(Instant::now() + 2 * AGE_MAX), Syncs::default());
     }
 
     #[test]

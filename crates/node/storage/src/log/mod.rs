@@ -355,7 +355,7 @@ impl LogDb {
     /// Returns latency statistics of the recent syncs.
     #[must_use]
     pub fn recent_syncs(&self) -> Syncs {
-        self.syncs.summary()
+        self.syncs.summary(std::time::Instant::now())
     }
 
     /// Returns the last vote that was synced.
