@@ -208,7 +208,8 @@ mod tests {
         let mut facts = facts(two_two_one());
         facts.mode = crate::facts::Mode::Degraded("b".to_owned());
         facts.survey.disks = [(3, Disk::Hung), (4, Disk::Hung)].into();
-        facts.nodes[2].own.as_mut().unwrap().is_fresh = false;
+        let own = facts.nodes[2].own.as_mut().unwrap();
+        (own.is_fresh, own.audit_problem) = (false, "the disk is not responding".to_owned());
         let text = printed(&facts);
         assert!(text.contains("zone b lacks them\n2 warnings\n\n! node 3 has a disk"), "{text}");
         let zone_a = &Report::of(&facts).survives[1];

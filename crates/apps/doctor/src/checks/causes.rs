@@ -1,5 +1,7 @@
 //! Links findings to their cause, so that people see one warning for one failure.
 
+use twinkeep_core::health::Disk;
+
 use super::super::facts::{Facts, Mode, Node};
 use super::{Finding, Remedy, warning};
 
@@ -52,9 +54,11 @@ fn mark_effects(
 ) {
     let affected = || facts.nodes.iter().filter(|node| affects(node.id));
     let is_affected = |zone: Option<&str>| affected().any(|node| Some(&*node.zone) == zone);
+    let hangs = |node| facts.survey.disks.get(&node) == Some(&Disk::Hung);
     mark(findings, cause, |finding| match finding.code {
         "state-old" | "node-behind" => finding.node.is_some_and(&affects),
         "slow-disk" | "node-deaf" => cause == "node-slow" && finding.node.is_some_and(&affects),
+        "audit-out" => finding.node.is_some_and(|node| cause == "node-slow" && hangs(node)),
         "degraded" | "recovering" => is_affected(facts.mode.missing()),
         "preferred-not-leading" => is_affected(facts.preferred_zone.as_deref()),
         "zone-needed" => affected().any(|node| node.is_voter),
