@@ -279,6 +279,14 @@ groups:
         annotations:
           summary: '{{ $labels.node }} cannot reach an HSM'
           runbook_url: docs/runbook.md#hsm-down
+      - alert: TwinkeepHsmUnstable
+        expr: changes(twinkeep_pkcs11_down_endpoints{job="twinkeep"}[10m]) > 6
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.node }} keeps losing its connection to an HSM'
+          runbook_url: docs/runbook.md#hsm-unstable
       - alert: TwinkeepHsmPasswordRefused
         # No node tries the password again, so only the gauge shows that the keys are still unavailable.
         expr: >-

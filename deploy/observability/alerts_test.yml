@@ -489,3 +489,17 @@ tests:
     alert_rule_test:
       - { eval_time: 21m, alertname: TwinkeepOftenDegraded }
       - { eval_time: 23m, alertname: TwinkeepOftenDegraded }
+
+  - name: each new HSM agent hangs, so that the endpoint is never down for a minute
+    interval: 30s
+    input_series:
+      - { series: 'twinkeep_pkcs11_down_endpoints{job="twinkeep", zone="a", node="a1"}', values: '0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0x30' }
+      - { series: 'twinkeep_pkcs11_down_endpoints{job="twinkeep", zone="b", node="b1"}', values: '0 1 0x44' }
+    alert_rule_test:
+      - { eval_time: 7m, alertname: TwinkeepHsmDown }
+      - eval_time: 7m
+        alertname: TwinkeepHsmUnstable
+        exp_alerts:
+          - exp_labels: { severity: warning, job: twinkeep, zone: a, node: a1 }
+            exp_annotations: { summary: 'a1 keeps losing its connection to an HSM', runbook_url: docs/runbook.md#hsm-unstable }
+      - { eval_time: 20m, alertname: TwinkeepHsmUnstable }
