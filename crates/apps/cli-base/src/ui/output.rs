@@ -277,6 +277,16 @@ pub fn is_stream(path: &Path) -> bool {
 
 /// Replaces a file atomically and durably. Writes directly to a device or pipe.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+    replace_with(path, bytes, mode, |_| Ok(()))
+}
+
+/// As [`replace`], and lets `prepare` change the new file while it is still empty.
+pub fn replace_with(
+    path: &Path,
+    bytes: &[u8],
+    mode: u32,
+    prepare: impl FnOnce(&fs::File) -> io::Result<()>,
+) -> anyhow::Result<()> {
     if is_stream(path) {
         let written =
             OpenOptions::new().write(true).open(path).and_then(|mut to| to.write_all(bytes));
@@ -286,7 +296,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let mut draft_name = name.to_owned();
     draft_name.push(format!(".{}.tmp", std::process::id()));
     let draft = path.with_file_name(draft_name);
-    let written = Replacement::create(path, &draft, mode).and_then(|new| new.rename(bytes));
+    let written = Replacement::create(path, &draft, mode)
+        .and_then(|new| prepare(new.file()).and_then(|()| new.rename(bytes)));
     written.with_context(|| format!("cannot write {}", shown(path)))?;
     match sync_parent(path) {
         Err(error) if twinkeep_sysmem::file::cannot_sync(&error) => {

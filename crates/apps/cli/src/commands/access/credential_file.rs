@@ -1,12 +1,15 @@
-//! Files that hold one token, JWT or secret id.
+//! Files that hold one token, JWT, secret id or certificate.
 
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_files::input;
 
 use crate::ui::exit::Usage;
-use crate::ui::output::{is_stream, named_file, replace, shown};
+use crate::ui::output::{is_stream, named_file, replace_with, shown};
 
 /// Reads a credential from a file, or for `-` from standard input. Without a path it is empty.
 pub(super) fn read_secret(path: Option<&Path>) -> anyhow::Result<String> {
@@ -26,13 +29,78 @@ pub(super) fn read_secret(path: Option<&Path>) -> anyhow::Result<String> {
 pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
     ensure!(!path.is_dir(), "cannot write {}: it is a directory", shown(path));
     if !is_stream(path) {
-        let folder = path.parent().filter(|folder| *folder != Path::new(""));
-        tempfile::tempfile_in(folder.unwrap_or(Path::new(".")))
+        tempfile::tempfile_in(folder(path))
+            .and_then(|new| keep_access(path, &new))
             .with_context(|| format!("cannot write {}", shown(path)))?;
     }
     Ok(())
 }
 
 pub(super) fn write_secret(path: &Path, secret: &str) -> anyhow::Result<()> {
-    replace(path, format!("{secret}\n").as_bytes(), 0o600)
+    write(path, format!("{secret}\n").as_bytes())
+}
+
+/// Creates a file that only its owner can read, or replaces one so that its readers stay the same.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    replace_with(path, bytes, 0o600, |new| keep_access(path, new))
+}
+
+fn folder(path: &Path) -> &Path {
+    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+/// Gives `new` the owner, group and mode of the file at `path`, if there is one.
+fn keep_access(path: &Path, new: &File) -> io::Result<()> {
+    let Some(old) = path.metadata().ok().filter(|old| old.is_file()) else { return Ok(()) };
+    let own = new.metadata()?;
+    // Anyone can create a file in a directory such as /tmp, and wait for a credential in it.
+    let is_shared = folder(path).metadata()?.mode() & 0o002 != 0;
+    if is_shared && path.symlink_metadata()?.uid() != own.uid() {
+        return Err(io::Error::other(
+            "it belongs to another user, and everyone can write to its directory; choose another \
+             directory",
+        ));
+    }
+    if (old.uid(), old.gid()) != (own.uid(), own.gid()) {
+        fchown(new, Some(old.uid()), Some(old.gid())).map_err(|error| {
+            let remedy = "run the command as root, or delete the file first";
+            io::Error::other(format!("cannot keep its owner and group: {error}; {remedy}"))
+        })?;
+    }
+    // The mode of an empty file, as from `touch`, was not chosen for a credential.
+    let mask = if old.len() == 0 { 0o700 } else { 0o777 };
+    new.set_permissions(Permissions::from_mode(old.mode() & mask))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::chown;
+
+    use super::*;
+
+    #[test]
+    fn replaced_credential_keeps_its_readers() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("token");
+        let set_mode = |path, mode| fs::set_permissions(path, Permissions::from_mode(mode));
+        let renew = || {
+            check_writable(&path).and_then(|()| write_secret(&path, "new")).unwrap();
+            let file = path.metadata().unwrap();
+            (file.uid(), file.gid(), file.mode() & 0o777)
+        };
+        fs::write(&path, "").unwrap();
+        set_mode(path.as_path(), 0o644).unwrap();
+        let (uid, gid, mode) = renew();
+        assert_eq!(mode, 0o600, "an empty file's mode is not kept");
+
+        // Only root can give a file away.
+        let is_given = chown(&path, Some(4201), Some(4202)).is_ok();
+        let (uid, gid) = if is_given { (4201, 4202) } else { (uid, gid) };
+        set_mode(path.as_path(), 0o640).unwrap();
+        assert_eq!(renew(), (uid, gid, 0o640));
+
+        set_mode(folder.path(), 0o1777).unwrap();
+        assert_eq!(check_writable(&path).is_err(), is_given);
+    }
 }

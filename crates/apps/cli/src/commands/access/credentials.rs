@@ -1,7 +1,6 @@
 //! `twinkeep access`: certificates and bearer tokens.
 
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use twinkeep_files::input;
 use twinkeep_pki::{PrivateKey, pem};
 
 use super::Grant;
-use super::credential_file::{check_writable, write_secret};
+use super::credential_file::{self, check_writable, write_secret};
 use super::defaults::Defaults;
 use super::outcome::outcome;
 use super::policies::Holder;
@@ -24,7 +23,7 @@ use crate::ui::duration;
 use crate::ui::effect::PendingNodes;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
-use crate::ui::output::{Show, columns, named_file, replace, show, shown, time};
+use crate::ui::output::{Show, columns, named_file, show, shown, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -233,11 +232,7 @@ async fn renew(
             vec![certificate, key_file]
         }
         None => {
-            replace(
-                &certificate.canonicalize()?,
-                chain.as_bytes(),
-                certificate.metadata()?.permissions().mode() & 0o777,
-            )?;
+            credential_file::write(&certificate.canonicalize()?, chain.as_bytes())?;
             vec![certificate]
         }
     };
