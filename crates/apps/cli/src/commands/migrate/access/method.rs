@@ -131,16 +131,20 @@ impl Method {
     pub(super) fn issuer_remedy(&self, audiences: &[String]) -> String {
         let discovery = self.setting("oidc_discovery_url");
         let issuer = self.required_issuer().unwrap_or("ISS");
-        let keys = match (discovery, self.setting("jwks_url")) {
-            (Some(_), _) => String::new(),
-            (None, Some(url)) => format!(" --jwks-url {url}"),
-            (None, None) => " --jwks-file FILE".to_owned(),
+        let (keys, fallback) = match (discovery, self.setting("jwks_url")) {
+            (Some(_), _) => (String::new(), ""),
+            (None, Some(url)) => (format!(" --jwks-url {url}"), ""),
+            (None, None) => (
+                String::new(),
+                ". Only if the nodes cannot reach the issuer, add `--jwks-file FILE`, and refresh \
+                 that copy whenever the issuer's keys change, which is weekly on EKS",
+            ),
         };
         let audience = audiences.first().map_or("AUDIENCE", String::as_str);
         format!(
             "it needs a trusted issuer: have a cluster admin run `twinkeep access put-jwt-issuer \
              NAME --logins-only --issuer {issuer} --audience {audience}{keys}`, and pass \
-             `--jwt-issuer {}=NAME`",
+             `--jwt-issuer {}=NAME`{fallback}",
             self.mount
         )
     }
