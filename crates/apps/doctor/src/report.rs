@@ -226,6 +226,27 @@ mod tests {
     }
 
     #[test]
+    fn unsealed_learner_does_not_make_writes_work() {
+        let mut facts = facts(two_two_one());
+        facts.nodes[3].is_voter = false;
+        facts.nodes[..3].iter_mut().for_each(|node| node.own.as_mut().unwrap().is_sealed = true);
+        assert_eq!(Report::of(&facts).service, Service { keys_usable: true, writes_work: false });
+    }
+
+    #[test]
+    fn zone_on_probation_is_explained_and_not_relied_on() {
+        let mut facts = facts(two_two_one());
+        facts.mode = crate::facts::Mode::Degraded("a".to_owned());
+        assert!(printed(&facts).contains("`twinkeep zone undrain a`"));
+        for node in &mut facts.nodes[2..4] {
+            (node.is_up, node.own) = (Some(false), None);
+        }
+        let table = Report::of(&facts).survives;
+        let row = table.iter().find(|row| row.loss == "zone a and the witness").unwrap();
+        assert!(!row.durable, "zone a has taken over, and zone b lacks the newest writes");
+    }
+
+    #[test]
     fn small_size_is_one_note_and_two_voters_are_a_warning() {
         for (count, code, healthy) in
             [(1, "one-node", true), (2, "no-slack", false), (3, "one-zone", true)]

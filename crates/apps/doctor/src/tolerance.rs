@@ -148,7 +148,9 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
         Mode::Sync => zones.iter().any(is_whole),
         Mode::None => false,
         Mode::Degraded(missing) | Mode::Recovering(missing) => {
-            zones.iter().filter(|zone| **zone != missing).any(is_whole)
+            // If the other zone is down too, writes continue without it before the mode says so.
+            let is_up = |zone: &&&str| facts.voters().any(|n| n.zone == **zone && n.counts());
+            zones.iter().filter(|zone| **zone != missing).filter(is_up).any(is_whole)
         }
     }
 }

@@ -104,9 +104,15 @@ fn leader(facts: &Facts) -> Option<Finding> {
             Remedy::from("`twinkeep unseal`").see("incidents.md", "the seal"),
         ));
     }
+    let mut running = facts.voters().filter(|node| !node.is_witness && node.counts());
+    if running.all(|node| node.own.as_ref().is_some_and(|own| own.is_sealed)) {
+        let text = format!("no running data voter is unsealed: {keys}, writes are blocked");
+        return Some(warning("no-leader", text, "unseal or start a data node that votes"));
+    }
     let is_missing = facts.leader.is_none();
     (is_missing || facts.survey.are_writes_blocked).then(|| {
-        let hint = Remedy::from("check which nodes are unreachable").see("runbook.md", "no-leader");
+        let hint = Remedy::from("check the nodes, disks and links that are named below")
+            .see("runbook.md", "no-leader");
         let what = if is_missing { "no leader" } else { "no leader has a working majority" };
         warning("no-leader", format!("{what}: {keys}, writes are blocked"), hint)
     })
@@ -368,7 +374,7 @@ fn replication(facts: &Facts) -> Option<Finding> {
                 "writes are committed without zone {zone}{since}: new writes are stored in only \
                  one zone"
             ),
-            Remedy::from("restore the zone").see("runbook.md", "zone-not-counted-on"),
+            Remedy::from(zone_remedy(facts, zone)).see("runbook.md", "zone-not-counted-on"),
         )),
         Mode::Recovering(zone) => Some(warning(
             "recovering",
@@ -377,6 +383,16 @@ fn replication(facts: &Facts) -> Option<Finding> {
                 .see("runbook.md", "zone-not-counted-on"),
         )),
     }
+}
+
+fn zone_remedy(facts: &Facts, zone: &str) -> String {
+    if !facts.voters().filter(|node| node.zone == zone).all(Node::counts) {
+        return "restore the zone".to_owned();
+    }
+    format!(
+        "the zone is up, but waits for up to ten minutes if it failed repeatedly; if the cause is \
+         fixed, end the wait with `twinkeep zone undrain {zone}`"
+    )
 }
 
 fn leadership(facts: &Facts) -> Vec<Finding> {

@@ -7,10 +7,11 @@ use super::{Facts, Finding, Remedy, note, warning};
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Survey { disks, lagging, .. } = &facts.survey;
     let disks = disks.iter().map(|(node, disk)| match disk {
-        Disk::Hung => (node, "has a disk that hangs, so it cannot vote or serve calls"),
-        _ => (node, "has a disk that is too slow for it to vote in an election"),
+        Disk::Hung => (node, "has a disk that hangs, so it cannot store writes or serve calls"),
+        _ => (node, "has a disk that is too slow for the Raft timeouts"),
     });
-    let lagging = lagging.iter().map(|node| (node, "does not keep up with writes"));
+    let is_up = |id: &&u64| facts.nodes.iter().any(|node| node.id == **id && node.counts());
+    let lagging = lagging.iter().filter(is_up).map(|node| (node, "does not keep up with writes"));
     let slow = disks.chain(lagging).map(|(node, text)| {
         let remedy = Remedy::from("check its disk, CPU and network").see("runbook.md", "node-slow");
         warning("node-slow", text, remedy).with_subject(*node)

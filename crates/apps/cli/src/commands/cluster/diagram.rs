@@ -76,6 +76,9 @@ impl Status {
     }
 
     fn leadership(&self) -> String {
+        if self.leader_node_id == 0 && self.health.service.writes_work {
+            return format!("node {} knows no leader, but another node does", self.asked_node_id);
+        }
         if self.leader_node_id == 0 {
             return format!("no leader in term {}: writes wait for an election", self.term);
         }

@@ -84,7 +84,8 @@ impl Health {
         let label = |id: u64| ids(&|node| node.node_id == id).unwrap_or_else(|| id.to_string());
         let mut wrong = survey.faults(|_| true, label);
         wrong.extend(ids(&|node| node.is_up() == Some(false)).map(|ids| format!("silent: {ids}")));
-        let lags = |node: &Node| survey.lagging.contains(&node.node_id);
+        let lags =
+            |node: &Node| survey.lagging.contains(&node.node_id) && node.is_up() != Some(false);
         wrong.extend(ids(&lags).map(|ids| format!("slow disk or link: {ids}")));
         wrong.extend(ids(&sealed).map(|ids| format!("sealed: {ids}")));
         let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
@@ -111,9 +112,16 @@ impl Health {
                 && survey.disks.get(&node.node_id) != Some(&Disk::Hung)
         };
         let keys_usable = all().any(is_open);
+        let may_lead = |node: &Node| {
+            let runs = node.standing == "VOTER" && node.is_up() != Some(false);
+            runs && !node.is_witness() && !sealed(node)
+        };
         let outage = match minority {
             _ if leader_node_id == 0 => Some("no leader".to_owned()),
             None if survey.are_writes_blocked => Some("no leader has a working majority".into()),
+            None if keys_usable && !all().any(may_lead) => {
+                Some("no running data voter is unsealed".to_owned())
+            }
             minority => minority,
         };
         let writes_work = keys_usable && outage.is_none();
@@ -136,7 +144,13 @@ impl Health {
                 wrong.push(format!("no key could be used without zone {}", only.zone));
             }
         }
+        let is_back = wrong.is_empty();
         wrong.extend(replication.and_then(Replication::problem));
+        if let Some(waiting) = replication.filter(|mode| is_back && mode.mode == "DEGRADED") {
+            let zone = &waiting.zone;
+            wrong
+                .push(format!("the zone is up: `twinkeep zone undrain {zone}` ends its probation"));
+        }
         if !keys_usable {
             wrong.insert(0, format!("no node can use keys: see `twinkeep {helps}`"));
         }
@@ -329,6 +343,21 @@ mod tests {
             Level::Degraded,
             "three of five are enough"
         );
+    }
+
+    #[test]
+    fn unsealed_learner_does_not_make_writes_work() {
+        let learner = Node { standing: "LEARNER", ..node(2, "DATA", Some((false, 42))) };
+        let zones = [zone("a", vec![node(1, "DATA", Some((true, 42))), learner])];
+        let health = health_of(&zones, 1, "a", None);
+        assert_eq!((health.level, health.service.keys_usable), (Level::Down, true));
+    }
+
+    #[test]
+    fn zone_on_probation_is_explained() {
+        let replication = Replication { mode: "DEGRADED", zone: "b".to_owned(), since: None };
+        let health = health_of(&cluster([Some((false, 42)); 2]), 1, "", Some(&replication));
+        assert!(health.summary.contains("`twinkeep zone undrain b`"), "{}", health.summary);
     }
 
     #[test]

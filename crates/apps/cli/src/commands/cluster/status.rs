@@ -154,16 +154,17 @@ impl Status {
         let nodes = members.zip(own).map(|(member, own)| Node::of(member, own, &seen, &survey));
         let zones = by_zone(nodes.collect());
         let replication = seen.replication.as_ref().map(Replication::of);
+        // The verdict is about the cluster, also if a pinned node has lost its leader.
+        let leads = |view: &&v1::GetStatusResponse| {
+            view.observations.as_ref().is_some_and(|observed| observed.leader_confirmed)
+        };
+        let leader = views.iter().find(leads).map_or(seen.leader_node_id, |view| view.node_id);
         Ok(Self {
             health: match seen.single_zone {
-                true => Health::of_single_zone(&zones, &survey, seen.leader_node_id),
-                false => Health::of(
-                    &zones,
-                    &survey,
-                    seen.leader_node_id,
-                    &seen.majority_zone,
-                    replication.as_ref(),
-                ),
+                true => Health::of_single_zone(&zones, &survey, leader),
+                false => {
+                    Health::of(&zones, &survey, leader, &seen.majority_zone, replication.as_ref())
+                }
             },
             single_zone: seen.single_zone,
             replication,

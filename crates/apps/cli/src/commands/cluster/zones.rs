@@ -159,7 +159,7 @@ struct List {
 #[derive(Debug, Serialize)]
 struct Row {
     zone: String,
-    /// Nodes that are up, and use keys if they hold any.
+    /// Nodes that are up with a working disk, and use keys if they hold any.
     healthy: usize,
     nodes: usize,
     /// The leader, if it is in this zone.
@@ -186,7 +186,9 @@ impl List {
 impl Row {
     fn of(zone: &Zone, status: &Status) -> Self {
         let healthy = zone.nodes.iter().filter(|node| {
-            node.is_up() == Some(true) && node.own.as_ref().is_none_or(|own| own.uses_keys())
+            node.is_up() == Some(true)
+                && node.own.as_ref().is_none_or(|own| own.uses_keys() && !own.audit_blocked)
+                && !status.survey.disks.contains_key(&node.node_id)
         });
         let leader = zone.nodes.iter().find(|node| node.leads).map(|node| node.node_id);
         let is_data = zone.nodes.iter().any(|node| !node.is_witness());
