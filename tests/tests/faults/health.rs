@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use twinkeep_tests::network::{Fault, among_clients};
-use twinkeep_tests::{Cluster, eventually, until};
+use twinkeep_tests::{Cluster, eventually, prometheus, until};
 
 /// Waits until the status contains all of these texts.
 fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
@@ -15,6 +15,15 @@ fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
         ensure!(texts.iter().all(|text| status.contains(text)), "{texts:?} is not in {status}");
         Ok(())
     })
+}
+
+/// Blocks a node's syncs until the result is dropped.
+fn hang_disk(cluster: &Cluster, node: &str) -> anyhow::Result<File> {
+    let path = cluster.path(&format!("{node}/sync-delay"));
+    fs::write(&path, "3600000")?;
+    let control = File::open(path)?;
+    control.lock()?;
+    Ok(control)
 }
 
 fn doctor(cluster: &Cluster) -> anyhow::Result<Value> {
@@ -88,14 +97,37 @@ fn link_that_only_a_failover_needs_is_reported_and_stops_a_drain() -> anyhow::Re
 #[tokio::test(flavor = "multi_thread")]
 async fn hung_disk_of_an_idle_witness_is_reported() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
-    let path = cluster.path("w/sync-delay");
-    fs::write(&path, "3600000")?;
-    let control = File::open(path)?;
-    control.lock()?;
+    let hang = hang_disk(&cluster, "w")?;
     until_zone_a_is_needed(&cluster, "node-slow", "node 3 has a disk that hangs")?;
     until_status(&cluster, &["DEGRADED", "the disk of node 3 hangs"])?;
-    control.unlock()?;
+    drop(hang);
     until_status(&cluster, &["HEALTHY"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_single_node_with_a_hung_disk_is_not_fresh() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
+    let address = cluster.node("a1")?.metrics_address;
+    eventually(|| prometheus::get(address, "/readyz?fresh"))?;
+    let _hang = hang_disk(&cluster, "a1")?;
+    eventually(|| {
+        let response = format!("{:?}", prometheus::get(address, "/readyz?fresh"));
+        ensure!(response.contains("503"), "{response}");
+        Ok(())
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removal_that_needs_a_hung_disk_is_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.twinkeep(&["zone", "drain", "b"])?;
+    let _hang = hang_disk(&cluster, "b1")?;
+    until_status(&cluster, &["the disk of node 2 hangs"])?;
+    let at = cluster.node("a1")?.client_address;
+    let removal =
+        cluster.shell(&format!("twinkeep --as admin --endpoint {at} cluster remove 3 --yes"))?;
+    ensure!(removal.err.contains("cannot be removed now"), "{removal:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

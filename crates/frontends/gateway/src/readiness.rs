@@ -42,7 +42,7 @@ impl Readiness {
         if !self.get() {
             NOT_READY
         } else if asks_for_fresh(uri) && self.0.is_fresh.get().is_some_and(|is_fresh| !is_fresh()) {
-            (StatusCode::SERVICE_UNAVAILABLE, "stale: the node has lost contact with the leader\n")
+            (StatusCode::SERVICE_UNAVAILABLE, "stale: no contact with the leader, or a hung disk\n")
         } else {
             (StatusCode::OK, "ready\n")
         }

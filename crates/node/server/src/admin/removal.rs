@@ -8,8 +8,9 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
+use twinkeep_core::health::Disk;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::topology::Standing;
+use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_raft::{Member, Node};
 
@@ -29,8 +30,15 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
             return Err(ControlError::NoLeader.into());
         }
         let waited = asked.elapsed();
+        let reports = raft.health().reports;
+        // A node responds while its disk hangs, but cannot store the change.
+        let hangs = |node| {
+            raft.roster().active(node).is_some_and(|record| record.role == NodeRole::Data)
+                && reports.get(&node).is_some_and(|report| report.disk == Disk::Hung)
+        };
         let responds = |member: &Member| {
-            member.node == me.get() || member.peer_status.is_some_and(|read| read.ago < waited)
+            let is_heard = member.peer_status.is_some_and(|read| read.ago < waited);
+            (member.node == me.get() || is_heard) && !hangs(member.node)
         };
         let members = raft.status().members;
         let voters = members.iter().filter(|member| member.is_voter);

@@ -463,8 +463,13 @@ impl DataNode<'_> {
         let (reporter, health) = health::service(shutdown.ending.clone());
         let readiness = scrape.readiness.clone();
         // The metrics endpoint outlives the node, and must not keep its stores open.
-        let node = Arc::downgrade(operations);
-        readiness.require_lease(move || node.upgrade().is_some_and(|node| node.is_fresh()));
+        let node = Arc::downgrade(assembly);
+        readiness.require_lease(move || {
+            // An idle node keeps its lease while its disk hangs.
+            node.upgrade().map(|node| node.node().health()).is_some_and(|view| {
+                !view.is_stale && view.reports[&view.node].disk != twinkeep_core::health::Disk::Hung
+            })
+        });
         let (reporting, leaving) = (reporter.clone(), shutdown.leaving.clone());
         assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
             Arc::clone(&hsms).follow(reporting.clone(), leaving.clone())
