@@ -56,7 +56,6 @@ async fn status_comes_from_the_leader_unless_one_endpoint_is_given() -> anyhow::
         let members = out(&run(&cluster, &[], &["cluster", "members"])?)?;
         ensure!(members.lines().skip(1).all(|line| line.ends_with("yes")), "{members}");
     }
-    let mut unknown = 0;
     for node in cluster.data_nodes() {
         let status = status(&cluster, Some(node))?;
         let asked =
@@ -68,14 +67,8 @@ async fn status_comes_from_the_leader_unless_one_endpoint_is_given() -> anyhow::
         );
         let witness = nodes(&status).into_iter().find(|node| node["role"] == "WITNESS");
         let heard = witness.context("there is no witness")?["reachable"].clone();
-        if status["asked_node_id"] == status["leader_node_id"] {
-            ensure!(heard == true, "the leader does not reach the witness: {heard}");
-        } else {
-            ensure!(heard.is_null(), "a follower cannot know the witness's state: {heard}");
-            unknown += 1;
-        }
+        ensure!(heard == true, "every node probes the witness: {heard}");
     }
-    ensure!(unknown == 3, "{unknown} followers");
     Ok(())
 }
 

@@ -52,7 +52,7 @@ fn jwt_issuer_stays_allowed_on_every_node_and_doctor_checks_it() -> anyhow::Resu
     };
     let doctor_finds = |phrase: &str| {
         eventually(|| {
-            let found = doctor(shell)?;
+            let found = shell.run(&format!("{ADMIN} doctor"))?.1;
             ensure!(found.contains(phrase), "{found}");
             Ok(())
         })
@@ -68,9 +68,10 @@ fn jwt_issuer_stays_allowed_on_every_node_and_doctor_checks_it() -> anyhow::Resu
     shell.succeeds(
         r#"echo 'a2 = { zone = "a", address = "127.0.1.12", learner = true }' >>prod.toml"#,
     )?;
-    shell.exits(BOOTSTRAP, 1, &["new node a2", "JWT issuer ci at 127.0.0.1:8443"])?;
+    // Bootstrap calls as an operator, who may not list issuers.
+    shell.exits(BOOTSTRAP, 1, &["new node a2", "JWT issuer #1 at 127.0.0.1:8443"])?;
     shell.succeeds(r#"sed -i '/^a2 =/d; s/allow = \[/&"127.0.0.1:5432"/' prod.toml"#)?;
-    shell.exits(APPLY, 1, &["could no longer fetch the keys of the JWT issuer ci"])?;
+    shell.exits(APPLY, 1, &["could no longer fetch the keys of the JWT issuer #1"])?;
     shell.succeeds(r#"sed -i 's/allow = \[/&"127.0.0.1:8443", /' prod.toml"#)?;
     shell.exits(APPLY, 0, &["is ready"])?;
     ensure!(!doctor(shell)?.contains("cannot use"));
