@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use twinkeep_tests::{Cluster, Node, program};
+use twinkeep_tests::{Cluster, Node, eventually, program};
 
 /// Longest wait until a dead zone is shown as dead.
 const SEEN_MAX: Duration = Duration::from_secs(30);
@@ -49,9 +49,13 @@ async fn status_comes_from_the_leader_unless_one_endpoint_is_given() -> anyhow::
     let cluster = Cluster::start().await?;
     // Whichever node is called first, the response comes from the leader.
     for _ in 0..4 {
-        let status = status(&cluster, None)?;
+        // A node that has just started is stale until its first lease.
+        let status = eventually(|| {
+            let status = status(&cluster, None)?;
+            ensure!(status["health"]["level"] == "HEALTHY", "{}", status["health"]);
+            Ok(status)
+        })?;
         ensure!(status["asked_node_id"] == status["leader_node_id"], "{status}");
-        ensure!(status["health"]["level"] == "HEALTHY", "{}", status["health"]);
         ensure!(nodes(&status).iter().all(|node| node["reachable"] == true), "{status}");
         let members = out(&run(&cluster, &[], &["cluster", "members"])?)?;
         ensure!(members.lines().skip(1).all(|line| line.ends_with("yes")), "{members}");
