@@ -413,6 +413,6 @@ mod tests {
         assert!(!policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT - TICK));
         assert!(policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT));
         assert!(!policy.poll(Some(LAST_RESORT), true, now + LAST_RESORT));
-        assert!(!policy.poll(Some(LAST_RESORT), false, now + 2 * LAST_RESORT), "it counts anew");
+        assert!(!policy.poll(Some(LAST_RESORT), false, now + 2 * LAST_RESORT), "timer restarts");
     }
 }
