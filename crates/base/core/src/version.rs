@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::APPROVALS;
+    pub const NEWEST: Self = Self::FINAL_LIFETIMES;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -102,6 +102,8 @@ impl ClusterVersion {
     pub const KEY_CERTIFICATES: Self = Self(25);
     /// Adds approval rules.
     pub const APPROVALS: Self = Self(25);
+    /// Adds certificates and login tokens that cannot be renewed.
+    pub const FINAL_LIFETIMES: Self = Self(26);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
