@@ -5,14 +5,14 @@ use twinkeep_tests::in_private_network;
 
 use super::Workstation;
 
-const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
-const KILL: &str = r#"for v in my*; do
+pub(super) const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
+pub(super) const KILL: &str = r#"for v in my*; do
     test -d "$v/data"
     flock -n "$v/data" true || kill -KILL $(cat "$v/twinkeepd.pid")
     flock -w 60 "$v/data" true
 done"#;
 
-struct Nodes<'a>(&'a Workstation);
+pub(super) struct Nodes<'a>(pub(super) &'a Workstation);
 
 impl Drop for Nodes<'_> {
     fn drop(&mut self) {

@@ -25,6 +25,8 @@ pub(crate) enum Unmatched {
 
 impl CallerFiles<'_> {
     pub(crate) const ROOT: &'static str = "endpoint-root.pem";
+    /// Holds the error of setup's last renewal, until a renewal succeeds.
+    pub(crate) const RENEWAL_ERROR: &'static str = "renewal-error";
 
     pub(crate) fn path(&self, extension: &str) -> PathBuf {
         self.folder.join(format!("{}.{extension}", self.caller))

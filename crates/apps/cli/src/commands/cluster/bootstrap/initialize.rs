@@ -13,7 +13,7 @@ use super::{ADMIN, OPS};
 use crate::context::CallerFiles;
 
 /// As long as the first administrator's certificate.
-const OPS_LIFETIME_S: u64 = 365 * 24 * 3600;
+const LIFETIME_S: u64 = 365 * 24 * 3600;
 
 /// The options whose values a root key ceremony can change. They are compared with the cluster.
 const CEREMONY_OPTIONS: [&str; 3] = ["--operator=", "--recovery-threshold=", "--shares="];
@@ -114,15 +114,20 @@ pub(super) async fn create_ops(admin: &Client, out: &OutputDir) -> anyhow::Resul
     admin
         .grant_roles(v1::GrantRolesRequest { caller: OPS.to_owned(), grants, ..Default::default() })
         .await?;
+    issue(admin, out, OPS).await
+}
+
+/// Gives a caller in the output directory a new key, and a certificate for a year.
+pub(super) async fn issue(admin: &Client, out: &OutputDir, caller: &str) -> anyhow::Result<()> {
     let key = PrivateKey::generate()?;
     let request = v1::IssueCallerCertificateRequest {
-        caller: OPS.to_owned(),
+        caller: caller.to_owned(),
         csr_pem: pem::certificate_request(&key.certificate_request()?),
-        lifetime_s: OPS_LIFETIME_S,
+        lifetime_s: LIFETIME_S,
         ..Default::default()
     };
     let issued = admin.issue_caller_certificate(request).await?;
-    let files = out.caller(OPS);
+    let files = out.caller(caller);
     out.write(&files.path("key"), &pem::danger_private_key(&key))?;
     out.write(&files.folder.join(CallerFiles::ROOT), &issued.endpoint_trust_pem)?;
     out.write(&files.path("pem"), &issued.certificate_chain_pem)

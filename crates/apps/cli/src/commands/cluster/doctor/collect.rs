@@ -15,7 +15,7 @@ use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
 use super::super::version::access_changes;
-use crate::context::shell_word;
+use crate::context::{CallerFiles, shell_word};
 use crate::ui::exit::NEW_CERTIFICATE;
 
 /// The deadline for each node's response.
@@ -55,6 +55,7 @@ pub(super) async fn facts(
     }
     let mut certificates: Vec<_> = certificate.map(callers).transpose()?.into_iter().collect();
     certificates.extend(certificate.and_then(ops_certificate));
+    certificates.extend(certificate.into_iter().flat_map(failed_renewals));
     // All nodes say the same of the cluster: they read it from the replicated state.
     let any = responses.iter().flatten().next();
     certificates.extend(any.iter().flat_map(|any| &any.authorities).map(ca_certificate));
@@ -309,6 +310,22 @@ fn ops_certificate(own: &Path) -> Option<Certificate> {
         whose: format!("the certificate {}, which setup and bootstrap use,", path.display()),
         hint: hint.into(),
         ..callers(&path).ok()?
+    })
+}
+
+/// Returns the certificates that setup has failed to renew, if `own` is one of setup's.
+fn failed_renewals(own: &Path) -> impl Iterator<Item = Certificate> {
+    ["admin", "ops"].into_iter().filter_map(move |caller| {
+        let files = CallerFiles { folder: own.ancestors().nth(2)?.join(caller), caller };
+        let error = input::text(files.folder.join(CallerFiles::RENEWAL_ERROR)).ok()?;
+        let path = files.path("pem");
+        Some(Certificate {
+            whose: format!("the certificate {}, whose renewal has failed,", path.display()),
+            // Longer than any caller's certificate lasts.
+            notice_days: CA_NOTICE_DAYS,
+            hint: format!("fix the cause, then run `twinkeep setup --renew`: {error}").into(),
+            ..callers(&path).ok()?
+        })
     })
 }
 

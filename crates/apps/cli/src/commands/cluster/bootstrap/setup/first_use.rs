@@ -15,7 +15,7 @@ use crate::context::file::{Config, File};
 use crate::context::{CallerFiles, Context, Endpoint};
 use crate::service::lookup;
 use crate::system::work_dir::WorkDir;
-use crate::ui::exit::{Advice, Usage};
+use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
 pub(super) const INSTANCE: &str = "main";
@@ -167,10 +167,6 @@ pub(super) async fn check_sign_in(context: &Context) -> anyhow::Result<()> {
         context.client_for(CONTEXT)?.get_caller_identity(Default::default()).await?;
         anyhow::Ok(())
     };
-    sign_in.await.context(Advice {
-        what: "the node and its backup are running, but the context `admin` cannot sign in",
-        hint: "if its certificate is revoked, expired or lost, give it another with `twinkeep \
-               context set admin --certificate FILE --private-key FILE`. Without one, start with \
-               `twinkeep recover admin-order`; see docs/operations/expired-certificates.md",
-    })
+    let what = "the node and its backup are running, but the context `admin` cannot sign in";
+    sign_in.await.context(what)
 }

@@ -15,7 +15,7 @@ use twinkeep_files::text::is_unsafe;
 use super::super::cluster_file::{ClusterFile, Hosts};
 use super::super::host::quote;
 use super::address::Address;
-use super::{CLUSTER_FILE, NODE, ZONE, own_node, recovery};
+use super::{CLUSTER_FILE, NODE, ZONE, own_node, recovery, schedule};
 use crate::system::programs::beside;
 use crate::system::work_dir::WorkDir;
 use crate::ui::exit::Usage;
@@ -91,6 +91,30 @@ impl Layout {
 
     pub(super) fn has_node(&self) -> bool {
         self.data.join("identity.toml").exists()
+    }
+
+    pub(super) fn is_systemd(&self) -> bool {
+        self.mode == Mode::Systemd
+    }
+
+    pub(super) fn is_foreground(&self) -> bool {
+        self.mode == Mode::Volume { foreground: true }
+    }
+
+    pub(super) fn volume(&self) -> Option<&Path> {
+        matches!(self.mode, Mode::Volume { .. }).then_some(self.config.as_path())
+    }
+
+    pub(super) fn socket(&self) -> PathBuf {
+        self.data.join("admin.sock")
+    }
+
+    pub(super) fn config_file(&self, name: &str) -> PathBuf {
+        self.config.join(name)
+    }
+
+    pub(super) fn renewal_log(&self) -> PathBuf {
+        self.volume().unwrap_or(Path::new("/var/log")).join("twinkeep-renew.log")
     }
 
     /// Tells whether systemd or a container runtime starts the node.
@@ -238,8 +262,11 @@ impl Layout {
         shell(&command).map(drop).context("cannot stop the node")
     }
 
-    /// Replaces this process with the node, or returns why that failed.
+    /// Starts renewal and replaces this process with the node, or returns why that failed.
     pub(super) fn exec_node(&self) -> anyhow::Error {
+        if let Err(error) = schedule::start_as_child(self) {
+            eprintln!("warning: setup's certificates will not be renewed: {error:#}");
+        }
         let exec = || {
             fs::write(self.config.join("twinkeepd.pid"), std::process::id().to_string())?;
             let mut node = Command::new(beside("twinkeepd")?);

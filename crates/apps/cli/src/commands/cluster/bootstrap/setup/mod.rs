@@ -9,7 +9,10 @@ mod backup;
 mod console;
 mod first_use;
 mod layout;
+mod new_admin;
 mod recovery;
+mod renewal;
+mod schedule;
 mod summary;
 
 use std::io;
@@ -19,7 +22,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::arn::Region;
 use twinkeep_delivery::Access;
 
@@ -36,7 +39,7 @@ use crate::commands::cluster::names::label;
 use crate::context::{Context, Endpoint, Unmatched};
 use crate::system::work_dir::{EXIT_WAITING, WorkDir};
 use crate::ui::exit::Usage;
-use crate::ui::output::{show, shown};
+use crate::ui::output::{plain, show, shown};
 use crate::ui::prompt::is_interactive;
 
 const CLUSTER_FILE: &str = "cluster.toml";
@@ -52,7 +55,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 ///
 /// On a terminal, asks for the address, the backup's location and the AWS region. Run it again to
 /// continue after an error, or to change the backup. To add nodes later, edit the cluster file that
-/// it writes.
+/// it writes. Its certificates, `admin` and `ops`, are renewed automatically.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Setup {
     /// The IP address or host name that callers connect to. Default: this host's private IPv4
@@ -82,12 +85,28 @@ pub(crate) struct Setup {
     /// Start the console and print its sign-in link, even if the output is not a terminal.
     #[arg(long)]
     console: bool,
+    /// Only check the certificates of `admin` and `ops`, and renew those that are 30 days old.
+    /// Setup schedules this command itself.
+    #[arg(long, conflicts_with_all = ["foreground", "console"])]
+    #[arg(conflicts_with_all = ["address", "cidr", "bucket", "aws_region"])]
+    renew: bool,
+    /// Repeat --renew while the node runs. The value is the node's process id if it is the parent,
+    /// or else 0.
+    #[arg(long, hide = true, requires = "renew")]
+    watch: Option<u32>,
 }
 
 impl Setup {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         let layout = Layout::new(self.volume.as_deref(), self.foreground)?;
         layout.check_not_moved()?;
+        if self.renew {
+            match self.watch {
+                Some(parent) => Box::pin(schedule::watch(&layout, parent)).await?,
+                None => Box::pin(renewal::run(context, &layout)).await?,
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
         let is_complete = layout.setup.join(COMPLETE).exists();
         if is_complete && self.foreground && layout.has_node() {
             eprintln!("the node is already set up; starting it with its saved settings");
@@ -103,6 +122,15 @@ impl Setup {
             layout.start(&cluster)?;
         }
         let out = OutputDir::open(dir.path(OUTPUT))?;
+        let explain = |error| new_admin::explain(error, &layout, &cluster);
+        Box::pin(new_admin::adopt(context, &layout, &cluster, &out)).await?;
+        // Bootstrap would take a refusal for a node that is starting. It reports all other errors.
+        if out.caller(OPS).path("pem").exists()
+            && let Err(error) = Box::pin(renewal::check(&out.caller(OPS), &cluster)).await
+            && renewal::is_refused(&error)
+        {
+            return Err(explain(error.context("cannot call as `ops`")));
+        }
         let bootstrap = Bootstrap {
             lifetime: LIFETIME_S,
             wait: WAIT_MAX.as_secs(),
@@ -121,6 +149,9 @@ impl Setup {
         for caller in [ADMIN, OPS] {
             out.caller(caller).update_endpoints(&endpoints(&cluster), &[], Unmatched::Replace)?;
         }
+        // Before the remaining checks, whose failure must not let the certificates expire.
+        let renewal = Box::pin(renewal::renew(&layout, &cluster)).await;
+        let scheduled = schedule::install(&layout);
         let ops = context.with_approval_wait(out.caller(OPS).client(endpoints(&cluster))?);
         let cluster_id = check_auto_unseal(&ops, own_node(&cluster)?).await?;
         layout
@@ -136,7 +167,15 @@ impl Setup {
         let context_file =
             first_use::save_context(context, &out, endpoints(&cluster), is_complete)?;
         dir.write(&dir.path(COMPLETE), "")?;
-        first_use::check_sign_in(context).await?;
+        first_use::check_sign_in(context).await.map_err(explain)?;
+        scheduled?;
+        for error in renewal.failures {
+            // `ops` and the context have just worked, so the context has another credential.
+            let is_unused = matches!(error.downcast_ref(), Some(Error::Unauthenticated(_)));
+            ensure!(is_unused, error);
+            eprintln!("warning: {}", plain(&format!("{:#}", explain(error))));
+            eprintln!("warning: setup does not renew the credential in the context `admin`");
+        }
 
         let wants_console = self.console || (is_interactive() && !self.foreground);
         let console_url = match wants_console {
@@ -154,6 +193,7 @@ impl Setup {
             nodes: cluster.nodes.len(),
             key,
             backup,
+            certificates: renewal.certificates,
             context_file,
             directory: layout.setup.clone(),
             recovery_directory: Some(dir.path(recovery::FOLDER)).filter(|path| path.exists()),

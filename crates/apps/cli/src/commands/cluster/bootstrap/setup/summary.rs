@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::CLUSTER_FILE;
 use super::console::PORT;
 use super::first_use::CONTEXT;
+use super::renewal::Certificate;
 use crate::ui::output::{Show, plain, shown};
 
 #[derive(Serialize)]
@@ -18,6 +19,7 @@ pub(super) struct Summary {
     /// Absent if an earlier run created it.
     pub(super) key: Option<&'static str>,
     pub(super) backup: String,
+    pub(super) certificates: Vec<Certificate>,
     pub(super) context_file: PathBuf,
     pub(super) directory: PathBuf,
     /// Absent once it has been moved away.
@@ -32,6 +34,9 @@ impl Show for Summary {
         writeln!(out, "\nCluster {} is ready at {}.", self.cluster_id, self.endpoint)?;
         writeln!(out, "  Context  {CONTEXT}, in {}", shown(&self.context_file))?;
         writeln!(out, "  Backup   {}", plain(&self.backup))?;
+        for Certificate { caller, valid_until, .. } in &self.certificates {
+            writeln!(out, "  {caller:<8} valid until {valid_until}, and renewed automatically")?;
+        }
         match &self.console_url {
             Some(url) => writeln!(
                 out,

@@ -1,0 +1,118 @@
+//! Setup's own certificates, on a host whose clock is set by a file.
+
+use anyhow::{Context as _, ensure};
+use twinkeep_tests::{eventually, faketime, in_private_network};
+
+use super::Workstation;
+use super::setup::{KILL, Nodes, SETUP};
+
+const ADMIN: &str = "my*/setup/cluster/admin/admin.pem";
+const OPS: &str = "my*/setup/cluster/ops/ops.pem";
+
+/// Returns a shell in which `twinkeep` and the processes that it starts follow [`set_day`].
+fn host() -> anyhow::Result<Option<Workstation>> {
+    let Some(library) = faketime() else {
+        println!("skipped: needs libfaketime");
+        return Ok(None);
+    };
+    if !in_private_network(&["openssl"])? {
+        return Ok(None);
+    }
+    let shell = Workstation::new()?;
+    let script = format!(
+        "export LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE=$HOME/clock FAKETIME_CACHE_DURATION=1 \
+         FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 CREDENTIALS_DIRECTORY=$HOME\nexec {} \"$@\"",
+        library.display(),
+        twinkeep_tests::program("twinkeep")?.display()
+    );
+    shell.script("bin/twinkeep", &script)?;
+    set_day(&shell, 0)?;
+    shell.succeeds("umask 077; printf %064d 7 >twinkeep-unseal")?;
+    Ok(Some(shell))
+}
+
+fn set_day(shell: &Workstation, day: u64) -> anyhow::Result<()> {
+    shell.succeeds(&format!("echo +{day}d >clock.new; mv clock.new clock")).map(drop)
+}
+
+/// Waits until both certificates are valid on a day.
+fn until_valid_on(shell: &Workstation, day: u64) -> anyhow::Result<()> {
+    let seconds = day * 86_400;
+    let check =
+        format!("for f in {ADMIN} {OPS}; do openssl x509 -in \"$f\" -checkend {seconds}; done");
+    eventually(|| shell.succeeds(&check)).map(drop)
+}
+
+#[test]
+fn setup_renews_its_certificates_and_reports_a_failure() -> anyhow::Result<()> {
+    let Some(shell) = host()? else { return Ok(()) };
+    let _nodes = Nodes(&shell);
+    let renew = format!("{SETUP} --renew");
+    shell.exits(&renew, 1, &["run setup without --renew first"])?;
+    shell.succeeds(&format!("{SETUP} --address 127.0.1.1; cp -a my*/setup copy"))?;
+    set_day(&shell, 31)?;
+    until_valid_on(&shell, 390)?;
+    shell.succeeds("twinkeep --config copy/cluster/admin/admin.toml whoami")?;
+    ensure!(!shell.succeeds(&renew)?.contains("was renewed"));
+
+    // A directory in the place of a file makes the renewal of `ops` fail.
+    let blocked = "'my kms/setup/cluster/ops/ops.previous.pem'";
+    shell.succeeds(&format!("rm {blocked}; mkdir {blocked}"))?;
+    set_day(&shell, 62)?;
+    eventually(|| shell.exits("cat my*/twinkeep-renew.log", 0, &["cannot renew", "ops.pem"]))?;
+    shell.exits("twinkeep doctor", 1, &["ops.pem, whose renewal has failed"])?;
+    shell.exits(&renew, 1, &["cannot renew"])?;
+    shell.succeeds(&format!("rmdir {blocked}"))?;
+    shell.exits(&renew, 0, &["ops was renewed"])?;
+    ensure!(!shell.run("twinkeep doctor")?.1.contains("renewal has failed"));
+
+    // The clock was wrong, so the newest certificates are not valid yet.
+    set_day(&shell, 40)?;
+    let undone = format!("cmp {ADMIN} my*/setup/cluster/admin/admin.previous.pem");
+    eventually(|| shell.succeeds(&undone)).map(drop)
+}
+
+#[test]
+fn container_renews_at_its_start_and_leaves_no_process() -> anyhow::Result<()> {
+    let Some(shell) = host()? else { return Ok(()) };
+    let _nodes = Nodes(&shell);
+    let start = format!("{SETUP} --foreground --address 127.0.1.1 >>log 2>&1 &");
+    let is_renewing = "grep -qa -e --watch /proc/$(cat my*/twinkeep-renew.pid)/cmdline";
+    shell.succeeds(&start)?;
+    eventually(|| shell.succeeds(&format!("{is_renewing}; twinkeep key list")))?;
+    shell.succeeds(KILL)?;
+    eventually(|| shell.succeeds(&format!("! {is_renewing}")))?;
+
+    set_day(&shell, 355)?;
+    shell.succeeds(&start)?;
+    until_valid_on(&shell, 715)?;
+    shell.succeeds("twinkeep key list").map(drop)
+}
+
+#[test]
+fn operators_replace_expired_or_revoked_certificates_with_lasting_ones() -> anyhow::Result<()> {
+    let Some(shell) = host()? else { return Ok(()) };
+    let _nodes = Nodes(&shell);
+    shell.succeeds(&format!("{SETUP} --address 127.0.1.1; mv my*/setup/recovery keys; {KILL}"))?;
+    set_day(&shell, 396)?;
+    let refused = shell.exits(SETUP, 3, &["has expired"])?;
+    let commands = refused.split("\n\n").find(|part| part.contains("admin-order"));
+    let commands = commands.context("setup printed no commands")?;
+    eventually(|| shell.succeeds("test -S my*/data/admin.sock"))?;
+    // The node may still be unsealing.
+    eventually(|| shell.exits(&format!("KEYS=keys\n{commands}"), 0, &["is ready"]))?;
+    shell.succeeds("test ! -e my*/setup/new-admin")?;
+    until_valid_on(&shell, 760)?;
+    set_day(&shell, 427)?;
+    until_valid_on(&shell, 790)?;
+    shell.succeeds(&format!("twinkeep key list; {SETUP}"))?;
+
+    // A valid admin certificate on the host does not undo a revocation by itself.
+    shell.succeeds(&format!("twinkeep access revoke-certificate {OPS}; cp {ADMIN} before"))?;
+    for flags in ["", "--renew"] {
+        shell.exits(&format!("{SETUP} {flags}"), 3, &["is revoked", "recover admin-order"])?;
+    }
+    shell.succeeds("twinkeep access issue-certificate admin --out 'my kms/setup/new-admin'")?;
+    shell.exits(SETUP, 0, &["ops has a new key", "is ready"])?;
+    shell.succeeds(&format!("cmp {ADMIN} before")).map(drop)
+}
