@@ -184,11 +184,11 @@ fn run(config: &std::path::Path) -> anyhow::Result<()> {
     ended
 }
 
-/// Waits until the node's host names resolve: after a machine gets a new address, DNS may take a
-/// while to follow.
+/// Waits until the node's host names resolve and the machine has its addresses. An interface may
+/// get its address late at boot, and DNS may take a while to follow a new one.
 fn until_resolved(config: &Config) -> anyhow::Result<()> {
     let mut reported = String::new();
-    while let Err(error) = config.resolve() {
+    while let Err(error) = config.resolve().and_then(|()| config.check_assigned()) {
         let problem = plain(&format!("{error:#}")).to_string();
         if problem != reported {
             // Keeps SIGHUP from terminating the process. The handler outlives this runtime.

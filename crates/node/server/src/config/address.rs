@@ -251,6 +251,38 @@ impl NodeConfig {
 }
 
 impl Config {
+    /// Checks that this machine has the IP addresses that the node listens on. Other reasons why a
+    /// port cannot be opened need an operator, and are reported when the node opens it.
+    pub(crate) fn check_assigned(&self) -> anyhow::Result<()> {
+        let is_data = self.node.role == Role::Data;
+        let ports = self.node.ports().into_iter().filter(|port| is_data || port.name == "peer");
+        let ports = ports.map(|port| match port.listen {
+            Some(_) => (format!("node.{}-listen-address", port.name), Some(port.bound())),
+            None => (format!("node.{}-address", port.name), Some(port.bound())),
+        });
+        let others = [
+            ("https", self.https.address.clone().filter(|_| is_data)),
+            ("dns", self.dns.address.clone().filter(|_| is_data)),
+            ("metrics", self.metrics.address.clone()),
+        ];
+        let others = others.map(|(section, address)| (format!("{section}.address"), address));
+        for (key, address) in ports.chain(others) {
+            let Some(mut address) = address.map(|address| address.socket()) else { continue };
+            address.set_port(0);
+            if UdpSocket::bind(address)
+                .is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
+            {
+                bail!(
+                    "{key}: this machine does not have {}; if that is permanent, use this \
+                     machine's address or, behind NAT, set node.client-listen-address and \
+                     node.peer-listen-address",
+                    address.ip()
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Resolves the node's host names, and checks the configuration again with their addresses.
     /// Blocks.
     pub(crate) fn resolve(&self) -> anyhow::Result<()> {

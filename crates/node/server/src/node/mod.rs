@@ -13,6 +13,7 @@ pub(crate) mod assembly;
 mod auto_unseal;
 pub(crate) mod caller_threads;
 mod damage;
+mod early_clock;
 mod endpoint;
 mod fence;
 mod https;
@@ -75,6 +76,9 @@ async fn start_and_serve(
         identity.check_expected(config.cluster_id()?, pass.as_ref()).with_context(|| {
             format!("the data folder {} is not this node's", config.node.data_dir.display())
         })?;
+        if config.node.role == Role::Witness {
+            early_clock::until_certificate_starts(&data, &*host.clock()).await?;
+        }
         let assembly = assembly::assemble(&config, host, &data, &identity).await?;
         return serve::serve(&config, &data, assembly, None, scrape).await;
     }
