@@ -239,6 +239,22 @@ groups:
         annotations:
           summary: 'The last certificate of an admin expires within 14 days'
           runbook_url: docs/runbook.md#admin-certificate-ends
+      - alert: TwinkeepCredentialExpires
+        expr: max by (kind) (max_over_time(twinkeep_api_expiring_credentials{job="twinkeep"}[15m])) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A credential ({{ $labels.kind }}) expires soon or is outdated, and has no successor'
+          runbook_url: docs/runbook.md#credential-expires
+      - alert: TwinkeepTokenRecordsHigh
+        expr: max by (kind) (twinkeep_api_token_records_ratio{job="twinkeep"}) >= 0.75
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A limit on {{ $labels.kind }} tokens is three quarters used'
+          runbook_url: docs/runbook.md#token-records-high
       - alert: TwinkeepRootKeyOld
         expr: max(twinkeep_api_root_key_age_seconds{job="twinkeep"}) > 63072000
         for: 1h

@@ -370,6 +370,25 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires-soon }
 
+  - name: a token is about to expire, and revoked tokens pile up
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_expiring_credentials{job="twinkeep", node="a1", kind="token"}', values: '0x99 1x99' }
+      - { series: 'twinkeep_api_token_records_ratio{job="twinkeep", node="a1", kind="revoked"}', values: '0x99 0.8x99' }
+    alert_rule_test:
+      - { eval_time: 90m, alertname: TwinkeepCredentialExpires }
+      - eval_time: 190m
+        alertname: TwinkeepCredentialExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, kind: token }
+            exp_annotations: { summary: 'A credential (token) expires soon or is outdated, and has no successor', runbook_url: docs/runbook.md#credential-expires }
+      - { eval_time: 90m, alertname: TwinkeepTokenRecordsHigh }
+      - eval_time: 190m
+        alertname: TwinkeepTokenRecordsHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, kind: revoked }
+            exp_annotations: { summary: 'A limit on revoked tokens is three quarters used', runbook_url: docs/runbook.md#token-records-high }
+
   - name: the CAs, an admin certificate and the root key get old
     interval: 1m
     input_series:

@@ -13,7 +13,10 @@ def check_mount_is_described_and_upgraded(client):
     for password in ["leaked", "new"]:
         v1.create_or_update_secret("db", {"password": password, "ttl": "1m"}, mount_point="old")
     has(v1.read_secret("db", "old"), data={"password": "new", "ttl": "1m"}, lease_duration=60)
-    fails(InvalidRequest, client.sys.tune_mount_configuration, "old", default_lease_ttl="1h")
+    fails(InvalidRequest, client.sys.tune_mount_configuration, "old", max_lease_ttl="1h")
+    client.sys.tune_mount_configuration("old", default_lease_ttl="1h")
+    v1.create_or_update_secret("plain", {"password": "x"}, mount_point="old")
+    has(v1.read_secret("plain", "old"), lease_duration=3600)
     client.sys.tune_mount_configuration("old", options={"version": "2"})
     has(client.read("sys/mounts/old/tune"), description="Legacy", options={"version": "2"})
     assert list(v2.read_secret_metadata("db", "old")["data"]["versions"]) == ["2"]

@@ -99,7 +99,8 @@ def check_token_is_renewed_and_revoked_with_its_children(client):
     assert (status(app, "web"), status(child, "web")) == (403, 403)
 
     stored = sign_in("leaver").auth.token
-    has(stored.renew_self()["auth"], renewable=True)
+    renewal = stored.renew_self()
+    assert not renewal["auth"]["renewable"] and "not extended" in renewal["warnings"][0]
     stored.revoke_self()
     fails(Forbidden, stored.lookup_self)
 

@@ -60,7 +60,8 @@ async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::
     cluster.kill([cluster.node("b1")?, cluster.node("w")?])?;
     cluster.succeeds(&format!(
         r"printf '\xef\xbb\xbf%s\r\n' $(<secret-id) | {login} -
-          {own} access renew-token --ttl 9h; {login} secret-id; {own} whoami | grep billing"
+          {login} secret-id; {own} whoami | grep billing"
     ))?;
+    cluster.fails(&format!("{own} access renew-token --ttl 9h"), 1, "was not extended")?;
     Ok(())
 }

@@ -19,6 +19,7 @@ mod clocks;
 mod compromise;
 mod compromise_advice;
 mod continuous_backup;
+mod expiry;
 mod external;
 mod full_ports;
 mod health;

@@ -128,6 +128,12 @@ pub struct NodeReport {
     pub secret_keys_due: Vec<twinkeep_client::v1::HeldKey>,
     /// Instances that are near their expiry or a quota.
     pub instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
+    /// Credentials that expire soon and have no successor.
+    pub expiring: Vec<twinkeep_client::v1::ExpiringCredential>,
+    /// How many more of those there are.
+    pub expiring_omitted: u64,
+    /// The limits on token records that are nearly reached.
+    pub token_records: Vec<twinkeep_client::v1::TokenRecordUsage>,
     /// Proxy endpoints that it has stopped using.
     pub external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
     /// Secrets whose rotation fails or is overdue.

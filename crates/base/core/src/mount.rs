@@ -5,7 +5,9 @@
 
 use crate::lifecycle::AliasName;
 use crate::record::mount::{DEFAULT_KV, DEFAULT_TRANSIT};
-pub use crate::record::mount::{MOUNTS_MAX, MountDescription, MountEngine, MountPath, Mounts};
+pub use crate::record::mount::{
+    LEASE_S_DEFAULT, MOUNTS_MAX, MountDescription, MountEngine, MountPath, Mounts,
+};
 use crate::secret::SecretName;
 
 impl MountPath {

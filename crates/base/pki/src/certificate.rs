@@ -88,6 +88,7 @@ impl Facts {
             description: Description::default(),
             renewal_of: None,
             generation: (self.generation > 0).then_some(self.generation),
+            is_final: false,
         }
     }
 

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::end_unix;
+use crate::certificate::{end_unix, start_unix};
 use crate::credential::{
     CredentialError, certified, chain_from_pem, read_file, read_key, tls_key_from_pem,
 };
@@ -38,6 +38,12 @@ impl SuppliedCertificate {
     pub fn reload(&self) -> Result<(), CredentialError> {
         self.current.store(Arc::new(read(&self.chain, &self.key)?));
         Ok(())
+    }
+
+    /// Returns the first second of the certificate's validity.
+    #[must_use]
+    pub fn not_before_unix(&self) -> Option<u64> {
+        start_unix(self.current.load().cert.first()?).ok()
     }
 
     /// Returns the last second of the certificate's validity.

@@ -105,6 +105,25 @@ fn mounts_keep_their_bytes() {
     assert!(properties.mounts.set_kv_version(&name("secret"), MountEngine::Kv1));
     properties.mount_descriptions.insert(name("a"), name("x"));
     check("instance-mounts-kv1", &properties);
+    properties.mount_leases.insert(name("secret"), 60);
+    check("instance-mount-leases", &properties);
+}
+
+#[test]
+fn final_certificate_keeps_its_bytes() {
+    use twinkeep_core::credential::{CredentialRefusal, Details, Serial};
+    let details = Details {
+        caller: caller(),
+        sha256: Digest([1; 32]),
+        created_by: None,
+        created_ms: 2,
+        expires_ms: 3,
+        description: Description::default(),
+        renewal_of: None,
+        generation: None,
+        is_final: true,
+    };
+    check("final-certificate", &(details, CredentialRefusal::NotRenewable(Serial([4; 16]))));
 }
 
 #[test]
@@ -686,6 +705,7 @@ fn ca_rotation_keeps_its_bytes() {
         description: Description::default(),
         renewal_of: None,
         generation: Some(2),
+        is_final: false,
     };
     let refusals = [CaRefusal::InProgress, CaRefusal::NotStarted, CaRefusal::GenerationUsed];
     check("ca-records", &(record, details, refusals.map(Refusal::from)));
@@ -857,6 +877,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         mounts: Default::default(),
         secret_defaults: Default::default(),
         mount_descriptions: Default::default(),
+        mount_leases: Default::default(),
     };
     let edits = [
         InstanceEdit::Enable {
@@ -1316,6 +1337,7 @@ fn secrets_policies_and_credentials() {
         description: description.clone(),
         renewal_of: Some(serial),
         generation: None,
+        is_final: false,
     };
     let issuer = |keys| JwtIssuer {
         issuer: "i".into(),
@@ -1732,6 +1754,7 @@ fn root_rotation_keeps_its_encoding() {
             description: Description::default(),
             renewal_of: None,
             generation: Some(14),
+            is_final: false,
         },
         first_created_ms: 18,
     };
@@ -2102,7 +2125,10 @@ fn logins_keep_their_encoding() {
         issuer: name("k8s"),
         audiences: vec!["kms".into()],
         claims: vec![("sub".into(), vec![Glob::new("*")])],
+        expires_with_jwt: false,
+        max_age_s: 0,
     };
+    let limited = JwtRole { expires_with_jwt: true, max_age_s: 23, ..jwt.clone() };
     let [settings, of_jwt] = [Method::AppRole(app), Method::Jwt(jwt)].map(|method| RoleSettings {
         caller: caller(),
         method,
@@ -2160,7 +2186,15 @@ fn logins_keep_their_encoding() {
             stored_key: None,
         })),
     ];
-    let token = TokenState { id, owner: (instance, caller()), expires_ms: 19, is_revoked: true };
+    let token = TokenState {
+        id,
+        owner: (instance, caller()),
+        expires_ms: 19,
+        is_revoked: true,
+        room: TokenRoom::Revoked,
+    };
+    let renewed = TokenState { is_revoked: false, room: TokenRoom::Renewed, ..token.clone() };
+    check("logins-final", &(limited, renewed, TokenRoom::Renewed.prefix(instance)));
     let usage = LoginUsage { instance, revision: expected, roles: 20, secrets: 21, tokens: 22 };
     let rows = [role.own_row(), secret.own_row(), token.own_row(), usage.own_row()];
     let session =

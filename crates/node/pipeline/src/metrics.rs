@@ -67,6 +67,10 @@ pub const BACKUP_GAPS_TOTAL: &str = "twinkeep_api_backup_gaps_total";
 pub const CA_LEFT_SECONDS: &str = "twinkeep_api_ca_left_seconds";
 /// Time until the first admin has no valid certificate.
 pub const ADMIN_CERTIFICATE_LEFT_SECONDS: &str = "twinkeep_api_admin_certificate_left_seconds";
+/// Credentials that expire soon and have no successor.
+pub const EXPIRING_CREDENTIALS: &str = "twinkeep_api_expiring_credentials";
+/// Use of the fullest limit on renewed or revoked tokens.
+pub const TOKEN_RECORDS_RATIO: &str = "twinkeep_api_token_records_ratio";
 /// Age of the root key.
 pub const ROOT_KEY_AGE_SECONDS: &str = "twinkeep_api_root_key_age_seconds";
 
@@ -184,6 +188,15 @@ pub fn describe() {
         ADMIN_CERTIFICATE_LEFT_SECONDS,
         "Time until the first cluster-wide admin's last valid certificate expires; infinite if no \
          such certificate is known"
+    );
+    describe_gauge!(
+        EXPIRING_CREDENTIALS,
+        "Credentials that expire soon and have no successor, by `kind`: `certificate`, `token`, \
+         `secret-id`, `client-key`, `agent-token`, `agent-certificate` or `jwks`"
+    );
+    describe_gauge!(
+        TOKEN_RECORDS_RATIO,
+        "Use of the fullest limit on token records, by `kind`: `renewed` or `revoked`; 0 below 0.75"
     );
     describe_gauge!(ROOT_KEY_AGE_SECONDS, "Time since the root key was created or last rotated");
     describe_gauge!(

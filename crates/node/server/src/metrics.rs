@@ -215,7 +215,8 @@ mod tests {
     const CRATES: [&str; 9] =
         ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.
-    const UNITS: [&str; 31] = [
+    const UNITS: [&str; 32] = [
+        "credentials",
         "dependencies",
         "instances",
         "secrets",

@@ -75,6 +75,7 @@ instances-renews-by =
     }
 instances-protection = Deletion protection
 instances-mounts = Vault mounts
+instances-mount-lease = { $path } (lease: { $lease })
 instances-quotas = Quotas
 instances-qps = Operations per second
 instances-vpcs = Associated VPCs

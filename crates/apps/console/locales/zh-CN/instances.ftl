@@ -73,6 +73,7 @@ instances-auto-renewal = 自动续期
 instances-renews-by = 每次 { $count } 个月
 instances-protection = 删除保护
 instances-mounts = Vault 挂载路径
+instances-mount-lease = { $path }（租期：{ $lease }）
 instances-quotas = 配额
 instances-qps = 计算性能（QPS）
 instances-vpcs = 关联的专有网络

@@ -6,6 +6,7 @@ mod backups;
 mod callers;
 pub(crate) mod causes;
 mod dependencies;
+mod expiring;
 mod external;
 mod hsms;
 mod jobs;
@@ -76,6 +77,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(settings::findings(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
+    all.extend(expiring::findings(facts));
     all.extend(root_age::finding(facts));
     all.extend(root_ceremony::findings(facts));
     all.extend(operators(facts).or_else(|| bundle(facts)));

@@ -45,6 +45,9 @@ fn own() -> NodeReport {
         deletions_held: None,
         secret_keys_due: Vec::new(),
         instance_warnings: Vec::new(),
+        expiring: Vec::new(),
+        expiring_omitted: 0,
+        token_records: Vec::new(),
         external_problems: Vec::new(),
         job_problems: Vec::new(),
         rotation_problems: Vec::new(),
@@ -516,6 +519,35 @@ fn expiring_certificate_is_found_in_time() {
     );
     facts.now_unix += 4 * DAY_S;
     assert!(text(&facts, "certificate-ends").contains("has expired"));
+}
+
+#[test]
+fn expiring_credentials_are_merged_across_nodes() {
+    let entry = |kind: &str| v1::ExpiringCredential {
+        kind: kind.to_owned(),
+        owner: "app".to_owned(),
+        id: "x".to_owned(),
+        agent: "host\u{1b}".to_owned(),
+        expires_unix_ms: (NOW + 5 * DAY_S) * 1000,
+        ..Default::default()
+    };
+    let expire = |facts: &mut Facts| {
+        for own in facts.nodes.iter_mut().filter_map(|node| node.own.as_mut()) {
+            own.expiring = vec![entry("token"), entry("jwks")];
+        }
+        report_of(facts, 1).expiring.push(entry("agent-certificate"));
+    };
+    let mut codes = found(expire);
+    codes.sort();
+    assert_eq!(codes, ["agent-credential-expires", "credential-expires", "jwks-outdated"]);
+    let mut facts = healthy();
+    expire(&mut facts);
+    assert_eq!(
+        text(&facts, "credential-expires"),
+        "the token x of the caller app has no successor, and expires in 5 days: \
+         2027-01-20T08:00:00Z"
+    );
+    assert!(!text(&facts, "agent-credential-expires").contains('\u{1b}'));
 }
 
 #[test]

@@ -80,6 +80,9 @@ impl Resource for LoginRole {
                 "The claims that a JWT must have, each with the patterns of which one must match.",
             ),
             optional("audiences", Set, "The JWT's audiences; by default the issuer's."),
+            optional("expire_with_jwt", Bool, "Whether its tokens expire with their JWT.")
+                .default(false),
+            optional("max_jwt_age_seconds", positive(), "How long ago a JWT may have been issued."),
             optional(
                 "source_callers",
                 Set,
@@ -103,6 +106,10 @@ impl Resource for LoginRole {
     fn validate(&self, config: &Value) -> Result<()> {
         together(config, "issuer", "claims")?;
         needs(config, "audiences", "issuer")?;
+        needs(config, "max_jwt_age_seconds", "issuer")?;
+        if config["expire_with_jwt"].is_true() {
+            needs(config, "expire_with_jwt", "issuer")?;
+        }
         let of_app_role = ["role_id", "secret_id_ttl_seconds", "secret_id_uses", "secret_id_cidrs"];
         of_app_role
             .into_iter()
@@ -149,6 +156,8 @@ impl Resource for LoginRole {
             issuer: jwt.issuer,
             claims: Value::from_iter(jwt.claims.into_iter().map(|one| (one.name, one.patterns))),
             audiences: jwt.audiences,
+            expire_with_jwt: jwt.tokens_expire_with_jwt,
+            max_jwt_age_seconds: limit(jwt.max_age_s),
             source_callers: role.source_callers,
             aws_arn: role.aws_arn,
         }))
@@ -206,6 +215,8 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
             issuer: wanted["issuer"].string(),
             audiences: wanted["audiences"].strings(),
             claims: wanted["claims"].entries().map(claim).collect(),
+            tokens_expire_with_jwt: wanted["expire_with_jwt"].is_true(),
+            max_age_s: number("max_jwt_age_seconds"),
         }),
         ttl_s: number("ttl_seconds"),
         max_ttl_s: number("max_ttl_seconds"),

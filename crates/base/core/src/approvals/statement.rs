@@ -42,6 +42,13 @@ impl GatedCall {
     /// Most bytes of an encoded call.
     pub const BYTES_MAX: usize = 128 << 10;
 
+    /// Tells whether the holder can renew the certificate that the call issues, if it issues one.
+    #[must_use]
+    pub fn is_renewable(&self) -> Option<bool> {
+        let is_final = self.fields.iter().any(|(name, _)| name == "not_renewable");
+        (self.operation == "IssueCallerCertificate").then_some(!is_final)
+    }
+
     /// Returns the encoded call.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {

@@ -115,6 +115,9 @@ pub struct Details {
     /// tokens. Needs cluster version 17.
     #[n(7)]
     pub generation: Option<u32>,
+    /// Whether it is a certificate that cannot be renewed. Needs cluster version 26.
+    #[cbor(n(8), with = "crate::cbor::omit_default", has_nil)]
+    pub is_final: bool,
 }
 
 impl Credential {
@@ -283,4 +286,8 @@ pub enum CredentialRefusal {
     )]
     #[n(7)]
     SecretIdExists,
+    /// The certificate's expiry is final.
+    #[error("certificate {0} was issued as not renewable; an admin can issue a new one")]
+    #[n(8)]
+    NotRenewable(#[n(0)] Serial),
 }

@@ -1,6 +1,7 @@
 //! Login roles, their secret ids, and short-lived tokens (ADR 96). Needs cluster version 24.
 
 mod role;
+mod room;
 mod secret;
 mod sts;
 mod token;
@@ -9,6 +10,7 @@ pub use self::role::{
     AppRole, AuthMount, JwtRole, LoginRole, Method, RoleId, RoleKey, RoleName, RoleSettings,
     Selector,
 };
+pub use self::room::TokenRoom;
 pub use self::secret::{SecretId, SecretKey};
 pub use self::sts::{SESSION_TTL_S_MAX, STS_MOUNT, SessionName};
 pub use self::token::{Claims, Link, Source, TokenState, Via};
@@ -50,7 +52,7 @@ pub struct LoginUsage {
     /// The number of [`SecretId`]s.
     #[n(3)]
     pub secrets: u64,
-    /// The number of [`TokenState`]s.
+    /// The number of [`TokenState`]s in [`TokenRoom::Revoked`].
     #[n(4)]
     pub tokens: u64,
 }

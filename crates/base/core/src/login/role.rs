@@ -179,6 +179,12 @@ pub struct JwtRole {
     /// Each claim must match one of its patterns.
     #[n(2)]
     pub claims: Vec<(String, Vec<Glob>)>,
+    /// Whether tokens expire when their JWT is no longer accepted. Needs cluster version 26.
+    #[cbor(n(3), with = "crate::cbor::omit_default", has_nil)]
+    pub expires_with_jwt: bool,
+    /// How old their `iat` claim may be; 0 for no limit. Needs cluster version 26.
+    #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
+    pub max_age_s: u32,
 }
 
 impl Method {
@@ -196,6 +202,8 @@ impl Method {
             }
             (Method::Jwt(new), Method::Jwt(old)) => {
                 new.issuer == old.issuer
+                    && (old.expires_with_jwt || !new.expires_with_jwt)
+                    && (new.max_age_s == 0 || (1..=new.max_age_s).contains(&old.max_age_s))
                     && includes(&new.audiences, &old.audiences)
                     && new.claims.iter().all(|(name, patterns)| {
                         old.claims.iter().any(|old| old.0 == *name && includes(patterns, &old.1))

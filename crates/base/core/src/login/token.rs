@@ -1,6 +1,6 @@
 //! The contents of a short-lived token, and the record of one that was extended or revoked.
 
-use super::{RoleKey, SessionName};
+use super::{RoleKey, SessionName, TokenRoom};
 use crate::clock::UnixMs;
 use crate::id::{Accessor, InstanceId, Revision, TokenId};
 use crate::name::access_key::AccessKeyId;
@@ -144,14 +144,9 @@ pub struct TokenState {
     /// Whether it is revoked.
     #[n(3)]
     pub is_revoked: bool,
-}
-
-impl TokenState {
-    /// Most records of a caller in an instance. Extensions stop at half of this and of
-    /// [`Self::MAX`], so that they leave room for revocations.
-    pub const PER_CALLER_MAX: u64 = 131_072;
-    /// Most records of an instance.
-    pub const MAX: u64 = 524_288;
+    /// The limits that it counts against.
+    #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
+    pub room: TokenRoom,
 }
 
 impl_record!(TokenState in Cluster, id: TokenId => [b"login-token/", id.as_bytes()]);

@@ -8,6 +8,8 @@ use crate::closed_set::closed_set;
 
 /// Most mounts of an instance, besides the two default ones.
 pub const MOUNTS_MAX: usize = 64;
+/// The lease of a KV version 1 mount without one of its own: 32 days, as in Vault.
+pub const LEASE_S_DEFAULT: u32 = 32 * 24 * 3600;
 pub(crate) const DEFAULT_TRANSIT: &str = "transit";
 pub(crate) const DEFAULT_KV: &str = "secret";
 

@@ -145,6 +145,9 @@ pub struct Properties {
     /// The descriptions of its mounts. Needs cluster version 24.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub mount_descriptions: BTreeMap<MountPath, MountDescription>,
+    /// The leases of its KV version 1 mounts, in seconds. Needs cluster version 26.
+    #[cbor(n(6), with = "crate::cbor::omit_default", has_nil)]
+    pub mount_leases: BTreeMap<MountPath, u32>,
 }
 
 /// The stages of a release.

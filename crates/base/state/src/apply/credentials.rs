@@ -138,8 +138,13 @@ impl Apply<'_> {
         old: (Serial, Details),
     ) -> Result<Credential, Stop> {
         let old_id = CredentialId::Certificate(old.0);
-        if Credential::load(self.state, &old_id)?.is_some_and(|old| old.revoked_ms.is_some()) {
-            return Err(Refusal::from(CredentialRefusal::Revoked(old.0)).into());
+        if let Some(known) = Credential::load(self.state, &old_id)? {
+            if known.revoked_ms.is_some() {
+                return Err(Refusal::from(CredentialRefusal::Revoked(old.0)).into());
+            }
+            if known.details.is_some_and(|details| details.is_final) {
+                return Err(Refusal::from(CredentialRefusal::NotRenewable(old.0)).into());
+            }
         }
         self.check_credential_room(&details.caller)?;
         let since_ms = now_ms(self.state)?.saturating_sub(Credential::EXPIRED_KEPT_MS);

@@ -6,10 +6,10 @@ use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::id::{InstanceId, Revision, TokenId};
 use twinkeep_core::login::{
     Claims, LoginChange, LoginRole, LoginUsage, Method, RoleKey, RoleSettings, SecretId, SecretKey,
-    Source, TokenState, Via, mac_key_id,
+    Source, TokenRoom, TokenState, Via, mac_key_id,
 };
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::index::{load_number, load_row, store_number};
+use twinkeep_core::record::index::load_row;
 use twinkeep_core::record::stamp::Stamp;
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, InstanceRecord, Pages, Record, SealedRecord,
@@ -25,10 +25,6 @@ const SWEPT_MAX: usize = 1024;
 
 fn due_row(at_ms: UnixMs, record: &impl Record) -> Vec<u8> {
     [DUE, &at_ms.to_be_bytes(), &record.own_row()].concat()
-}
-
-fn count_row(TokenState { owner: (instance, caller), .. }: &TokenState) -> Vec<u8> {
-    [b"login-count/".as_slice(), instance.as_bytes(), caller.as_str().as_bytes()].concat()
 }
 
 fn refused(refusal: CredentialRefusal) -> Stop {
@@ -73,9 +69,13 @@ impl Apply<'_> {
                 }
                 self.set_uses_left(&secret, left - 1)?;
             }
-            LoginChange::Extend(claims, until_ms) => self.extend_token(&claims, until_ms)?,
+            LoginChange::Extend(claims, until_ms) => {
+                self.save_token_state(&claims, until_ms, TokenRoom::Renewed, cluster.version)?;
+                self.keep_secret_id(&claims, until_ms)?;
+            }
             LoginChange::Revoke(claims) => {
-                self.save_token_state(&claims, claims.own.expires_ms, true)?
+                let until_ms = claims.own.expires_ms;
+                self.save_token_state(&claims, until_ms, TokenRoom::Revoked, cluster.version)?;
             }
         }
         Ok(Applied::Cluster)
@@ -254,8 +254,8 @@ impl Apply<'_> {
         Ok(())
     }
 
-    fn extend_token(&mut self, claims: &Claims, until_ms: UnixMs) -> Result<(), Stop> {
-        self.save_token_state(claims, until_ms, false)?;
+    /// Keeps the secret id of a token that was extended.
+    fn keep_secret_id(&mut self, claims: &Claims, until_ms: UnixMs) -> Result<(), Stop> {
         if let Source::Role { key, via: Via::Secret(accessor, _), .. } = &claims.source
             && let Some(secret) = SecretId::load(self.state, &(key.clone(), *accessor))?
             && secret.needed_ms < until_ms
@@ -272,39 +272,35 @@ impl Apply<'_> {
         &mut self,
         claims: &Claims,
         expires_ms: UnixMs,
-        is_revoked: bool,
+        wanted: TokenRoom,
+        version: ClusterVersion,
     ) -> Result<(), Stop> {
-        let owner = (claims.tenant(), claims.caller.clone());
-        let mut token = TokenState { id: claims.own.id, owner, expires_ms, is_revoked };
+        let (owner, room) = ((claims.tenant(), claims.caller.clone()), wanted.counted_in(version));
+        let counts = room.counts(&*self.state, &owner)?;
+        let full = counts.into_iter().zip(wanted.limits()).find(|(count, max)| count >= max);
+        let is_revoked = wanted == TokenRoom::Revoked;
+        let mut token = TokenState { id: claims.own.id, owner, expires_ms, is_revoked, room };
         if let Some(old) = TokenState::load(self.state, &token.id)? {
             self.state.delete(Table::Cluster, &due_row(old.expires_ms, &old));
             token.expires_ms = expires_ms.max(old.expires_ms);
             token.is_revoked |= old.is_revoked;
-        } else {
-            let counts = [
-                (load_number(&*self.state, &count_row(&token))?, TokenState::PER_CALLER_MAX),
-                (LoginUsage::of(&*self.state, token.owner.0)?.tokens, TokenState::MAX),
-            ];
-            for (count, max) in counts {
-                if count >= if is_revoked { max } else { max / 2 } {
-                    let what = "renewed or revoked tokens; shorten their TTL, and revoke this \
-                                one's role, secret id or parent instead";
-                    return Err(Refusal::limit(what, max).into());
-                }
+            // A revoked token gives its place back, but its revocation must not fail for that.
+            if is_revoked && !old.is_revoked && full.is_none() && old.room != room {
+                old.room.add(self.state, &old.owner, -1)?;
+                room.add(self.state, &token.owner, 1)?;
+            } else {
+                token.room = old.room;
             }
-            self.count_token_state(&token, 1)?;
+        } else if let Some((_, max)) = full {
+            let what = "renewed or revoked tokens; shorten their TTL, and revoke this one's role, \
+                        secret id or parent instead";
+            return Err(Refusal::limit(what, max).into());
+        } else {
+            room.add(self.state, &token.owner, 1)?;
         }
         token.store(self.state);
         self.state.put(Table::Cluster, &due_row(token.expires_ms, &token), token.own_row());
         Ok(())
-    }
-
-    fn count_token_state(&mut self, token: &TokenState, change: i64) -> Result<(), Fault> {
-        let count = load_number(&*self.state, &count_row(token))?;
-        store_number(self.state, &count_row(token), count.saturating_add_signed(change));
-        self.count_logins(token.owner.0, |usage| {
-            usage.tokens = usage.tokens.saturating_add_signed(change)
-        })
     }
 
     /// Removes records a day after their expiry, which outlasts any disagreement of the clocks.
@@ -326,7 +322,7 @@ impl Apply<'_> {
                 self.replace_secret_id(Some(&secret), kept.as_ref())?;
             } else if let Some(token) = load_row::<TokenState>(&*self.state, &row)? {
                 self.state.delete(Table::Cluster, &row);
-                self.count_token_state(&token, -1)?;
+                token.room.add(self.state, &token.owner, -1)?;
             }
         }
         Ok(())

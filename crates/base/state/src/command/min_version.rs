@@ -154,8 +154,6 @@ by_variant! {
         Login => LOGIN_CHECKS,
     }
 
-    Method { AppRole | Jwt => LOGINS, Callers => AWS_APPLICATIONS, }
-
     Canceller { Starter | Approver => ROOT_ROTATION, }
 }
 
@@ -347,6 +345,16 @@ impl MinVersion for LifecycleEdit {
     }
 }
 
+impl MinVersion for Method {
+    fn min_version(&self) -> V {
+        match self {
+            Self::Jwt(jwt) if jwt.expires_with_jwt || jwt.max_age_s != 0 => V::FINAL_LIFETIMES,
+            Self::AppRole(_) | Self::Jwt(_) => V::LOGINS,
+            Self::Callers(_) => V::AWS_APPLICATIONS,
+        }
+    }
+}
+
 impl MinVersion for LoginChange {
     fn min_version(&self) -> V {
         match self {
@@ -378,6 +386,7 @@ impl MinVersion for InstanceEdit {
             Self::Enable { wanted, hsm } => {
                 highest!(V::INSTANCES, hsm, (wanted.vswitches.len() != 2).then_some(V::SIZES))
             }
+            Self::SetProperties(_, new) if !new.mount_leases.is_empty() => V::FINAL_LIFETIMES,
             Self::SetProperties(_, new) if !new.mount_descriptions.is_empty() => V::VAULT_MIGRATION,
             Self::SetProperties(_, new) if new.mounts != Mounts::default() => {
                 new.mounts.iter().map(|(_, engine)| engine.min_version()).fold(V::FIRST, V::max)
@@ -544,7 +553,10 @@ impl MinVersion for CredentialChange {
 
 impl MinVersion for Details {
     fn min_version(&self) -> V {
-        self.generation.map_or(V::FIRST, |_| V::ROOT_ROTATION)
+        highest!(
+            self.generation.map(|_| V::ROOT_ROTATION),
+            self.is_final.then_some(V::FINAL_LIFETIMES)
+        )
     }
 }
 

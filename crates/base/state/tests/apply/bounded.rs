@@ -99,6 +99,7 @@ fn details() -> Details {
         description: Default::default(),
         renewal_of: None,
         generation: None,
+        is_final: false,
     }
 }
 

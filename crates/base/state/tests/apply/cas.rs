@@ -126,6 +126,7 @@ fn ca_generations_need_cluster_version_17() {
             description: Default::default(),
             renewal_of: None,
             generation,
+            is_final: false,
         };
         Command::from(CredentialChange::Add(CredentialId::Certificate(Serial([1; 16])), details))
     };

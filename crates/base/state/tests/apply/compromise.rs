@@ -32,6 +32,7 @@ pub(super) fn details(name: &str) -> Details {
         description: Default::default(),
         renewal_of: None,
         generation: None,
+        is_final: false,
     }
 }
 

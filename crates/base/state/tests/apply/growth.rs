@@ -170,6 +170,7 @@ fn add_bearer_tokens(node: &mut Node) {
             description: Default::default(),
             renewal_of: None,
             generation: None,
+            is_final: false,
         };
         let id = CredentialId::Token(TokenId::from_bytes([number; 16]));
         succeeds(node, CredentialChange::Add(id, details).into());

@@ -274,6 +274,7 @@ fn long_expired_certificate_still_leads_to_its_renewals() {
             description: Default::default(),
             renewal_of: None,
             generation: None,
+            is_final: false,
         };
         (Serial([number; 16]), details)
     };

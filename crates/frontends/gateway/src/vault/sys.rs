@@ -10,16 +10,19 @@ use twinkeep_proto::v1;
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
+use super::params::Params;
 use super::reply::{Outcome, Reply};
+
+const LEASE: &str = "default_lease_ttl";
 
 pub(super) const ROUTES: &[Route] = &[
     route!(Read "mounts", Read, list, ["GetCallerIdentity"], ""),
     route!(Read "mounts/*path/tune", Read, tuning, ["GetCallerIdentity"], ""),
     route!(Read "mounts/*path", Read, read, ["GetCallerIdentity"], ""),
     route!(Write "mounts/*path/tune", Write, tune, ["UpdateInstance", "GetCallerIdentity"],
-        "description options"),
+        "description options default_lease_ttl"),
     route!(Write "mounts/*path", Write, mount, ["UpdateInstance"],
-        "type description options seal_wrap external_entropy_access"),
+        "type description options config seal_wrap external_entropy_access"),
     route!(Delete "mounts/*path", Write, unmount, ["UpdateInstance"], ""),
     route!(Read "internal/ui/mounts", Read, list_for_ui, ["GetCallerIdentity"], ""),
     route!(Read "internal/ui/mounts/*path", Use, containing, ["GetCallerIdentity"], ""),
@@ -58,14 +61,15 @@ fn options(engine: MountEngine) -> Value {
     }
 }
 
-fn leases() -> Value {
-    json!({ "default_lease_ttl": 0, "max_lease_ttl": 0, "force_no_cache": false })
+fn leases(instance: &Namespace, path: &MountPath) -> Value {
+    let lease_s = instance.lease_s(path).unwrap_or(0);
+    json!({ "default_lease_ttl": lease_s, "max_lease_ttl": 0, "force_no_cache": false })
 }
 
 fn described(instance: &Namespace, path: &MountPath, engine: MountEngine) -> Value {
     let kind = if engine == MountEngine::Transit { "transit" } else { "kv" };
     json!({
-        "type": kind, "options": options(engine), "config": leases(),
+        "type": kind, "options": options(engine), "config": leases(instance, path),
         "accessor": format!("{kind}_{path}"), "description": instance.description(path),
         "local": false, "seal_wrap": false, "external_entropy_access": false,
     })
@@ -98,7 +102,7 @@ async fn read(call: &Call<'_>) -> Outcome {
 
 async fn tuning(call: &Call<'_>) -> Outcome {
     let (path, engine) = named(call).await?;
-    let mut data = leases();
+    let mut data = leases(call.namespace(), path);
     data["description"] = call.namespace().description(path).into();
     data["options"] = options(engine);
     Ok(Reply::data_twice(&data))
@@ -126,6 +130,17 @@ fn kv_version(call: &Call<'_>) -> Result<Option<u32>, Error> {
     call.params.object("options")?.map_or(Ok(None), |options| options.number("version"))
 }
 
+/// Reads `default_lease_ttl`: `None` keeps the mount's lease, and 0 resets it.
+fn lease_s(params: Params<'_>) -> Result<Option<u32>, Error> {
+    let seconds = match params.0.get(LEASE).and_then(Value::as_str) {
+        Some("") => None,
+        Some("system") => Some(0),
+        _ => params.seconds(LEASE)?,
+    };
+    let too_long = |_| Error::invalid("default_lease_ttl must be less than 136 years");
+    seconds.map(|seconds| u32::try_from(seconds).map_err(too_long)).transpose()
+}
+
 async fn mount(call: &Call<'_>) -> Outcome {
     for name in ["seal_wrap", "external_entropy_access"] {
         call.params.refuse(name, "use a hardware instance to keep keys in an HSM")?;
@@ -141,10 +156,13 @@ async fn mount(call: &Call<'_>) -> Outcome {
     let is_stored =
         call.client.operations().cluster_version() >= Some(ClusterVersion::VAULT_MIGRATION);
     let description = call.params.text("description")?.filter(|text| is_stored && !text.is_empty());
-    put(call, engine, description.map(String::from), Vec::new()).await
+    // The other engines return no leases.
+    let config = call.params.object("config")?.filter(|_| engine == MountEngine::Kv1);
+    let lease_s = config.map_or(Ok(None), lease_s)?;
+    put(call, engine, description.map(String::from), lease_s, Vec::new()).await
 }
 
-/// Sets a mount's description, or upgrades it to KV version 2.
+/// Sets a mount's description or lease, or upgrades it to KV version 2.
 async fn tune(call: &Call<'_>) -> Outcome {
     // Clients send every setting, with its default.
     let is_default = |value: &Value| match value {
@@ -152,10 +170,11 @@ async fn tune(call: &Call<'_>) -> Outcome {
         Value::Array(items) => items.iter().all(|item| item == ""),
         other => other.is_null() || *other == false || *other == 0,
     };
-    let is_known = |name: &str| matches!(name, "description" | "options");
+    let is_known = |name: &str| matches!(name, "description" | "options" | LEASE);
     if !call.params.0.iter().all(|(name, value)| is_known(name) || is_default(value)) {
         return Err(Error::invalid(
-            "only a mount's description and KV version can be tuned; omit the other settings",
+            "only a mount's description, KV version and default_lease_ttl can be tuned; omit the \
+             other settings",
         ));
     }
     let (engine, replaced) = match (named(call).await?.1, kv_version(call)?) {
@@ -169,17 +188,25 @@ async fn tune(call: &Call<'_>) -> Outcome {
             ));
         }
     };
-    put(call, engine, call.params.text("description")?.map(String::from), replaced).await
+    put(
+        call,
+        engine,
+        call.params.text("description")?.map(String::from),
+        lease_s(call.params)?,
+        replaced,
+    )
+    .await
 }
 
 async fn put(
     call: &Call<'_>,
     engine: MountEngine,
     description: Option<String>,
+    lease_s: Option<u32>,
     remove_mounts: Vec<String>,
 ) -> Outcome {
     let (instance_id, path) = (call.instance_id(), call.arg(0).to_owned());
-    let add_mounts = vec![v1::Mount { path, engine: engine as i32, description }];
+    let add_mounts = vec![v1::Mount { path, engine: engine as i32, description, lease_s }];
     rpc!(call, UpdateInstanceRequest { instance_id, add_mounts, remove_mounts })?;
     Ok(Reply::empty())
 }

@@ -49,18 +49,29 @@ impl Handle<op::IssueCallerCertificate> for Access {
         let lifetime = lifetime(request.lifetime_s)?;
         // Needs the permission cluster-wide: whoever issues certificates can become any caller.
         call.on_cluster()?;
+        let not_renewable = request.not_renewable;
+        if not_renewable {
+            self.changes.cluster_from(ClusterVersion::FINAL_LIFETIMES)?;
+        }
         let issued = self.issuer.issue(
             &*self.changes.control().view(),
             &caller,
             &request.csr_pem,
             lifetime,
         )?;
-        let state_index =
-            super::credentials::record_issued(&self.changes, call, &caller, &issued.facts).await?;
+        let state_index = super::credentials::record_issued(
+            &self.changes,
+            call,
+            &caller,
+            &issued.facts,
+            not_renewable,
+        )
+        .await?;
         Ok(v1::IssueCallerCertificateResponse {
             certificate_chain_pem: issued.certificate_chain_pem,
             endpoint_trust_pem: issued.endpoint_trust_pem,
             not_after_unix_ms: issued.not_after_unix_ms,
+            not_renewable,
             default_instance_ids: super::credentials::holder_defaults(call, &caller)?,
             state_index,
         })

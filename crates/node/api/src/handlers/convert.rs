@@ -160,6 +160,7 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
                 path: path.to_string(),
                 engine: engine.to_wire(),
                 description: properties.mount_descriptions.get(path).map(ToString::to_string),
+                lease_s: properties.mount_leases.get(path).copied(),
             })
             .collect(),
         secret_defaults: properties

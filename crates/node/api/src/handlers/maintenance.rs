@@ -2,6 +2,7 @@
 
 pub use super::backup_chain::{current_head, folder, has_snapshot, is_usable, newest_snapshot};
 pub use super::bucket::stored as stored_bucket;
+pub use super::cluster::expiring::{EXPIRING_KINDS, refresh_expiring};
 pub use super::cluster::expiry::{Expiry, expiry, find_admins};
 pub use super::databases::load as load_connection;
 pub use super::dependencies::Dependencies;

@@ -67,6 +67,12 @@ impl Namespace {
         all.get(mount).map_or("", |text| text.as_str())
     }
 
+    /// Returns the lease of a KV version 1 mount, if it has its own.
+    #[must_use]
+    pub fn lease_s(&self, mount: &MountPath) -> Option<u32> {
+        self.instance.settings.properties.mount_leases.get(mount).copied()
+    }
+
     /// Tells whether the instance's keys are software keys.
     #[must_use]
     pub fn is_software(&self) -> bool {

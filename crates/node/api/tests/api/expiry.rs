@@ -49,6 +49,7 @@ fn certificate(node: &TestNode, name: &str, days: u8) -> CredentialId {
         description: Description::default(),
         renewal_of: None,
         generation: None,
+        is_final: false,
     };
     change(node, CredentialChange::Add(id, details));
     id

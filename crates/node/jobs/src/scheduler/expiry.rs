@@ -1,18 +1,19 @@
-//! Reports the expiry of CAs and admin certificates, and the age of the root key, as metrics.
+//! Reports the expiry of CAs and credentials, and the age of the root key, as metrics.
 
 use std::time::Duration;
 
 use metrics::gauge;
 use tokio::time::sleep;
-use twinkeep_api::maintenance::{expiry, find_admins};
+use twinkeep_api::maintenance::{EXPIRING_KINDS, expiry, find_admins, refresh_expiring};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::{
-    ADMIN_CERTIFICATE_LEFT_SECONDS, CA_LEFT_SECONDS, ROOT_KEY_AGE_SECONDS,
+    ADMIN_CERTIFICATE_LEFT_SECONDS, CA_LEFT_SECONDS, EXPIRING_CREDENTIALS, ROOT_KEY_AGE_SECONDS,
+    TOKEN_RECORDS_RATIO,
 };
 
 use super::Scheduler;
 
-/// Pause between reports, each of which reads all bindings.
+/// Pause between reports, each of which reads all bindings and credentials.
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Scheduler {
@@ -39,6 +40,16 @@ impl Scheduler {
         gauge!(ADMIN_CERTIFICATE_LEFT_SECONDS).set(earliest);
         let age_s = now_ms.saturating_sub(found.root_created_ms) / 1000;
         gauge!(ROOT_KEY_AGE_SECONDS).set(age_s as f64);
+        let expiring = refresh_expiring(&self.caches, &*self.ports.clock).await?;
+        for kind in EXPIRING_KINDS {
+            let count = expiring.counts.get(kind).copied().unwrap_or(0);
+            gauge!(EXPIRING_CREDENTIALS, "kind" => kind).set(count as f64);
+        }
+        for kind in ["renewed", "revoked"] {
+            let fullest = expiring.token_records.iter().find(|usage| usage.kind == kind);
+            let ratio = fullest.map_or(0.0, |usage| usage.used as f64 / usage.limit as f64);
+            gauge!(TOKEN_RECORDS_RATIO, "kind" => kind).set(ratio);
+        }
         Ok(())
     }
 }

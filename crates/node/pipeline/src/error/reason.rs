@@ -303,6 +303,7 @@ impl Coded for Refusal {
             }
             Self::Policy(PolicyRefusal::Lockout) => R::LastAdmin,
             Self::Credential(CredentialRefusal::Revoked(_)) => R::CredentialRevoked,
+            Self::Credential(CredentialRefusal::NotRenewable(_)) => R::PermissionDenied,
             Self::Credential(CredentialRefusal::NoLoginRole(_) | CredentialRefusal::NoSecretId) => {
                 R::NotFound
             }

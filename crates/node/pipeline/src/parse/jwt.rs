@@ -319,16 +319,31 @@ impl Signed<'_> {
         Ok(expires_ms)
     }
 
-    pub(crate) fn check_role(&self, role: &JwtRole, now_ms: UnixMs) -> Result<(), Unauthenticated> {
-        self.check(
+    /// Returns until when the role accepts the token.
+    pub(crate) fn check_role(
+        &self,
+        role: &JwtRole,
+        now_ms: UnixMs,
+    ) -> Result<UnixMs, Unauthenticated> {
+        let mut until_ms = self.check(
             if role.audiences.is_empty() { &self.issuer.audiences } else { &role.audiences },
             now_ms,
         )?;
+        if role.max_age_s != 0 {
+            let issued_ms = (self.claims["iat"].as_f64().unwrap_or(0.0) * 1000.0) as u64;
+            until_ms = until_ms.min(issued_ms.saturating_add(u64::from(role.max_age_s) * 1000));
+            if until_ms <= now_ms {
+                return Err(invalid(
+                    "the JWT is older than the login role allows, or has no `iat` claim; sign in \
+                     with a newly issued JWT",
+                ));
+            }
+        }
         let is_bound = role.claims.iter().all(|(name, patterns)| {
             texts(claim(&self.claims, name))
                 .any(|text| patterns.iter().any(|one| one.matches(&text)))
         });
-        is_bound.then_some(()).ok_or(invalid(
+        is_bound.then_some(until_ms).ok_or(invalid(
             "the JWT's claims do not match the login role; see `twinkeep access login-role \
              describe`",
         ))

@@ -34,6 +34,8 @@ const REFRESH_WAIT: Duration = Duration::from_millis(500);
 /// Most calls that wait for key sets. They are not authenticated yet, and each holds a permit of
 /// the audit log.
 const WAITERS_MAX: usize = 256;
+/// How long stored keys are reported as outdated after they failed to verify a token.
+const OUTDATED_MS: u64 = 24 * 3_600_000;
 const NO_KEYS: Unauthenticated = Unauthenticated::Unverifiable(
     "this node cannot load the keys of the JWT's issuer; its log says why",
 );
@@ -62,6 +64,8 @@ struct Loaded {
     keys: Option<(Arc<KeySet>, UnixMs)>,
     tried_ms: Option<UnixMs>,
     failed: bool,
+    /// When stored keys last failed to verify an unexpired token.
+    outdated_ms: Option<UnixMs>,
 }
 
 impl Loaded {
@@ -155,6 +159,9 @@ impl Jwts {
                 Err(_) => {}
             }
         }
+        if refusal == UNTRUSTED {
+            all.issuers.keys().for_each(|name| self.note_untrusted(token, name, all));
+        }
         Err(refusal)
     }
 
@@ -172,7 +179,30 @@ impl Jwts {
             .filter(|(one, _)| one.issuer == token.issuer())
             .ok_or(UNTRUSTED)?;
         let keys = self.keys(self.slot(name, *revision, all), name, issuer, token).await;
-        token.signed_by(issuer, &*keys.ok_or(NO_KEYS)?)
+        let keys = keys.ok_or(NO_KEYS)?;
+        token.signed_by(issuer, &keys).inspect_err(|_| self.note_untrusted(token, name, all))
+    }
+
+    /// Anyone can send such a token, so nothing of it is kept.
+    fn note_untrusted(&self, token: &Unverified<'_>, name: &IssuerName, all: &JwtIssuers) {
+        let now_ms = self.clock.unix_ms();
+        if let Some((issuer, revision)) = all.issuers.get(name)
+            && issuer.issuer == token.issuer()
+            && matches!(issuer.keys, KeySource::Static(_))
+            && token.last_valid_ms().is_some_and(|last_ms| last_ms >= now_ms)
+        {
+            self.slot(name, *revision, all).loaded.lock().outdated_ms = Some(now_ms);
+        }
+    }
+
+    /// Returns the issuers whose stored keys have lately failed to verify a token, and when.
+    pub(crate) fn outdated(&self, all: &JwtIssuers) -> Vec<(IssuerName, UnixMs)> {
+        let now_ms = self.clock.unix_ms();
+        let outdated = all.issuers.iter().filter_map(|(name, (_, revision))| {
+            let at_ms = self.slot(name, *revision, all).loaded.lock().outdated_ms?;
+            (now_ms.abs_diff(at_ms) < OUTDATED_MS).then(|| (name.clone(), at_ms))
+        });
+        outdated.collect()
     }
 
     /// Returns the issuer and claims of a token that may have expired, for an audit record. It

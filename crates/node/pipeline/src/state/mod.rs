@@ -5,6 +5,7 @@ mod cache;
 mod cache_shard;
 pub mod caller;
 pub(crate) mod client_key;
+pub mod expiring;
 pub mod jwts;
 pub(crate) mod keyed_locks;
 pub mod logins;
@@ -21,6 +22,10 @@ mod tenant;
 pub(crate) mod usage;
 
 use std::sync::Arc;
+
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::name::IssuerName;
+use twinkeep_core::state::Fault;
 
 use self::open_keys::OpenKeys;
 use self::records::Records;
@@ -54,6 +59,10 @@ pub struct Caches {
     pub peers: peers::Peers,
     /// The cluster-wide admins, as of the scheduler's last scan of all bindings.
     pub admins: parking_lot::Mutex<Option<Vec<twinkeep_core::name::CallerName>>>,
+    /// The scheduler's last scan for credentials that expire soon.
+    pub expiring: parking_lot::Mutex<Option<expiring::Expiring>>,
+    /// What agents have lately reported to this node.
+    pub agent_reports: expiring::AgentReports,
     /// The delivery of audit records.
     pub delivery: Arc<twinkeep_delivery::Delivery>,
 }
@@ -74,10 +83,17 @@ impl Caches {
             usage: UsedKeys::default(),
             old_callers: old_callers::OldCallers::default(),
             admins: parking_lot::Mutex::default(),
+            expiring: parking_lot::Mutex::default(),
+            agent_reports: expiring::AgentReports::default(),
             quotas: quota::Quotas::default(),
             rate_limiter: rate_limiter::RateLimiter::default(),
             peers: peers::Peers::new(ports.cluster.status().node),
         }
+    }
+
+    /// Returns the issuers whose stored keys have lately failed to verify a JWT, and when.
+    pub fn outdated_key_sets(&self) -> Result<Vec<(IssuerName, UnixMs)>, Fault> {
+        Ok(self.records.jwt_issuers()?.map(|all| self.jwts.outdated(&all)).unwrap_or_default())
     }
 
     /// Drops all decrypted and derived keys, after the node was sealed.

@@ -14,7 +14,8 @@ use zeroize::Zeroizing;
 use crate::error::Unauthenticated;
 use crate::parse::jwt::TOO_LONG;
 
-const PREFIX: &str = "tkt_";
+/// Starts the text of a stored token.
+pub const PREFIX: &str = "tkt_";
 
 /// A token or JWT that has not been checked yet.
 #[derive(Clone)]

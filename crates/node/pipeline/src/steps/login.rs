@@ -167,14 +167,14 @@ impl Gate {
         if present < needed {
             return Err(Refusal::VersionTooLow { present, needed }.into());
         }
-        let (role, via) = match (&peer.principal, session) {
+        let (role, via, proof_ms) = match (&peer.principal, session) {
             (Principal::AccessKey(signed), Some(_)) => {
                 record.set_principal(peer.principal(Some(&signed.caller)));
                 let (role, via) =
                     aws_session::assume(role_of(request, peer, records)?, signed, record, records)?;
                 note_role(record, &role);
                 record.annotate(|fields| fields.detail("source-caller", &signed.caller));
-                (role, via)
+                (role, via, None)
             }
             _ => self.check_proof(request, record).await?,
         };
@@ -184,26 +184,29 @@ impl Gate {
             (role, self.clock.unix_ms());
         let [ttl_s, max_ttl_s] = session_s.map_or([settings.ttl_s, settings.max_ttl_s], |s| [s; 2]);
         let after = |seconds: u32| issued_ms + u64::from(seconds) * 1000;
+        let max_ms = (max_ttl_s != 0).then(|| after(max_ttl_s)).into_iter().chain(proof_ms).min();
+        let expires_ms = after(ttl_s).min(max_ms.unwrap_or(UnixMs::MAX));
         let mut random = [0; 16];
         twinkeep_crypto::random::fill(&mut random)?;
         let claims = Claims {
-            own: Link { id: TokenId::from_bytes(random), expires_ms: after(ttl_s) },
+            own: Link { id: TokenId::from_bytes(random), expires_ms },
             caller: settings.caller,
             source: Source::Role { key, version: (id, generation), via },
             issued_ms,
-            max_ms: (max_ttl_s != 0).then(|| after(max_ttl_s)),
+            max_ms,
             parents: Vec::new(),
             aws_session,
         };
         accept(Arc::new(ShortLived::of(claims, records)?), peer, records)
     }
 
-    /// Finds the role of a login, and checks the secret id or JWT.
+    /// Finds the role of a login, and checks the secret id or JWT. Also returns the time at which
+    /// the token must expire with its JWT.
     async fn check_proof(
         &self,
         request: &v1::LoginRequest,
         record: &PendingRecord,
-    ) -> Result<(LoginRole, Via), CallError> {
+    ) -> Result<(LoginRole, Via, Option<UnixMs>), CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
         let key = mac_key(&*self.caches.logins.custody, records)?;
         let jwt = Some(request.jwt.trim())
@@ -218,7 +221,7 @@ impl Gate {
         let unknown = || unless_stale(refusal.clone(), records);
         let (role, key) = role_of(request, peer, records)?.zip(key).ok_or_else(unknown)?;
         note_role(record, &role);
-        let via = match (&role.settings.method, &jwt) {
+        let (via, proof_ms) = match (&role.settings.method, &jwt) {
             (Method::AppRole(app), None) => {
                 let accessor = key.accessor(role.id, &request.secret_id);
                 let secret =
@@ -231,15 +234,17 @@ impl Gate {
                 {
                     return Err(OTHER_ADDRESS.into());
                 }
-                Via::Secret(accessor, secret.id)
+                (Via::Secret(accessor, secret.id), None)
             }
             (Method::Jwt(wanted), Some(jwt)) => {
                 drop(key);
-                self.check_jwt(wanted, jwt, record).await?.ok_or_else(unknown)?
+                let (via, until_ms) =
+                    self.check_jwt(wanted, jwt, record).await?.ok_or_else(unknown)?;
+                (via, wanted.expires_with_jwt.then_some(until_ms))
             }
             _ => return Err(unknown()),
         };
-        Ok((role, via))
+        Ok((role, via, proof_ms))
     }
 
     /// Returns `None` unless the role's issuer has signed the JWT.
@@ -248,7 +253,7 @@ impl Gate {
         role: &JwtRole,
         jwt: &Unverified<'_>,
         record: &PendingRecord,
-    ) -> Result<Option<Via>, CallError> {
+    ) -> Result<Option<(Via, UnixMs)>, CallError> {
         let records = &self.caches.records;
         // First, so that an issuer that is replaced meanwhile gives a token that is already
         // revoked.
@@ -262,8 +267,8 @@ impl Gate {
             fields.detail("jwt-issuer", &role.issuer);
             fields.detail("jwt-subject", signed.subject());
         });
-        signed.check_role(role, self.clock.unix_ms())?;
-        Ok(Some(Via::Jwt(trust_ms, signed.stored_key)))
+        let until_ms = signed.check_role(role, self.clock.unix_ms())?;
+        Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms)))
     }
 }
 

@@ -221,6 +221,9 @@ async fn renew(
             ..Default::default()
         })
         .await?;
+    if !response.warning.is_empty() {
+        eprintln!("twinkeep: warning: {}", crate::ui::output::plain(&response.warning));
+    }
     let (credential, chain) =
         (View::of(response.certificate.unwrap_or_default()), response.certificate_chain_pem);
     let files = match out {
@@ -271,6 +274,7 @@ struct View {
     revoked: Option<String>,
     renewal_of: String,
     public_key_sha256: String,
+    not_renewable: bool,
 }
 
 impl View {
@@ -285,6 +289,7 @@ impl View {
             revoked_unix_ms,
             renewal_of,
             public_key_sha256,
+            not_renewable,
             ..
         } = credential;
         Self {
@@ -297,6 +302,7 @@ impl View {
             revoked: moment(revoked_unix_ms),
             renewal_of,
             public_key_sha256,
+            not_renewable,
         }
     }
 }
@@ -315,7 +321,9 @@ impl Listed {
 impl Show for Listed {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |one: &View| {
-            let note = if one.renewal_of.is_empty() {
+            let note = if one.not_renewable {
+                "not renewable".to_owned()
+            } else if one.renewal_of.is_empty() {
                 one.description.clone()
             } else {
                 format!("renewal of {}", one.renewal_of)

@@ -3,8 +3,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::bail;
 use serde::Serialize;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::v1::RenewalOutcome as Outcome;
+use twinkeep_client::{Client, Error, v1};
 
 use super::credential_file::{check_writable, read_secret, write_secret};
 use super::outcome::outcome;
@@ -13,7 +15,7 @@ use crate::context::file::Config;
 use crate::context::{Context, Source};
 use crate::ui::duration::seconds;
 use crate::ui::exit::Usage;
-use crate::ui::output::{Format, Show, named_file, show, shown, time};
+use crate::ui::output::{Format, Show, named_file, plain, show, shown, time};
 use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Args)]
@@ -119,7 +121,8 @@ pub(crate) async fn logout(context: &Context) -> anyhow::Result<()> {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Extend your short-lived token as far as its role allows, and show when it expires.
+    /// Extend your short-lived token as far as its role allows, and show when it expires. Fails
+    /// if the token needs an extension and gets none.
     RenewToken {
         /// How long it should be valid from now. Default: as long as at first.
         #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
@@ -148,7 +151,18 @@ impl Command {
             Self::RenewToken { ttl } => {
                 let request =
                     v1::RenewOwnTokenRequest { ttl_s: ttl.unwrap_or(0), ..Default::default() };
-                View::of(client.renew_own_token(request).await?.details)
+                let renewed = client.renew_own_token(request).await?;
+                let outcome = renewed.outcome();
+                let view = View::of(renewed.details);
+                let problem = format!("{}. It expires at {}", renewed.warning, view.expires);
+                match outcome {
+                    Outcome::Final | Outcome::NoRoom => bail!(Error::Precondition(problem)),
+                    Outcome::TryAgain => bail!(problem),
+                    _ if renewed.warning.is_empty() => {}
+                    _ => eprintln!("twinkeep: warning: {}", plain(&renewed.warning)),
+                }
+                let is_known = outcome != Outcome::Unspecified;
+                View { extended: is_known.then_some(outcome == Outcome::Extended), ..view }
             }
             Self::CreateChildToken { ttl, out } => {
                 let request = v1::CreateChildTokenRequest {
@@ -171,6 +185,8 @@ struct View {
     expires: String,
     renewable_until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    extended: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<PathBuf>,
@@ -185,6 +201,7 @@ impl View {
             caller,
             expires: time(expires_unix_ms),
             renewable_until: (max_ms != 0).then(|| time(max_ms)),
+            extended: None,
             token: None,
             file: None,
         }

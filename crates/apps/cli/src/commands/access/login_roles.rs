@@ -111,12 +111,20 @@ pub(crate) struct Put {
     /// Require this audience instead of the issuer's. If repeated, any one is enough.
     #[arg(long = "audience", value_name = "AUDIENCE", requires = "issuer")]
     audiences: Vec<String>,
+    /// Let each token expire when its JWT would no longer be accepted, despite renewals.
+    #[arg(long, requires = "issuer")]
+    expire_with_jwt: bool,
+    /// Refuse a JWT that was issued longer ago than this, whenever it expires.
+    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX), requires = "issuer")]
+    max_jwt_age: Option<u32>,
     /// Let this caller's AccessKeys assume the role through AWS STS. Can be repeated.
     #[arg(long = "source-caller", value_name = "CALLER")]
     #[arg(conflicts_with_all = [
         "issuer",
         "claims",
         "audiences",
+        "expire_with_jwt",
+        "max_jwt_age",
         "role_id",
         "secret_id_ttl",
         "secret_id_uses",
@@ -173,6 +181,8 @@ impl Put {
                 issuer,
                 audiences: self.audiences,
                 claims,
+                tokens_expire_with_jwt: self.expire_with_jwt,
+                max_age_s: self.max_jwt_age.unwrap_or(0),
             }),
             ttl_s: self.ttl.unwrap_or(0),
             max_ttl_s: self.max_ttl.unwrap_or(0),
@@ -191,9 +201,18 @@ impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
             Self::Put(put) => {
+                let limits_jwts = put.expire_with_jwt || put.max_jwt_age.is_some();
                 let request =
                     v1::PutLoginRoleRequest { role: Some(put.wire()), ..Default::default() };
                 let response = client.put_login_role(request).await?;
+                let stored = response.role.as_ref().and_then(|role| role.jwt.as_ref());
+                anyhow::ensure!(
+                    !limits_jwts
+                        || stored
+                            .is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0),
+                    "the role was stored without --expire-with-jwt and --max-jwt-age; {}",
+                    super::UPGRADE
+                );
                 instance_names::load(client, format).await;
                 show(format, outcome!(response, View::of(response.role.unwrap_or_default())))
             }
@@ -241,6 +260,8 @@ struct View {
     issuer: String,
     audiences: Vec<String>,
     claims: Vec<(String, Vec<String>)>,
+    expire_with_jwt: bool,
+    max_jwt_age_s: u32,
     ttl_s: u32,
     max_ttl_s: u32,
     periodic: bool,
@@ -271,6 +292,8 @@ impl View {
             issuer: jwt.issuer,
             audiences: jwt.audiences,
             claims: jwt.claims.into_iter().map(|claim| (claim.name, claim.patterns)).collect(),
+            expire_with_jwt: jwt.tokens_expire_with_jwt,
+            max_jwt_age_s: jwt.max_age_s,
             ttl_s: role.ttl_s,
             max_ttl_s: role.max_ttl_s,
             periodic: role.periodic,
@@ -318,6 +341,8 @@ impl Show for View {
             ("secret cidrs", self.secret_id_cidrs.join(", ")),
             ("issuer", self.issuer.clone()),
             ("audiences", self.audiences.join(", ")),
+            ("max jwt age", limit(self.max_jwt_age_s)),
+            ("tokens", when(self.expire_with_jwt, "expire with their JWT")),
         ];
         let claims = self
             .claims

@@ -68,6 +68,9 @@ pub(crate) enum Access {
     Keys(access_keys::Command),
 }
 
+/// The remedy when a node ignores a field that it does not know.
+pub(super) const UPGRADE: &str = "upgrade all nodes, then run `twinkeep cluster raise-version`";
+
 /// The arguments for issuing a certificate.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Issue {
@@ -85,6 +88,9 @@ pub(crate) struct Issue {
     #[arg(long = "ttl", visible_alias = "days", value_name = "DURATION")]
     #[arg(default_value = "30d", value_parser = credentials::certificate_ttl_s)]
     ttl_s: u64,
+    /// Make the expiry final. Otherwise the holder can renew the certificate again and again.
+    #[arg(long)]
+    not_renewable: bool,
 }
 
 /// The role to grant, its caller and its scope.
@@ -330,6 +336,7 @@ impl Issue {
             caller: self.caller.clone(),
             csr_pem,
             lifetime_s: self.ttl_s,
+            not_renewable: self.not_renewable,
             ..Default::default()
         };
         let response = client.issue_caller_certificate(request).await;
@@ -342,6 +349,9 @@ impl Issue {
             std::fs::remove_file(&kept).ok();
         }
         let response = response?;
+        if self.not_renewable && !response.not_renewable {
+            bail!("the node ignored --not-renewable, so its certificate was discarded; {UPGRADE}");
+        }
         write_private(&certificate, response.certificate_chain_pem.as_bytes())?;
         std::fs::remove_file(&kept).ok();
         if !root.exists() {

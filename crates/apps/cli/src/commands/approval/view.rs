@@ -20,6 +20,8 @@ pub(super) struct Request {
     targets: Vec<(String, String)>,
     warning: Option<&'static str>,
     expires: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renewable: Option<bool>,
     approved: bool,
     rules: Vec<Progress>,
     operators: Option<Progress>,
@@ -36,6 +38,7 @@ impl Request {
         Ok(Self {
             approval_id: request.approval_id,
             warning: Risk::of(&call).map(warning),
+            renewable: call.is_renewable(),
             requester: call.requester.to_string(),
             operation: call.operation,
             fields: call.fields,
@@ -61,6 +64,14 @@ impl Request {
                 text.push(format!("{:12} {line}", std::mem::take(&mut label)));
             }
         }
+        text.extend(self.renewable.map(|is_renewable| {
+            match is_renewable {
+                true => "renewable    yes, without approval, until it is revoked; \
+                     --not-renewable makes the expiry final"
+                    .to_owned(),
+                false => "renewable    no".to_owned(),
+            }
+        }));
         text.extend(self.warning.map(|warning| format!("warning      {warning}")));
         text.join("\n")
     }

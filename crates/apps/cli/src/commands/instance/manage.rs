@@ -68,6 +68,10 @@ pub(crate) enum Manage {
         /// What the mount is for; at most 256 bytes.
         #[arg(long)]
         description: Option<String>,
+        /// For `kv1`, how soon clients such as Vault Agent read a secret again; 0 resets it to 32
+        /// days. Run the command again to change it.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds(0..=u32::MAX))]
+        lease: Option<u32>,
         /// Change the engine of an existing mount. Its keys and secrets stay.
         #[arg(long)]
         replace: bool,
@@ -168,14 +172,21 @@ impl Manage {
                 let (described, response) = update!(instance_id: instance, dissociate_vpcs: vpcs);
                 described.revoked(response.effective_everywhere, response.pending_in)
             }
-            Self::Mount { instance, path, engine, description, replace } => {
+            Self::Mount { instance, path, engine, description, lease, replace } => {
                 let removed = Vec::from_iter(replace.then(|| path.clone()));
-                let mount = v1::Mount { path, engine: engine as i32, description };
+                let mount = v1::Mount { path, engine: engine as i32, description, lease_s: lease };
                 let (described, response) =
                     update!(instance_id: instance, add_mounts: vec![mount], remove_mounts: removed);
                 // An older node ignores the field.
+                let mounts = response.instance.map(|one| one.mounts).unwrap_or_default();
                 anyhow::ensure!(
-                    response.instance.is_some_and(|instance| !instance.mounts.is_empty()),
+                    matches!(lease, None | Some(0))
+                        || mounts.iter().any(|one| one.lease_s == lease),
+                    "the node ignored --lease; {}",
+                    crate::commands::access::UPGRADE
+                );
+                anyhow::ensure!(
+                    !mounts.is_empty(),
                     "mounts need cluster version 20; upgrade all nodes, then run `twinkeep \
                      cluster raise-version`"
                 );

@@ -44,6 +44,9 @@ struct View {
     tags: BTreeMap<String, String>,
     /// The engine of each path of the Vault API.
     mounts: BTreeMap<String, &'static str>,
+    /// The KV version 1 mounts that have a lease of their own.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    mount_leases_s: BTreeMap<String, u32>,
     deletion_protection: bool,
     release: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,6 +101,11 @@ impl View {
                 .mounts
                 .iter()
                 .map(|mount| (mount.path.clone(), v1::MountEngine::name(mount.engine)))
+                .collect(),
+            mount_leases_s: instance
+                .mounts
+                .iter()
+                .filter_map(|mount| Some((mount.path.clone(), mount.lease_s?)))
                 .collect(),
             deletion_protection: instance.deletion_protection,
             xks_proxy_path: Some(instance.xks_proxy_path.clone()).filter(|path| !path.is_empty()),
@@ -276,7 +284,8 @@ impl Show for Described {
         view.xks_proxy_path.iter().try_for_each(|path| line("XKS proxy", path))?;
         hsm_cluster.iter().try_for_each(|token| line("hsm cluster", token))?;
         for (path, engine) in &view.mounts {
-            line("vault mount", &format!("{path} ({engine})"))?;
+            let lease = view.mount_leases_s.get(path).map(|s| format!(", lease {s} s"));
+            line("vault mount", &format!("{path} ({engine}{})", lease.unwrap_or_default()))?;
         }
         let limits = &view.specification;
         line("qps", &usage_of_limit(usage.qps, limits.qps))?;

@@ -146,7 +146,7 @@ impl Migration {
                 continue;
             }
             report.add(mount.join(""), mount.prepare(self).await.or_else(failure)?);
-            if !report.status(&mount.join("")).is_some_and(Status::is_problem) {
+            if report.status(&mount.join("")).is_none_or(|status| status <= Status::Partial) {
                 let existing = mount.list_native(self).await?;
                 let names = deleted::leave_out(self, mount, names, &existing, &mut report).await?;
                 self.pass(Pass::Copy, mount, &names, &existing, &mut report).await?;

@@ -7,15 +7,18 @@ use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_client::{Error, v1};
 pub(super) use twinkeep_core::mount::MountEngine as Engine;
-use twinkeep_core::mount::{MountDescription, MountPath, Mounts};
+use twinkeep_core::mount::{LEASE_S_DEFAULT, MountDescription, MountPath, Mounts};
 
-use super::report::{Outcome, Report, Status};
+use super::report::{Findings, Outcome, Report, Status};
 use super::secrets::{Settings, same_settings};
+use super::vault::Unavailable;
 use super::{Migration, failure};
 use crate::ui::exit::Usage;
 
 /// The engines that every Vault has, which the report leaves out.
 const BUILT_IN: [&str; 4] = ["system", "identity", "cubbyhole", "agent_registry"];
+
+const LEASE: &str = "default_lease_ttl";
 
 pub(super) struct Mount {
     pub(super) path: MountPath,
@@ -23,6 +26,8 @@ pub(super) struct Mount {
     /// Changes when the mount is disabled and enabled again.
     pub(super) uuid: String,
     description: String,
+    /// The mount's own `default_lease_ttl`; 0 if it has the server's.
+    lease_s: u64,
     /// Whether no version of a secret expires. [`Self::prepare`] reads this.
     pub(super) disables_expiry: bool,
 }
@@ -32,6 +37,8 @@ pub(super) struct Listed {
     r#type: String,
     #[serde(default)]
     options: Value,
+    #[serde(default)]
+    config: Value,
     #[serde(default)]
     uuid: String,
     #[serde(default)]
@@ -97,6 +104,7 @@ impl Mount {
             engine,
             uuid: String::new(),
             description: String::new(),
+            lease_s: 0,
             disables_expiry: false,
         }
     }
@@ -160,7 +168,8 @@ impl Mount {
         planned.set_kv_version(&parsed, engine);
         planned.add(parsed.clone(), engine).map_err(|rule| refused(&rule))?;
         let (uuid, description) = (listed.uuid.clone(), listed.description.clone());
-        Ok(Self { uuid, description, ..Self::new(parsed, engine) })
+        let lease_s = listed.config[LEASE].as_u64().unwrap_or(0);
+        Ok(Self { uuid, description, lease_s, ..Self::new(parsed, engine) })
     }
 
     /// Returns a path inside this mount.
@@ -245,30 +254,90 @@ impl Mount {
         let is_usable = existing.is_some() && !changes_version && secret_defaults.is_none();
         let description =
             self.new_description(existing.map_or("", v1::Mount::description), &mut notes);
-        if is_usable && description.is_none() {
+        let lease_s = self.new_lease(migration, existing, &mut notes).await?;
+        if is_usable && description.is_none() && lease_s.is_none() {
             return Ok(Status::UpToDate.with(notes));
         }
         if migration.options.dry_run {
             return Ok(Status::WillCopy.with(notes));
         }
-        let update = |description| v1::UpdateInstanceRequest {
+        let update = |description, lease_s| v1::UpdateInstanceRequest {
             instance_id: migration.instance_id(),
-            add_mounts: vec![v1::Mount { path: path.clone(), engine: engine.into(), description }],
+            add_mounts: vec![v1::Mount {
+                path: path.clone(),
+                engine: engine.into(),
+                description,
+                lease_s,
+            }],
             ..Default::default()
         };
         if !is_usable {
             let remove_mounts = Vec::from_iter(changes_version.then(|| path.clone()));
             let request =
-                v1::UpdateInstanceRequest { remove_mounts, secret_defaults, ..update(None) };
+                v1::UpdateInstanceRequest { remove_mounts, secret_defaults, ..update(None, None) };
             migration.client.update_instance(request).await?;
         }
         // The contents of an existing mount need neither ADMIN nor cluster version 24.
         if description.is_some()
-            && let Err(error) = migration.client.update_instance(update(description)).await
+            && let Err(error) = migration.client.update_instance(update(description, None)).await
         {
             notes.push(format!("its description is not copied: {error}"));
         }
-        Ok(Status::Copied.with(notes))
+        let mut findings = Findings { notes, ..Findings::default() };
+        if lease_s.is_some() {
+            let problem = match migration.client.update_instance(update(None, lease_s)).await {
+                Ok(response) => {
+                    let mounts = response.instance.unwrap_or_default().mounts;
+                    let is_stored =
+                        mounts.iter().any(|one| one.path == path && one.lease_s == lease_s);
+                    (!is_stored).then(|| "that needs cluster version 26".to_owned())
+                }
+                Err(error) => Some(error.to_string()),
+            };
+            findings.losses.extend(problem.map(|problem| {
+                format!(
+                    "its lease is not copied, so clients may keep an old value for 32 days unless \
+                     the secret has a `ttl` field: {problem}"
+                )
+            }));
+        }
+        Ok(findings.outcome(Status::Copied, migration.options.accept_losses))
+    }
+
+    /// Returns the lease of a KV version 1 mount in Vault, if the instance has none of its own.
+    async fn new_lease(
+        &self,
+        migration: &Migration,
+        existing: Option<&v1::Mount>,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Option<u32>> {
+        let lease_s = match (self.engine, self.lease_s) {
+            (Engine::Transit | Engine::Kv, _) => return Ok(None),
+            // Only this path tells the server's default.
+            (_, 0) => match migration
+                .vault
+                .read::<Value>(&format!("sys/mounts/{}", self.join("tune")))
+                .await
+            {
+                Ok(tuning) => tuning[LEASE].as_u64().unwrap_or(0),
+                Err(error) if error.is::<Unavailable>() => return Err(error),
+                Err(error) => {
+                    notes.push(format!("its lease is assumed to be 32 days: {error}"));
+                    0
+                }
+            },
+            (_, own) => own,
+        };
+        let wanted = Some(u32::try_from(lease_s).unwrap_or(u32::MAX))
+            .filter(|lease_s| ![0, LEASE_S_DEFAULT].contains(lease_s));
+        let Some(own) = existing.and_then(|mount| mount.lease_s) else { return Ok(wanted) };
+        if wanted != Some(own) {
+            notes.push(format!(
+                "it keeps its lease of {own} s, which differs from Vault's; `twinkeep instance \
+                 mount --lease` changes it"
+            ));
+        }
+        Ok(None)
     }
 
     /// Returns Vault's description, if the instance has none and can store it.

@@ -70,6 +70,10 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         (t!("expires"), time(signed.expires_ms)),
     ]];
     change.extend(Risk::of(call).map(|risk| Block::note(Tone::Warn, warning(risk))));
+    change.extend(call.is_renewable().map(|is_renewable| match is_renewable {
+        true => Block::note(Tone::Warn, t!("approvals-renewable")),
+        false => Block::note(Tone::Info, t!("approvals-not-renewable")),
+    }));
     for (label, pairs) in
         [(t!("approvals-fields"), &call.fields), (t!("approvals-targets"), &call.targets)]
     {

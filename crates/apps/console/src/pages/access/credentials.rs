@@ -44,7 +44,7 @@ pub(super) async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
         row![
             Cell::name(&one.caller, &one.id, &caller::href(&one.caller)),
             type_name(one.r#type()),
-            &one.description,
+            if one.not_renewable { t!("access-not-renewable") } else { one.description.as_str() },
             time(one.expires_unix_ms),
             revocation(r, one.r#type(), &one.id, one.revoked_unix_ms)
         ]
@@ -124,15 +124,20 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
         "certificate" => {
             let (csr_pem, lifetime_s) =
                 (r.form.text_file("csr_pem")?, lifetime("certificate_days")?);
+            let not_renewable = r.form.has("not_renewable");
             let issued = r
                 .client
                 .issue_caller_certificate(v1::IssueCallerCertificateRequest {
                     caller,
                     csr_pem,
                     lifetime_s,
+                    not_renewable,
                     ..Default::default()
                 })
                 .await?;
+            if not_renewable && !issued.not_renewable {
+                return Err(Problem::field("not_renewable", t!("access-not-renewable-ignored")));
+            }
             let blocks = vec![
                 Block::Code(t!("access-certificate"), issued.certificate_chain_pem),
                 Block::Code(t!("access-endpoint-ca"), issued.endpoint_trust_pem),
@@ -194,6 +199,8 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             Field::new(Kind::Number, "certificate_days", t!("access-validity-in-days"))
                 .value(30)
                 .required()
+                .when("type", "certificate"),
+            Field::check("not_renewable", t!("access-not-renewable"), false)
                 .when("type", "certificate"),
         ]);
     let action = async {

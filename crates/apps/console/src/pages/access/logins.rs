@@ -155,6 +155,8 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
             (t!("operations-issuer"), jwt.issuer),
             (t!("operations-audiences"), Cell::Chips(jwt.audiences)),
             (t!("logins-claims"), Cell::Chips(claims.collect())),
+            (t!("logins-max-jwt-age"), limit(jwt.max_age_s)),
+            (t!("logins-expire-with-jwt"), Cell::on_off(jwt.tokens_expire_with_jwt)),
         ]);
     }
     if let Some(app) = role.app_role {
@@ -180,7 +182,13 @@ fn submitted_jwt(r: &Request<'_>) -> Result<v1::JwtLogin> {
     }
     let claims =
         claims.into_iter().map(|(name, patterns)| v1::BoundClaim { name, patterns }).collect();
-    Ok(v1::JwtLogin { issuer: r.form.text("issuer"), audiences: Vec::new(), claims })
+    Ok(v1::JwtLogin {
+        issuer: r.form.text("issuer"),
+        audiences: Vec::new(),
+        claims,
+        tokens_expire_with_jwt: r.form.has("expire_with_jwt"),
+        max_age_s: r.form.count("max_age_s")?,
+    })
 }
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
@@ -203,6 +211,10 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             .hint(t!("logins-claims-hint"))
             .required()
             .when("method", "jwt"),
+        Field::new(Kind::Number, "max_age_s", t!("logins-max-jwt-age"))
+            .hint(t!("logins-max-jwt-age-hint"))
+            .when("method", "jwt"),
+        Field::check("expire_with_jwt", t!("logins-expire-with-jwt"), false).when("method", "jwt"),
         Field::text("mount", t!("logins-mount")).hint(t!("logins-mount-hint")),
         Field::new(Kind::Number, "ttl_s", t!("logins-seconds")).value(3600).required(),
         Field::new(Kind::Area, "token_cidrs", t!("logins-cidrs")),

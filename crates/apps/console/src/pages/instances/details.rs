@@ -8,7 +8,9 @@ use crate::pages::audit::delivery;
 
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
-use crate::view::{Action, Block, Card, Cell, Page, Tone, date, facts, row, tag_texts, time, url};
+use crate::view::{
+    Action, Block, Card, Cell, Page, Tone, date, duration, facts, row, tag_texts, time, url,
+};
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let described = describe(r).await?;
@@ -94,10 +96,7 @@ fn basics(
         (t!("instances-end"), date(instance.expires_unix_ms)),
         (t!("instances-auto-renewal"), renewal),
         (t!("instances-protection"), Cell::on_off(instance.deletion_protection)),
-        (
-            t!("instances-mounts"),
-            Cell::Chips(instance.mounts.iter().map(|m| m.path.clone()).collect())
-        ),
+        (t!("instances-mounts"), Cell::Chips(instance.mounts.iter().map(mount_label).collect())),
         (t!("tags"), Cell::Chips(tag_texts(&instance.tags))),
     ];
     let ca = Action::link(t!("instances-ca"), href("ca", instance));
@@ -233,4 +232,13 @@ pub(crate) async fn ca(r: &Request<'_>) -> Result<Reply> {
         media_type: "application/x-pem-file",
         content: described.ca_certificate_pem.into(),
     })
+}
+
+fn mount_label(mount: &v1::Mount) -> String {
+    match mount.lease_s {
+        Some(lease_s) => {
+            t!("instances-mount-lease", path = mount.path, lease = duration(lease_s.into()))
+        }
+        None => mount.path.clone(),
+    }
 }

@@ -34,7 +34,7 @@ fn mount_changes(form: &Input) -> (Vec<v1::Mount>, Vec<String>) {
         added.extend(new.into_iter().map(|path| v1::Mount {
             path,
             engine: engine.into(),
-            description: None,
+            ..Default::default()
         }));
         removed.extend(gone);
     }

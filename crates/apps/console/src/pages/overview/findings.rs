@@ -156,6 +156,7 @@ fn page(r: &Request<'_>, code: &str) -> Option<Action> {
             (t!("findings-delivery"), "audit/delivery")
         }
         "access-changes" | "no-default-instance" => (t!("access"), "access"),
+        "credential-expires" => (t!("access-credentials"), "access/credentials"),
         _ if code.starts_with("backup-") => (t!("findings-backups"), "operations/backups"),
         _ if code.starts_with("root-") => (t!("findings-trust"), "operations/trust"),
         _ => return None,

@@ -139,7 +139,7 @@ compared! {
         mounts: mounted,
         protected: access "deletion protection",
         secret_defaults: other,
-        mount_descriptions: other,
+        mount_descriptions | mount_leases: other,
     }
 
     KeyRecord {

@@ -1,5 +1,5 @@
-//! `auth/token/`. A token that cannot be extended is still reported as renewable, like one of
-//! Vault's at its maximum TTL: some clients sign in again only after a renewal.
+//! `auth/token/`. A login's token that cannot be extended is still reported as renewable, like one
+//! of Vault's at its maximum TTL: some clients sign in again only after a renewal.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,11 @@ async fn own(call: &Call<'_>) -> Result<v1::LoginToken, Error> {
         ..
     } = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
     Ok(login_token.unwrap_or(v1::LoginToken { id, caller, expires_unix_ms, ..Default::default() }))
+}
+
+/// Tells whether the call's token is from CreateToken.
+fn is_stored(call: &Call<'_>) -> bool {
+    call.token.starts_with(twinkeep_pipeline::bearer::PREFIX)
 }
 
 /// Never returns 0, which clients take for a token that does not expire.
@@ -68,7 +73,7 @@ pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
         "id": call.token, "accessor": token.id, "display_name": token.caller,
         "policies": with_default(&token.policy_names), "meta": metadata(&token),
         "ttl": seconds_left(call, &token), "expire_time": time(token.expires_unix_ms),
-        "explicit_max_ttl": 0, "renewable": true, "entity_id": "", "type": "service",
+        "explicit_max_ttl": 0, "renewable": !is_stored(call), "entity_id": "", "type": "service",
         "orphan": !token.is_child, "num_uses": 0, "path": "auth/token/create",
     });
     if token.issued_unix_ms != 0 {
@@ -89,13 +94,22 @@ pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn renew(call: &Call<'_>) -> Outcome {
-    let mut token = own(call).await?;
-    if token.issued_unix_ms != 0 {
+    let token = own(call).await?;
+    let (token, warning) = if token.issued_unix_ms == 0 {
+        let warning = format!(
+            "the token was not extended: a stored token or a JWT cannot be renewed, and this one \
+             expires at {}; replace it, or sign in with a login role",
+            time(token.expires_unix_ms)
+        );
+        (token, warning)
+    } else {
         let request =
             v1::RenewOwnTokenRequest { ttl_s: seconds(call, "increment")?, ..Default::default() };
-        token = call.repeatable_rpc(request).await?.details.unwrap_or_default();
-    }
-    Ok(lease(call.token, &token, seconds_left(call, &token), true))
+        let renewed = call.repeatable_rpc(request).await?;
+        (renewed.details.unwrap_or_default(), renewed.warning)
+    };
+    let reply = lease(call.token, &token, seconds_left(call, &token), !is_stored(call));
+    Ok(if warning.is_empty() { reply } else { reply.with_warning(warning) })
 }
 
 pub(super) async fn revoke(call: &Call<'_>) -> Outcome {

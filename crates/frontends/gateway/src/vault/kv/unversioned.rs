@@ -2,6 +2,7 @@
 
 use serde_json::Map;
 use serde_json::value::RawValue;
+use twinkeep_core::mount::LEASE_S_DEFAULT;
 use twinkeep_pipeline::parse::secret_json::members;
 use twinkeep_proto::v1;
 
@@ -11,9 +12,6 @@ use crate::vault::call::{Call, Route};
 use crate::vault::error::Error;
 use crate::vault::params::Params;
 use crate::vault::reply::{Outcome, Reply};
-
-/// Vault's default lease: 32 days.
-const LEASE_S: u64 = 32 * 24 * 3600;
 
 pub(in crate::vault) const ROUTES: &[Route] = &[
     route!(Read "*path", Use, read, ["GetSecretValue"], ""),
@@ -25,7 +23,8 @@ pub(in crate::vault) const ROUTES: &[Route] = &[
 async fn read(call: &Call<'_>) -> Outcome {
     let stored = Stored::read_version(call, 0).await?;
     let data = stored.data()?.ok_or_else(Error::not_found)?;
-    Ok(Reply::data(&*data).with_lease(own_lease(&data).unwrap_or(LEASE_S)))
+    let of_mount = call.namespace().lease_s(call.mount()).unwrap_or(LEASE_S_DEFAULT);
+    Ok(Reply::data(&*data).with_lease(own_lease(&data).unwrap_or(of_mount.into())))
 }
 
 /// Returns the refresh interval that a secret's own field asks for.

@@ -39,6 +39,8 @@ impl Handle<op::Diagnose> for Cluster {
             None => find_admins(control).await?,
         };
         let rotation_problems = rotation_problems(call, self.clock.unix_ms()).await?;
+        let expiring = Box::pin(super::expiring::current(&self.caches, &*self.clock)).await?;
+        let (expiring_credentials, expiring_credentials_omitted) = expiring.listed();
         let expiry = expiry(&*control.view(), &admins, self.clock.unix_ms())?;
         let record = ClusterRecord::load(&*control.view(), &())?;
         let record = record.ok_or_else(|| CallError::Missing("the cluster record".to_owned()))?;
@@ -53,6 +55,9 @@ impl Handle<op::Diagnose> for Cluster {
         };
         Ok(v1::DiagnoseResponse {
             rotation_problems,
+            expiring_credentials,
+            expiring_credentials_omitted,
+            token_record_usage: expiring.token_records,
             job_problems: machine.job_problems,
             operator_key_files: machine.operator_key_files,
             dependencies,

@@ -5,6 +5,7 @@ mod cas;
 mod clock;
 mod deletions;
 mod diagnose;
+pub(super) mod expiring;
 pub(super) mod expiry;
 mod exposed_secret;
 mod exposure;

@@ -24,6 +24,7 @@ pub(crate) async fn record_issued(
     call: &AdmittedCall,
     caller: &CallerName,
     facts: &Facts,
+    is_final: bool,
 ) -> Result<u64, CallError> {
     // A partitioned node would otherwise keep issuing certificates for a revoked administrator.
     changes.still_allowed(call).await?;
@@ -32,7 +33,7 @@ pub(crate) async fn record_issued(
     }
     let change = CredentialChange::Add(
         CredentialId::Certificate(facts.serial),
-        facts.details(caller, Some(call.caller())),
+        Details { is_final, ..facts.details(caller, Some(call.caller())) },
     );
     let (_, reached) = changes.propose(call, None, change.into()).await?.applied()?;
     changes.caught_up(call, reached).await?;
@@ -74,11 +75,16 @@ impl Handle<op::RenewCertificate> for Credentials {
             lifetime,
         )?;
         let new = (issued.facts.serial, issued.facts.details(call.caller(), Some(call.caller())));
+        // A renewal in the second of the old certificate's issue gains nothing either.
+        let is_futile = new.1.expires_ms <= old.expires_ms && new.1.created_ms > old.created_ms;
+        let warning = "the new certificate expires no later than the old one; ask for a longer \
+                       lifetime or, if the CA expires first, run `twinkeep cluster rotate-ca`";
         let (mut recorded, reached) =
             self.propose(call, CredentialChange::Renew { new, old: (facts.serial, old) }).await?;
         Ok(v1::RenewCertificateResponse {
             certificate_chain_pem: issued.certificate_chain_pem,
             certificate: recorded.pop(),
+            warning: if is_futile { warning.to_owned() } else { String::new() },
             durability: durability(reached),
             state_index: reached.index,
         })

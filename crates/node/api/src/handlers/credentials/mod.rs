@@ -1,8 +1,11 @@
 //! Credentials: `twinkeep.v1.CredentialService`.
 
+mod agent_report;
 mod certificates;
 mod jwt_issuers;
 mod tokens;
+
+use std::sync::Arc;
 
 use twinkeep_core::access::{Grant, Permission, Scope};
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
@@ -15,8 +18,8 @@ use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::{Ports, Reached};
-use twinkeep_pipeline::state::page;
 use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::state::{Caches, page};
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1::{self, CredentialType};
 
@@ -28,12 +31,13 @@ use super::policies::shown_target;
 /// `twinkeep.v1.CredentialService`.
 pub(crate) struct Credentials {
     changes: Changes,
+    caches: Arc<Caches>,
     ports: Ports,
 }
 
 impl Credentials {
-    pub(crate) fn new(ports: &Ports) -> Self {
-        Self { changes: Changes::new(ports), ports: ports.clone() }
+    pub(crate) fn new(caches: Arc<Caches>, ports: &Ports) -> Self {
+        Self { changes: Changes::new(ports), caches, ports: ports.clone() }
     }
 
     async fn propose(
@@ -78,6 +82,7 @@ fn shown(credential: &Credential) -> v1::Credential {
         created_unix_ms: details.created_ms,
         expires_unix_ms: details.expires_ms,
         renewal_of: details.renewal_of.map(|serial| serial.to_string()).unwrap_or_default(),
+        not_renewable: details.is_final,
         public_key_sha256: if is_token {
             String::new()
         } else {
@@ -141,8 +146,9 @@ impl Handle<op::GetCallerIdentity> for Credentials {
     async fn handle(
         &self,
         call: &AdmittedCall,
-        _: &v1::GetCallerIdentityRequest,
+        request: &v1::GetCallerIdentityRequest,
     ) -> Result<v1::GetCallerIdentityResponse, CallError> {
+        request.agent_report.iter().try_for_each(|report| self.take_report(call, report))?;
         let ((proof, expires_ms), binding) = (call.credential(), call.binding());
         let (credential_type, credential_id) = match proof {
             Proof::Certificate(serial, ..) => (CredentialType::Certificate, serial.to_string()),

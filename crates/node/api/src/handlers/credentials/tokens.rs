@@ -53,6 +53,7 @@ impl Handle<op::CreateToken> for Credentials {
             description,
             renewal_of: None,
             generation: None,
+            is_final: false,
         };
         let (mut recorded, reached) =
             self.propose(call, CredentialChange::Add(CredentialId::Token(id), details)).await?;

@@ -138,7 +138,7 @@ fn update_secret_defaults(
 }
 
 fn update_mounts(
-    Properties { mounts, mount_descriptions, .. }: &mut Properties,
+    Properties { mounts, mount_descriptions, mount_leases, .. }: &mut Properties,
     request: &v1::UpdateInstanceRequest,
 ) -> Result<(), CallError> {
     check("add_mounts", request.add_mounts.len(), MOUNTS_MAX, "give fewer")?;
@@ -146,7 +146,7 @@ fn update_mounts(
     for mount in &request.add_mounts {
         let path: MountPath = field::parse("add_mounts", &mount.path)?;
         let engine = MountEngine::required("add_mounts.engine", mount.engine)?;
-        added.push((path, engine, mount.description.as_deref()));
+        added.push((path, engine, mount));
     }
     for path in field::list::<MountPath>("remove_mounts", &request.remove_mounts, MOUNTS_MAX)? {
         if added.iter().any(|(new, engine, _)| *new == path && mounts.set_kv_version(new, *engine))
@@ -158,16 +158,30 @@ fn update_mounts(
             .map_err(|problem| Invalid::Text { field: "remove_mounts", problem })?;
         mount_descriptions.remove(&path);
     }
-    for (path, engine, description) in added {
+    for (path, engine, v1::Mount { description, lease_s, .. }) in added {
         mounts
             .add(path.clone(), engine)
             .map_err(|problem| Invalid::Text { field: "add_mounts", problem })?;
+        match *lease_s {
+            None => {}
+            Some(0) => {
+                mount_leases.remove(&path);
+            }
+            Some(lease_s) if engine == MountEngine::Kv1 => {
+                mount_leases.insert(path.clone(), lease_s);
+            }
+            Some(_) => {
+                let problem = "only a KV version 1 mount has a lease; omit it".to_owned();
+                return Err(Invalid::Text { field: "add_mounts.lease_s", problem }.into());
+            }
+        }
         let Some(text) = description else { continue };
         match field::optional::<MountDescription>("add_mounts.description", text.trim())? {
             Some(description) => mount_descriptions.insert(path, description),
             None => mount_descriptions.remove(&path),
         };
     }
+    mount_leases.retain(|path, _| mounts.iter().any(|mount| mount == (path, MountEngine::Kv1)));
     Ok(())
 }
 

@@ -50,6 +50,8 @@ fn jwt_role(wire: &v1::JwtLogin) -> Result<JwtRole, CallError> {
         issuer: field::parse("jwt.issuer", &wire.issuer)?,
         audiences: texts("jwt.audiences", &wire.audiences, 16)?,
         claims: wire.claims.iter().map(claim).collect::<Result<_, CallError>>()?,
+        expires_with_jwt: wire.tokens_expire_with_jwt,
+        max_age_s: wire.max_age_s,
     })
 }
 
@@ -123,13 +125,19 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
                 secret_id_cidrs: strings(&app.secret_cidrs),
             });
         }
-        Method::Jwt(JwtRole { issuer, audiences, claims }) => {
+        Method::Jwt(JwtRole { issuer, audiences, claims, expires_with_jwt, max_age_s }) => {
             let claim = |(name, patterns): (String, Vec<Glob>)| v1::BoundClaim {
                 name,
                 patterns: patterns.iter().map(|one| one.as_str().to_owned()).collect(),
             };
             let claims = claims.into_iter().map(claim).collect();
-            role.jwt = Some(v1::JwtLogin { issuer: issuer.to_string(), audiences, claims });
+            role.jwt = Some(v1::JwtLogin {
+                issuer: issuer.to_string(),
+                audiences,
+                claims,
+                tokens_expire_with_jwt: expires_with_jwt,
+                max_age_s,
+            });
         }
     }
     role
@@ -179,6 +187,9 @@ impl Handle<op::PutLoginRole> for Logins {
             key.check_sts(&valid)
                 .map_err(|problem| Invalid::Text { field: "role", problem: problem.to_owned() })?;
             self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
+        }
+        if wire.jwt.as_ref().is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0) {
+            self.changes.cluster_from(ClusterVersion::FINAL_LIFETIMES)?;
         }
         self.ensure_key(call).await?;
         let addition = Addition::default();

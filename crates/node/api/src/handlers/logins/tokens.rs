@@ -14,7 +14,7 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::login_token::MacKey;
 use twinkeep_pipeline::state::logins::{ShortLived, rule_digest};
 use twinkeep_pipeline::{AdmittedCall, Handle, INVALID_SECRET_ID, Proof, operation as op};
-use twinkeep_proto::v1;
+use twinkeep_proto::v1::{self, RenewalOutcome};
 
 use super::{Logins, shown_name, strings};
 use crate::handlers::convert::durability;
@@ -181,8 +181,16 @@ impl Handle<op::CreateChildToken> for Logins {
     }
 }
 
-/// Returns the expiry that a renewal gives a token, if that is worth a write.
-fn extension(token: &ShortLived, wanted_s: u32, now_ms: UnixMs) -> Option<UnixMs> {
+/// The expiry that a renewal gives a token.
+struct Extension {
+    until_ms: UnixMs,
+    /// Whether that is earlier than the caller wanted.
+    is_capped: bool,
+    /// Whether it is worth a write.
+    is_needed: bool,
+}
+
+fn extension(token: &ShortLived, wanted_s: u32, now_ms: UnixMs) -> Extension {
     let role = token.role.as_ref().filter(|_| token.claims.parents.is_empty());
     let ttl_s = match role {
         Some(role) if role.is_periodic || wanted_s == 0 => role.ttl_s,
@@ -197,7 +205,60 @@ fn extension(token: &ShortLived, wanted_s: u32, now_ms: UnixMs) -> Option<UnixMs
     let until_ms = after(now_ms, ttl_s).min(limit_ms);
     // Many clients renew as soon as they have signed in.
     let gain_min_ms = if until_ms == limit_ms { 0 } else { u64::from(ttl_s) * 1000 / 20 };
-    (until_ms > token.expires_ms + gain_min_ms).then_some(until_ms)
+    Extension {
+        until_ms,
+        is_capped: after(now_ms, ttl_s) > limit_ms.max(token.expires_ms),
+        is_needed: until_ms > token.expires_ms + gain_min_ms,
+    }
+}
+
+const fn renewal_warning(outcome: RenewalOutcome, is_capped: bool) -> &'static str {
+    match outcome {
+        RenewalOutcome::Extended if is_capped => {
+            "the token was extended only to its maximum TTL, or to the expiry of its parent or \
+             JWT; sign in again before it expires"
+        }
+        RenewalOutcome::Extended | RenewalOutcome::Unspecified => "",
+        RenewalOutcome::NotNeeded => {
+            "the token was not extended: it is already valid for about as long as a renewal gives"
+        }
+        RenewalOutcome::Final => {
+            "the token was not extended: it has reached its maximum TTL, or the expiry of its \
+             parent or JWT; sign in again before it expires"
+        }
+        RenewalOutcome::NoRoom => {
+            "the token was not extended: its caller or instance has too many renewed tokens; sign \
+             in again, and have an admin run `twinkeep doctor`"
+        }
+        RenewalOutcome::TryAgain => {
+            "the token was not extended: no leader confirmed the write, or a rate limit refused \
+             it; try again"
+        }
+    }
+}
+
+impl Logins {
+    async fn extend(
+        &self,
+        call: &AdmittedCall,
+        claims: &Claims,
+        until_ms: UnixMs,
+    ) -> Result<RenewalOutcome, CallError> {
+        if call.count_login_write(claims.tenant()).is_err() {
+            return Ok(RenewalOutcome::TryAgain);
+        }
+        let extend = async {
+            let command = LoginChange::Extend(claims.clone(), until_ms).into();
+            let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
+            self.changes.visible(call, reached).await
+        };
+        match tokio::time::timeout(RENEWAL_WAIT, extend).await {
+            Ok(Ok(_)) => Ok(RenewalOutcome::Extended),
+            Ok(Err(CallError::Refused(Refusal::LimitReached { .. }))) => Ok(RenewalOutcome::NoRoom),
+            Ok(Err(CallError::Control(_))) | Err(_) => Ok(RenewalOutcome::TryAgain),
+            Ok(Err(error)) => Err(error),
+        }
+    }
 }
 
 impl Handle<op::RenewOwnToken> for Logins {
@@ -211,26 +272,23 @@ impl Handle<op::RenewOwnToken> for Logins {
                 "only a token from a login, or a child token, can be renewed",
             ));
         };
-        if let Some(until_ms) = extension(token, request.ttl_s, self.ports.clock.unix_ms())
-            && call.count_login_write(token.claims.tenant()).is_ok()
-        {
-            let extend = async {
-                let command = LoginChange::Extend(token.claims.clone(), until_ms).into();
-                let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
-                self.changes.visible(call, reached).await
-            };
-            match tokio::time::timeout(RENEWAL_WAIT, extend).await {
-                Ok(
-                    Ok(_)
-                    | Err(CallError::Control(_) | CallError::Refused(Refusal::LimitReached { .. })),
-                )
-                | Err(_) => {}
-                Ok(Err(error)) => return Err(error),
-            }
-        }
+        let Extension { until_ms, is_capped, is_needed } =
+            extension(token, request.ttl_s, self.ports.clock.unix_ms());
+        let mut outcome = match (is_needed, is_capped) {
+            (true, _) => self.extend(call, &token.claims, until_ms).await?,
+            (false, true) => RenewalOutcome::Final,
+            (false, false) => RenewalOutcome::NotNeeded,
+        };
         call.observe(1);
+        let current = token.current(call.records())?;
+        // The write may have been applied although the wait for the other nodes timed out.
+        if is_needed && current.expires_ms >= until_ms {
+            outcome = RenewalOutcome::Extended;
+        }
         Ok(v1::RenewOwnTokenResponse {
-            details: Some(shown(&*token.current(call.records())?)),
+            details: Some(shown(&current)),
+            outcome: outcome.into(),
+            warning: renewal_warning(outcome, is_capped).to_owned(),
             state_index: 0,
         })
     }

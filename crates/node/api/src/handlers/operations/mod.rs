@@ -85,7 +85,7 @@ impl Operations {
             secrets: Secrets::new(crypto.clone(), &ports, Arc::clone(&caches)),
             connections: Connections::new(crypto.clone(), &ports),
             policies: Policies::new(&ports),
-            credentials: Credentials::new(&ports),
+            credentials: Credentials::new(Arc::clone(&caches), &ports),
             logins: Logins::new(&ports),
             approvals: Approvals::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),

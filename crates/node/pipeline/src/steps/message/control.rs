@@ -202,7 +202,12 @@ response!(DescribeInstanceResponse);
 request!(ListInstancesRequest, |_m, _a| ());
 response!(ListInstancesResponse);
 
-request!(IssueCallerCertificateRequest, |m, a| a.caller(&m.caller));
+request!(IssueCallerCertificateRequest, |m, a| {
+    a.caller(&m.caller);
+    if m.not_renewable {
+        a.detail("renewable", false);
+    }
+});
 response!(IssueCallerCertificateResponse, |m, a| a.certificate(m));
 request!(GrantRolesRequest, |m, a| {
     a.caller(&m.caller);

@@ -31,6 +31,12 @@ impl AuditFields {
             Method::Jwt(jwt) => {
                 self.detail("jwt-issuer", &jwt.issuer);
                 jwt.audiences.iter().for_each(|audience| self.detail("audience", audience));
+                if jwt.expires_with_jwt {
+                    self.detail("expire-with-jwt", true);
+                }
+                if jwt.max_age_s != 0 {
+                    self.detail("max-jwt-age-s", jwt.max_age_s);
+                }
                 for (name, patterns) in &jwt.claims {
                     let patterns: Vec<_> = patterns.iter().map(|one| one.as_str()).collect();
                     self.detail("claim", format_args!("{name}={patterns:?}"));
@@ -72,7 +78,10 @@ response!(CreateChildTokenResponse, |m, a| {
     a.expiry(m.details.as_ref());
 });
 request!(RenewOwnTokenRequest, |_m, _a| ());
-response!(RenewOwnTokenResponse, |m, a| a.expiry(m.details.as_ref()));
+response!(RenewOwnTokenResponse, |m, a| {
+    a.expiry(m.details.as_ref());
+    a.detail("extended", m.outcome() == v1::RenewalOutcome::Extended);
+});
 request!(RevokeOwnTokenRequest, |_m, _a| ());
 response!(RevokeOwnTokenResponse);
 request!(PutLoginRoleRequest, |m, a| a

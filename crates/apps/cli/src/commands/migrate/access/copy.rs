@@ -52,6 +52,11 @@ impl Copier<'_> {
             Err(change) => return Ok(Status::NeedsChange.because(change)),
         };
         self.complete(&mut role, method, name, &mut findings).await?;
+        // Vault has no such settings, so an admin has added them here.
+        if let Some((new, old)) = role.jwt.as_mut().zip(stored.and_then(|old| old.jwt.as_ref())) {
+            new.tokens_expire_with_jwt = old.tokens_expire_with_jwt;
+            new.max_age_s = old.max_age_s;
+        }
         // A deleted role leaves its caller's policy.
         if stored.is_none() && !options.copy_missing {
             ensure!(!self.is_new_policy(&role.caller, None).await?, DELETED);

@@ -187,7 +187,7 @@ impl Role {
                 claims.push(claim(name, vec!["*".to_owned()]));
             }
         }
-        Ok(v1::JwtLogin { issuer: String::new(), audiences, claims })
+        Ok(v1::JwtLogin { issuer: String::new(), audiences, claims, ..Default::default() })
     }
 
     fn kubernetes(&self, findings: &mut Findings) -> Result<v1::JwtLogin, String> {
@@ -209,8 +209,10 @@ impl Role {
             );
         }
         findings.notes.push(
-            "there is no TokenReview: a deleted pod's JWT works until it expires, and a JWT \
-             without an expiry is refused"
+            "there is no TokenReview: a deleted pod's JWT works until it expires, which can take a \
+             year, and its tokens stay valid and renewable even after that. `twinkeep access \
+             login-role put` limits both with --max-jwt-age and --expire-with-jwt. A JWT without \
+             an expiry is refused"
                 .to_owned(),
         );
         Ok(v1::JwtLogin {
@@ -223,6 +225,7 @@ impl Role {
                     listed(&self.bound_service_account_names),
                 ),
             ],
+            ..Default::default()
         })
     }
 }
