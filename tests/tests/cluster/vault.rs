@@ -70,6 +70,11 @@ async fn slow_migration_copies_or_reports_random_changes() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_migration_keeps_or_names_what_would_expire() -> anyhow::Result<()> {
+    run("migration_expiry", &["bin/vault"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_migration_reports_problems_and_resumes() -> anyhow::Result<()> {
     run("migration_problems", &["bin/vault"]).await
 }

@@ -66,7 +66,12 @@ pub(super) async fn discover(
         report.unselected.insert(format!("{ROOT}{mount}"));
         let kind = match r#type.as_str() {
             _ if !migration.options.selection.includes(&path) => continue,
-            "token" | "ns_token" => continue,
+            "token" | "ns_token" => {
+                if migration.options.dry_run {
+                    super::tokens::report(migration, report).await?;
+                }
+                continue;
+            }
             "approle" => Kind::AppRole,
             "jwt" | "oidc" => Kind::Jwt,
             "kubernetes" => Kind::Kubernetes,

@@ -8,6 +8,7 @@ mod identity;
 mod method;
 mod policies;
 mod role;
+mod tokens;
 
 use std::collections::BTreeMap;
 
