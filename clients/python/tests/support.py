@@ -3,15 +3,28 @@
 import json
 import os
 import subprocess
+import sys
 import threading
 import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import grpc
 
 import twinkeep
 from twinkeep._schema import POOL, message_class
+
+REPOSITORY = Path(os.environ["TWINKEEP_TEST_REPOSITORY"])
+RECIPES = REPOSITORY / "examples/recipes"
+
+
+def run_python(cluster, source, *arguments):
+    environment = {**os.environ, "TWINKEEP_HOME": str(cluster.home)}
+    command = [sys.executable, "-c", source, *arguments]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def eventually(check):
@@ -72,7 +85,11 @@ class ScriptedNode(grpc.GenericRpcHandler):
     def __init__(self, pki, respond, address="127.0.0.1:0"):
         self.requests = []
         self.respond = respond
-        self.server = grpc.server(ThreadPoolExecutor(16), [self])
+        self.current = threading.local()
+        # By default grpcio's server, unlike twinkeepd, disconnects clients that ping often.
+        self.server = grpc.server(
+            ThreadPoolExecutor(16), [self], options=[("grpc.http2.max_ping_strikes", 0)]
+        )
         identity = ((pki / "node.key").read_bytes(), (pki / "node.pem").read_bytes())
         self.port = self.server.add_secure_port(address, grpc.ssl_server_credentials([identity]))
         self.server.start()
@@ -83,6 +100,7 @@ class ScriptedNode(grpc.GenericRpcHandler):
         method = POOL.FindMethodByName(details.method[1:].replace("/", "."))
 
         def handle(body, context):
+            self.current.name = method.name
             self.requests.append(message_class(method.input_type.full_name).FromString(body))
             return message_class(method.output_type.full_name)(**self.respond(context)).SerializeToString()
 

@@ -1,5 +1,6 @@
 """The installed package against a real cluster."""
 
+import asyncio
 import os
 import pickle
 import re
@@ -12,19 +13,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from support import eventually
+from support import eventually, run_python
 
 import twinkeep
 from twinkeep import _pool, errors, types
-
-
-def run_python(cluster, source):
-    environment = {**os.environ, "TWINKEEP_HOME": str(cluster.home)}
-    done = subprocess.run(
-        [sys.executable, "-c", source], env=environment, capture_output=True, text=True, timeout=120
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 def test_readme_runs_and_type_checks(cluster):
@@ -202,60 +194,6 @@ def test_token_of_16_kib_reaches_the_node(cluster):
         cluster.client(token="x" * 16385)
 
 
-def test_only_an_unused_client_survives_a_fork(cluster, monkeypatch):
-    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
-    source = """
-import os, twinkeep
-kms = twinkeep.Client.from_context()
-for _ in range(2):
-    if os.fork() == 0:
-        try:
-            print(kms.get_caller_identity().caller, flush=True)
-        except twinkeep.Error as error:
-            print(error, flush=True)
-        os._exit(0)
-    os.wait()
-    kms.get_caller_identity()
-"""
-    assert run_python(cluster, source).startswith("app\nthe client was used before fork()")
-
-
-@pytest.mark.parametrize("parent", ["pass", "kms.close()"])
-def test_new_client_in_a_forked_child_says_what_to_do(cluster, monkeypatch, parent):
-    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
-    source = f"""
-import os, signal, twinkeep
-for _ in range(4):
-    kms = twinkeep.Client.from_context()
-    kms.get_caller_identity()
-    {parent}
-    if os.fork() == 0:
-        signal.alarm(30)
-        try:
-            twinkeep.Client.from_context().get_caller_identity()
-        except twinkeep.errors.ConfigError as error:
-            print(error, flush=True)
-        os._exit(0)
-    assert os.wait()[1] == 0
-    kms.close()
-"""
-    assert run_python(cluster, source).count('"spawn"') == 4
-
-
-def test_fork_with_the_handler_of_grpcio_logs_a_warning(cluster, monkeypatch):
-    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
-    # The hook is called directly: a real fork could crash or hang.
-    source = """
-import logging, os, sys, grpc, twinkeep
-logging.basicConfig(stream=sys.stdout)
-hooks = []
-os.register_at_fork = lambda before=None, **_: hooks.append(before)
-twinkeep.Client.from_context().get_caller_identity()
-hooks[0]()
-"""
-    assert "start Python with GRPC_ENABLE_FORK_SUPPORT=0" in run_python(cluster, source)
-
-
 def test_idle_client_does_not_delay_a_shutdown(cluster):
     node = cluster.nodes()[-1]
     folder = cluster.home / node["name"]
@@ -269,3 +207,40 @@ def test_idle_client_does_not_delay_a_shutdown(cluster):
     log = next(folder.glob("*log")).read_text()
     cluster.cli(f"dev start-node {node['name']}")
     assert "shutting down" in log and "calls were still in flight" not in log
+
+
+def test_batch_of_any_length_is_split_and_keeps_its_order(cluster, kms):
+    key = kms.create_key("AES_256").key.key_id
+    assert kms.encrypt_batch([]) == []
+    # Over the limits of items and of bytes, with one item that is too large for any batch.
+    rows = [b"%d" % row for row in range(600)] + [bytes([row]) * 65536 for row in range(40)]
+    rows.insert(300, bytes(65537))
+    encrypted = kms.encrypt_batch(types.EncryptRequest(key, row) for row in rows)
+    assert encrypted.pop(300).error.reason == "REQUEST_TOO_LARGE"
+    del rows[300]
+    async_client = cluster.client(cls=twinkeep.AsyncClient)
+    items = [types.DecryptRequest(result.ciphertext) for result in encrypted]
+    decrypted = asyncio.run(async_client.decrypt_batch(items, min_state_index=kms.state_index))
+    asyncio.run(async_client.close())
+    assert [result.plaintext for result in decrypted] == rows
+
+
+def test_items_over_the_cpu_budget_of_a_batch_are_sent_again(kms):
+    signer = kms.create_key("RSA_2048", usage="SIGN_VERIFY").key.key_id
+    signed = kms.sign_batch([types.SignRequest(signer, b"%d" % row) for row in range(256)], timeout=120)
+    assert all(signed) and kms.verify(signer, b"255", signed[255].signature)
+
+
+def test_more_calls_than_a_connection_allows_wait_their_turn(cluster):
+    async def call_together():
+        async with cluster.client(cluster.addresses()[:1], twinkeep.AsyncClient, discover=False) as kms:
+            return await asyncio.gather(*(kms.generate_random(16, timeout=120) for _ in range(400)))
+
+    assert len({response.data for response in asyncio.run(call_together())}) == 400
+
+
+def test_debug_logs_of_all_libraries_have_no_token(cluster, caplog):
+    caplog.set_level("DEBUG")
+    with cluster.client(token="canary-" * 8) as kms, pytest.raises(errors.Unauthenticated):
+        kms.get_caller_identity()
+    assert not [r for r in caplog.records if "canary" in r.message or "Encoded header" in r.message]

@@ -100,6 +100,8 @@ def test_mutated_configuration_loads_or_raises_config_error():
         ({"token": "hunter2\nx"}, "one token"),
         ({"token_file": "hunter2"}, "cannot read token_file"),
         ({"token_file": "utf16"}, "UTF-16"),
+        ({"token": "t", "instance": ""}, "instance is invalid"),
+        ({"token": "t", "instance": "main/alias"}, "instance is invalid"),
         ({"certificate": "node.pem"}, "together"),
         ({"certificate": "node.pem", "private_key": "other.key"}, "not the PEM key of"),
         ({"certificate": "node.pem", "private_key": "-----BEGIN hunter2"}, "not its contents"),

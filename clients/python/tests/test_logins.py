@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from support import Cluster, ScriptedNode, approle, eventually, refuses, silent
 
 import twinkeep
-from twinkeep import _node, _pool, _session, errors
+from twinkeep import _pool, _renewal, _session, errors
 
 
 def token_id(kms):
@@ -158,7 +158,6 @@ def test_first_call_after_a_restore_signs_in_again(tmp_path):
 @pytest.fixture
 def scripted(pki, monkeypatch):
     """Returns a client and its node, which responds with the function of each request's name."""
-    monkeypatch.delitem(_node._OPTIONS, "grpc.keepalive_time_ms")
     monkeypatch.setattr(_session, "PAUSE_MIN_S", 0.01)
     script = {"Login": issues, "GetCallerIdentity": lambda _: {}}
     node = ScriptedNode(pki, lambda context: script[names(node)[-1]](context))
@@ -269,6 +268,31 @@ def test_certificate_is_renewed_with_its_owner_and_mode(cluster, monkeypatch, ca
     after = path.stat()
     assert after.st_ino != before.st_ino
     assert (after.st_uid, after.st_gid, after.st_mode) == (before.st_uid, before.st_gid, before.st_mode)
+
+
+def test_failed_renewal_is_logged_changes_no_file_and_is_repeated(pki, monkeypatch, caplog):
+    monkeypatch.setattr(_renewal, "DUE", (-1, -1))
+    monkeypatch.setattr(_renewal, "PAUSE_MIN_S", 0.01)
+    monkeypatch.setattr(_renewal, "PAUSE_MAX_S", 0.05)
+    Path("files").mkdir()
+    path = Path(shutil.copy(pki / "node.pem", "files/app.pem"))
+    old = path.read_text()
+    script = {"RenewCertificate": refuses("PERMISSION_DENIED"), "GetCallerIdentity": lambda _: {}}
+    node = ScriptedNode(pki, lambda context: script[node.current.name](context))
+    files = {"root": pki / "node.pem", "certificate": path, "private_key": pki / "node.key"}
+    with twinkeep.Client(f"127.0.0.1:{node.port}", **files, renew_certificate=True, discover=False) as kms:
+        kms.get_caller_identity(timeout=30)
+        eventually(lambda: caplog.text.count(f"cannot renew the certificate {path.absolute()}: refused") >= 2)
+        assert {r.levelname for r in caplog.records if "cannot renew" in r.message} == {"WARNING"}
+        script["RenewCertificate"] = lambda _: {"certificate_chain_pem": (pki / "other.pem").read_text()}
+        eventually(lambda: "is not a certificate for private_key" in caplog.text)
+        assert path.read_text() == old and "renewed the" not in caplog.text
+        kms.get_caller_identity(timeout=30)
+
+        script["RenewCertificate"] = lambda _: {"certificate_chain_pem": old + "\n"}
+        eventually(lambda: path.read_text() == old + "\n")
+    eventually(lambda: os.listdir("files") == ["app.pem"])
+    node.server.stop(0)
 
 
 def test_file_with_certificate_and_key_is_not_renewed(pki):

@@ -23,8 +23,6 @@ RANDOM = {"data": b"123456789", "data_crc32c": 0xE3069283}
 @pytest.fixture
 def scripted(pki, monkeypatch):
     """Returns a client in zone a and its nodes. The last of several nodes is in zone b."""
-    # grpcio's server, unlike twinkeepd, disconnects clients that ping often.
-    monkeypatch.delitem(_node._OPTIONS, "grpc.keepalive_time_ms")
     monkeypatch.setattr(_node, "AVOID_S", 600)
     with ExitStack() as stack:
 

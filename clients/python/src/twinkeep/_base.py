@@ -1,26 +1,28 @@
 """The clients' settings and lifetime, and the blocking and asyncio ways to wait for a call."""
 
 import asyncio
-import queue
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any, Self
 
-from . import _context
+from . import _context, _instance
+from ._batch import Batch
 from ._call import Call
 from ._convert import from_message
-from ._credentials import Credentials, Metadata
+from ._credentials import Credentials
 from ._endpoint import Endpoint
 from ._files import StrPath, as_path
+from ._fork import PerProcess
 from ._login import Login
 from ._node import NodeStatus
-from ._pool import Pool
-from ._request import Kind, Request, to_result
+from ._pool import NODES_MAX, Pool
+from ._renewal import Renewal
+from ._request import Kind, Request, prepare
 from ._router import Router
-from ._session import Session
-from .errors import ConfigError, Error, InvalidArgument
+from ._runtime import Runtime, Settings, wait
+from .errors import ConfigError, InvalidArgument
 
 TIMEOUT_MAX_S = 86_400
 Values = dict[str, Any]
@@ -38,6 +40,7 @@ class Base:
         token_file: StrPath | None = None,
         login: Login | None = None,
         renew_certificate: bool = False,
+        instance: str | None = None,
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
@@ -53,6 +56,7 @@ class Base:
             token_file: A file with such a token.
             login: An AppRole or a JWT file with which the client keeps itself signed in.
             renew_certificate: Whether to renew the certificate and replace its file.
+            instance: The instance, by name or id, for aliases, secrets and new keys that name none.
             zone: The zone to prefer.
             timeout: Seconds for each call, including retries. The default depends on the call.
             discover: Whether to learn nodes, zones and the leader from the cluster.
@@ -61,22 +65,19 @@ class Base:
         if login is not None and not isinstance(login, Login):
             raise ConfigError("login must be a twinkeep.Login")
         credentials = Credentials(root, certificate, private_key, token, token_file, login is not None)
-        session = Session(login) if login else None
-        self._pool = Pool([Endpoint.parse(text) for text in listed], credentials, session, discover)
-        self._router = Router(zone)
-        # The tasks must not refer to the client, or it would never be collected.
-        send = partial(_send_for_task, self._pool, self._router)
-        if session:
-            self._pool.tasks.append(partial(session.run, send))
+        if not 1 <= len(parsed := [Endpoint.parse(text) for text in listed]) <= NODES_MAX:
+            raise ConfigError(f"endpoints must list 1 to {NODES_MAX} addresses")
+        renewal = None
         if renew_certificate:
             if certificate is None or private_key is None:
                 raise ConfigError("renew_certificate needs certificate and private_key")
-            from ._renewal import Renewal  # It needs an optional package.
-
             renewal = Renewal(as_path("certificate", certificate), as_path("private_key", private_key))
-            self._pool.tasks.append(partial(renewal.run, send, self._pool.closed))
+        if instance is not None:
+            _instance.check("instance", instance)
+        self._settings = Settings(parsed, credentials, login, renewal, instance, zone, discover)
+        self._runtimes: PerProcess[Runtime] = PerProcess(partial(Runtime, self._settings))
         self._timeout = _check_timeout(timeout)
-        weakref.finalize(self, self._pool.close_soon)
+        weakref.finalize(self, _on_collected, self._runtimes)
 
     @classmethod
     def from_context(
@@ -86,20 +87,28 @@ class Base:
         config: StrPath | None = None,
         login: Login | None = None,
         renew_certificate: bool = False,
+        instance: str | None = None,
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
     ) -> Self:
-        """Uses the same cluster and caller as `twinkeep --context NAME --config CONFIG`.
+        """Uses the same cluster, caller and instance as `twinkeep --context NAME --config CONFIG`.
 
         A `login` replaces the context's certificate or token.
         """
         settings = _context.load(name, config)
         if zone:
             settings["zone"] = zone
+        if instance is not None:
+            settings["instance"] = instance
         if login is not None:
             settings.update(login=login, certificate=None, private_key=None, token_file=None)
         return cls(**settings, renew_certificate=renew_certificate, timeout=timeout, discover=discover)
+
+    @property
+    def instance(self) -> str | None:
+        """The instance for requests that name none. If it is None, the caller's default applies."""
+        return self._settings.instance
 
     @property
     def state_index(self) -> int:
@@ -110,27 +119,47 @@ class Base:
         """Returns the known nodes; none before the first call."""
         return [node.status() for node in self._pool.nodes]
 
-    @contextmanager
+    @property
+    def _pool(self) -> Pool:
+        return self._runtimes.get().pool
+
+    @property
+    def _router(self) -> Router:
+        return self._runtimes.get().router
+
+    def _close(self) -> None:
+        self._settings.is_closed = True
+        self._pool.close()
+
+    def _prepare(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
+        _check_timeout(timeout)
+        return prepare(method, kind, values, self._settings.instance)
+
     def _start(
-        self, method: str, kind: Kind, values: Values, timeout: float | None, wake: Callable[[], None]
-    ) -> Iterator[Call]:
-        request = Request(method, kind, values, self.state_index)
-        timeout = _check_timeout(timeout) or self._timeout or request.timeout
-        self._pool.ensure_started()
-        call = Call(self._pool, self._router, request, timeout, wake)
-        try:
-            yield call
-        except Error as error:
-            call.annotate(error)
-            raise
-        finally:
-            call.cancel()
+        self, method: str, kind: Kind, message: Any, timeout: float | None, wake: Callable[[], None]
+    ) -> Call:
+        runtime = self._runtimes.get()
+        request = Request(method, kind, message, runtime.router.state_index)
+        runtime.pool.ensure_started()
+        return Call(runtime.pool, runtime.router, request, timeout or self._timeout or request.timeout, wake)
+
+    def _call_blocking(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
+        """Makes a call. The asyncio client uses this in threads, for files and caches."""
+        message = self._prepare(method, kind, values, timeout)
+        if kind is not Kind.BATCH:
+            return from_message(wait(partial(self._start, method, kind, message, timeout)))
+        batch = Batch(message)
+        while (part := batch.next_part()) is not None:
+            batch.record(wait(partial(self._start, method, kind, part, timeout)))
+        return batch.results
 
 
 class SyncBase(Base):
+    _call = Base._call_blocking
+
     def close(self) -> None:
-        """Closes the connections. Calls in progress fail."""
-        self._pool.close()
+        """Closes this process's connections. Calls in progress fail."""
+        self._close()
 
     def __enter__(self) -> Self:
         return self
@@ -138,25 +167,18 @@ class SyncBase(Base):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _send(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
-        events: queue.SimpleQueue[None] = queue.SimpleQueue()
-        with self._start(method, kind, values, timeout, lambda: events.put(None)) as call:
-            return _wait(call, events)
-
-    def _call(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
-        return to_result(kind, self._send(method, kind, values, timeout))
-
     def _list(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Iterator[Any]:
         while values.get("page_token") != "":
-            page = self._send(method, kind, values, timeout)
+            message = self._prepare(method, kind, values, timeout)
+            page = wait(partial(self._start, method, kind, message, timeout))
             yield from _entries(page)
             values["page_token"] = page.next_page_token
 
 
 class AsyncBase(Base):
     async def close(self) -> None:
-        """Closes the connections. Calls in progress fail."""
-        await asyncio.to_thread(self._pool.close)
+        """Closes this process's connections. Calls in progress fail."""
+        self._close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -164,54 +186,43 @@ class AsyncBase(Base):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def _send(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
+    async def _send(self, method: str, kind: Kind, message: Any, timeout: float | None) -> Any:
         loop, event = asyncio.get_running_loop(), asyncio.Event()
 
         def wake() -> None:
             with suppress(RuntimeError):  # A cancelled attempt can end after the loop has closed.
                 loop.call_soon_threadsafe(event.set)
 
-        with self._start(method, kind, values, timeout, wake) as call:
-            while (wait := call.step()) is not None:
-                timer = loop.call_later(wait, event.set)
+        with self._start(method, kind, message, timeout, wake) as call:
+            while (seconds := call.step()) is not None:
+                timer = loop.call_later(seconds, event.set)
                 await event.wait()
                 timer.cancel()
                 event.clear()
             return call.response
 
     async def _call(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
-        return to_result(kind, await self._send(method, kind, values, timeout))
+        message = self._prepare(method, kind, values, timeout)
+        if kind is not Kind.BATCH:
+            return from_message(await self._send(method, kind, message, timeout))
+        batch = Batch(message)
+        while (part := batch.next_part()) is not None:
+            batch.record(await self._send(method, kind, part, timeout))
+        return batch.results
 
     async def _list(
         self, method: str, kind: Kind, values: Values, timeout: float | None
     ) -> AsyncIterator[Any]:
         while values.get("page_token") != "":
-            page = await self._send(method, kind, values, timeout)
+            page = await self._send(method, kind, self._prepare(method, kind, values, timeout), timeout)
             for entry in _entries(page):
                 yield entry
             values["page_token"] = page.next_page_token
 
 
-def _wait(call: Call, events: queue.SimpleQueue[None]) -> Any:
-    while (wait := call.step()) is not None:
-        with suppress(queue.Empty):
-            events.get(timeout=wait)
-    return call.response
-
-
-def _send_for_task(
-    pool: Pool, router: Router, method: str, values: Values, authorization: Metadata, timeout: float
-) -> Any:
-    """Makes a login or a renewal. As a write it waits for all its attempts, one of which may have used up
-    a secret id, before it reports a refusal.
-    """
-    events: queue.SimpleQueue[None] = queue.SimpleQueue()
-    request = Request(f"twinkeep.v1.{method}", Kind.WRITE, values, 0)
-    call = Call(pool, router, request, timeout, lambda: events.put(None), authorization)
-    try:
-        return _wait(call, events)
-    finally:
-        call.cancel()
+def _on_collected(runtimes: PerProcess[Runtime]) -> None:
+    if runtime := runtimes.if_created():
+        runtime.pool.is_collected = True
 
 
 def _entries(page: Any) -> Iterator[Any]:

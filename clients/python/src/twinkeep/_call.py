@@ -8,17 +8,16 @@ import random
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
-
-import grpc
+from typing import Any, Self
 
 from . import errors
 from ._credentials import Metadata
 from ._node import Node
 from ._pool import Pool
-from ._request import Kind, Request
+from ._request import Kind, Request, explain
 from ._router import Router
-from ._status import Failure, from_item, from_status
+from ._status import Failure, from_item, from_stream
+from ._stream import Stream
 
 OPEN_MAX = 3
 # Leaves room for the other zone while the nodes of a partitioned zone hold a write.
@@ -39,7 +38,7 @@ _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
 
 @dataclass(frozen=True, repr=False)
 class _Attempt:
-    future: Any
+    stream: Stream
     started: float
     may_shed: bool
     authorization: Metadata
@@ -85,7 +84,7 @@ class Call:
         """Returns the seconds to wait, or None once `response` is ready. Raises if the call has failed."""
         self._pool.ensure_started()
         for node, attempt in list(self._open.items()):
-            if attempt.future.done():
+            if attempt.stream.is_done:
                 del self._open[node]
                 self._router.release(node)
                 if self._judge(node, attempt):
@@ -107,17 +106,22 @@ class Call:
             self._start_attempt(now, authorization)
         return min(self._next_at, self._deadline) - now
 
-    def annotate(self, error: errors.Error) -> None:
-        """Tells the caller of a failed write how to repeat it."""
-        error.outcome_unknown = self._is_write and (self._maybe_done or bool(self._open))
-        error.idempotency_token = self._request.token
+    def __enter__(self) -> Self:
+        return self
 
-    def cancel(self) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        """Cancels the open attempts, and tells the caller of a failed write how to repeat it."""
+        if isinstance(error, errors.Error):
+            error.outcome_unknown = self._is_write and (self._maybe_done or bool(self._open))
+            error.idempotency_token = self._request.token
+            explain(error, self._request.message)
+        if self._pool.process.is_inherited:
+            return
         if self._session:
             self._session.release(self._wake)
         while self._open:
             node, attempt = self._open.popitem()
-            attempt.future.cancel()
+            node.channel.cancel(attempt.stream)
             self._router.release(node)
 
     def _authorize(self) -> Metadata | None:
@@ -147,17 +151,10 @@ class Call:
         self._round.append(node)
         may_shed = self._may_shed(node, now)
         metadata = (*authorization, *(_MAY_SHED if may_shed else ()))
-        try:
-            future = node.channel.unary_unary(self._request.path).future(
-                self._request.body, timeout=self._deadline - now, metadata=metadata
-            )
-        except ValueError:  # The pool has just closed this channel.
-            self._router.release(node)
-            self._next_at = now
-            return
-        self._open[node] = _Attempt(future, now, may_shed, authorization)
+        stream = Stream(self._request.path, self._request.body, metadata, self._deadline - now, self._wake)
+        self._open[node] = _Attempt(stream, now, may_shed, authorization)
         self._is_hedge = True
-        future.add_done_callback(lambda _: self._wake())
+        node.channel.start(stream)
 
     def _may_shed(self, node: Node, now: float) -> bool:
         """A node that is known to be slow is called only for lack of a better one, so it must serve."""
@@ -187,8 +184,8 @@ class Call:
 
     def _judge(self, node: Node, attempt: _Attempt) -> bool:
         """Handles a finished attempt, and returns whether it completes the call."""
-        if attempt.future.code() != grpc.StatusCode.OK:
-            failure = from_status(attempt.future)
+        if not attempt.stream.is_ok:
+            failure = from_stream(attempt.stream)
             if attempt.may_shed and failure.error.reason == "NODE_SLOW":
                 self._shed(node)
             elif self._replaces_token(attempt, failure.error):
@@ -197,7 +194,7 @@ class Call:
                 self._failed(node, failure)
             return False
         try:
-            response = self._request.parse(attempt.future.result())
+            response = self._request.parse(attempt.stream.messages[0])
         except errors.DataLoss as error:
             self._failed(node, Failure(error, maybe_done=True))
             return False

@@ -5,10 +5,13 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
+from . import _instance
 from ._files import StrPath, as_path, read_text
 from .errors import ConfigError
 
 Table = dict[str, Any]
+_PATH_KEYS = ("root", "certificate", "private-key", "token-file")
+_KEYS = {"endpoints", "zone", "instance", *_PATH_KEYS}
 
 
 def load(name: str | None, config: StrPath | None) -> Table:
@@ -31,13 +34,13 @@ def _select(name: str | None, config: StrPath | None) -> Table:
     home = Path(os.environ.get("TWINKEEP_HOME", ".dev"))
     has_dev = (home / "layout.toml").exists()
     if name == "dev" or (not name and has_dev and "TWINKEEP_HOME" in os.environ):
-        return _from_dev(home)
+        return from_dev(home)
     folder = Path(os.environ.get("XDG_CONFIG_HOME", ""))
     path = as_path("config", (folder if folder.is_absolute() else Path("~/.config")) / "twinkeep/config.toml")
     file = _read(path) if path.exists() else {}
     name = name or _get(path, file, "current-context", str)
     if name == "dev" or (not name and has_dev):
-        return _from_dev(home)
+        return from_dev(home)
     if not name and not file:
         raise ConfigError("no cluster is configured: run `twinkeep dev up` or `twinkeep context set`")
     return _from_file(path, file, name)
@@ -76,25 +79,32 @@ def _from_file(path: Path, file: Table, name: str | None) -> Table:
     if name not in contexts:
         missing = f"context `{name}`" if name else "current context"
         raise ConfigError(f"{path} has no {missing}; available: {', '.join(contexts) or 'none'}")
-    # Unknown keys are ignored, because a newer CLI may have written the file.
     context = contexts[name]
     endpoints = _get(path, context, "endpoints", list, required=True)
+    # A setting that was dropped could send calls to another place than the CLI's.
+    if unknown := sorted(context.keys() - _KEYS):
+        raise ConfigError(f"{path}: unknown key {unknown[0]!r}; correct it, or upgrade this package")
     settings: Table = {
         "endpoints": [_endpoint(path, endpoint, "address") for endpoint in endpoints],
         "zone": _get(path, context, "zone", str) or None,
     }
-    for key in ("root", "certificate", "private-key", "token-file"):
+    if "instance" in context:
+        settings["instance"] = _instance.check(f"{path}: `instance`", context["instance"])
+    for key in _PATH_KEYS:
         if value := _get(path, context, key, str, required=key == "root"):
             settings[key.replace("-", "_")] = path.parent / value
     return settings
 
 
-def _from_dev(home: Path) -> Table:
+def from_dev(home: Path) -> Table:
     path = home / "layout.toml"
     if not path.exists():
         raise ConfigError(f"there is no development cluster in {home}; create one with `twinkeep dev up`")
     nodes = [node for node in _get(path, _read(path), "node", list) if not _get(path, node, "witness", bool)]
+    default = home / "default-instance"
+    instance = read_text(default, str(default)).strip() if default.exists() else ""
     return {
+        "instance": _instance.check(str(default), instance) if instance else None,
         "endpoints": [_endpoint(path, node, "client-address") for node in nodes],
         "root": home / "callers/endpoint-root.pem",
         "certificate": home / "callers/app.pem",

@@ -5,8 +5,7 @@ import ssl
 from pathlib import Path
 from typing import NoReturn
 
-import grpc
-
+from . import _fork
 from ._files import StrPath, as_path, read_text
 from .errors import ConfigError
 
@@ -36,6 +35,7 @@ class Credentials:
             self._paths["certificate"] = as_path("certificate", certificate)
         self._token_file = None if token_file is None else as_path("token_file", token_file)
         self._pems: dict[str, bytes] = {}
+        self.tls: ssl.SSLContext
         self.metadata = () if token is None else authorization("token", token)
         self.reload()
 
@@ -47,19 +47,16 @@ class Credentials:
         pems = self._read_pems()
         if pems == self._pems:
             return False
-        _validate(self._paths)
-        # The ssl module validates only files, so it may have seen other contents.
+        with _fork.current().tls_lock:
+            tls = _validate(self._paths)
+        # The ssl module loads only files, so it may have seen other contents.
         if pems != self._read_pems():
             raise ConfigError("the certificate files changed while they were being read; try again")
-        self._pems = pems
+        self.tls, self._pems = tls, pems
         return True
 
     def _read_pems(self) -> dict[str, bytes]:
         return {name: read_text(path, f"{name} {path}").encode() for name, path in self._paths.items()}
-
-    def tls(self) -> grpc.ChannelCredentials:
-        pems = self._pems
-        return grpc.ssl_channel_credentials(pems["root"], pems.get("private_key"), pems.get("certificate"))
 
 
 def authorization(setting: str, token: str) -> Metadata:
@@ -70,16 +67,19 @@ def authorization(setting: str, token: str) -> Metadata:
     return (("authorization", f"Bearer {token.strip()}"),)
 
 
-def _validate(paths: dict[str, Path]) -> None:
-    """Names the faulty file. grpcio would only report that it cannot connect."""
+def _validate(paths: dict[str, Path]) -> ssl.SSLContext:
+    """Loads the files, or names the faulty one."""
 
     def refuse_password() -> NoReturn:
         raise ConfigError(f"private_key {paths['private_key']} is encrypted; decrypt it with `openssl pkey`")
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_alpn_protocols(["h2"])
     for name in sorted(paths.keys() - {"private_key"}):
+        # The caller's own certificate is only parsed. It must not become a trusted root.
+        store = context if name == "root" else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
-            context.load_verify_locations(paths[name])
+            store.load_verify_locations(paths[name])
         except OSError:
             raise ConfigError(f"{name} {paths[name]} is not a PEM certificate") from None
     if "certificate" in paths:
@@ -88,3 +88,4 @@ def _validate(paths: dict[str, Path]) -> None:
             context.load_cert_chain(certificate, key, refuse_password)
         except OSError:
             raise ConfigError(f"private_key {key} is not the PEM key of {certificate}") from None
+    return context

@@ -1,17 +1,18 @@
 """Keeps the set of nodes current, from the configured endpoints, DNS and the cluster's topology."""
 
 import atexit
-import queue
 import random
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-import grpc
+from google.protobuf.message import DecodeError
 
-from . import _fork
+from . import _fork, errors
+from ._channel import Channel
 from ._credentials import Credentials, Metadata
 from ._endpoint import Endpoint
 from ._node import Node, log
@@ -21,24 +22,27 @@ from .errors import ConfigError
 
 NODES_MAX = 64
 RELOAD_S = 5.0
+# How soon a client that was garbage collected closes its connections.
+COLLECTED_S = 0.5
 RESOLVE_S = 3.0
 TOPOLOGY_RETRY_S = 0.25
 TOPOLOGY_REFUSED_RETRY_S = 30.0
 # A stream also ends with its token, which a login soon replaces.
 TOPOLOGY_LOGIN_RETRY_S = 5.0
-_REFUSALS = (
-    grpc.StatusCode.PERMISSION_DENIED,
-    grpc.StatusCode.UNAUTHENTICATED,
-    grpc.StatusCode.UNIMPLEMENTED,
-)
+_REFUSALS = (errors.PermissionDenied, errors.Unauthenticated, errors.Unimplemented)
 
 
 class Pool:
     def __init__(
-        self, endpoints: list[Endpoint], credentials: Credentials, session: Session | None, discover: bool
+        self,
+        endpoints: list[Endpoint],
+        credentials: Credentials,
+        session: Session | None,
+        discover: bool,
+        parent: "Pool | None",
     ) -> None:
-        if not 1 <= len(endpoints) <= NODES_MAX:
-            raise ConfigError(f"endpoints must list 1 to {NODES_MAX} addresses")
+        """A forked child starts with its parent's addresses: the configured ones may be down by then."""
+        self.process = _fork.current()
         self.credentials = credentials
         self.session = session
         # Each runs in its own thread from the first call until `closed` is set.
@@ -46,28 +50,33 @@ class Pool:
         # Replaced as a whole, so readers need no lock.
         self.nodes: list[Node] = []
         self.dns_error = "the endpoints' names have not resolved"
-        self._resolved = {endpoint: [endpoint] if endpoint.is_ip else [] for endpoint in endpoints}
-        self._topology = message_class("twinkeep.v1.WatchTopologyResponse")()
+        addresses = {endpoint: [endpoint] if endpoint.is_ip else [] for endpoint in endpoints}
+        self._resolved: dict[Endpoint, list[Endpoint]] = dict(parent._resolved) if parent else addresses
+        self._topology: Any = (
+            parent._topology if parent else message_class("twinkeep.v1.WatchTopologyResponse")()
+        )
         self._discover = discover
         # An instance's name selects that instance. Calls to a bare address would lose the selection.
         self._adds_nodes = not any(".cryptoservice.kms." in endpoint.host for endpoint in endpoints)
         self._lock = threading.Lock()
-        self.closed = threading.Event()
-        self._close_requests: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self.closed = _fork.Closed()
+        self.is_collected = False
+        """Set without a lock, because the garbage collector runs in any thread."""
         self._is_started = False
 
     def ensure_started(self) -> None:
-        """Connects on first use, so that an unused client can be inherited by forked workers."""
-        _fork.check()
+        if self.closed.is_set():
+            raise ConfigError("the client is closed")
+        if self._is_started:
+            return
         with self._lock:
             if self.closed.is_set():
                 raise ConfigError("the client is closed")
             if self._is_started:
                 return
-            self._is_started = True
-            _fork.claim_grpc()
             self._reload()
             self._update()
+            self._is_started = True
             atexit.register(self.close)
             tasks = [self._follow_credentials, *self.tasks]
             tasks += [
@@ -79,19 +88,14 @@ class Pool:
                 threading.Thread(target=task, name="twinkeep-pool", daemon=True).start()
 
     def close(self) -> None:
-        if _fork.is_grpc_inherited():
+        if self.process.is_inherited:
             return
         self.closed.set()
-        self.close_soon()
         if self.session:
             self.session.close()
         with self._lock:
             self._replace([])
         atexit.unregister(self.close)
-
-    def close_soon(self) -> None:
-        """Takes no lock, so the garbage collector can call it from any thread."""
-        self._close_requests.put(None)
 
     def _update(self, *, reconnect: bool = False) -> None:
         """Rebuilds the node list. The caller holds the lock."""
@@ -105,7 +109,7 @@ class Pool:
         existing = {} if reconnect else {node.address: node for node in self.nodes}
         nodes = []
         for endpoint in list(wanted.values())[:NODES_MAX]:
-            node = existing.get(endpoint.address) or Node(endpoint, self.credentials.tls())
+            node = existing.get(endpoint.address) or Node(endpoint, self.credentials.tls)
             member = members.get(node.address)
             node.zone = endpoint.zone or (member.zone if member else None)
             node.is_draining = bool(member and member.draining)
@@ -126,10 +130,13 @@ class Pool:
             return False
 
     def _follow_credentials(self) -> None:
-        while True:
-            with suppress(queue.Empty):
-                self._close_requests.get(timeout=RELOAD_S)
+        reloaded = time.monotonic()
+        while not self.closed.wait(min(COLLECTED_S, RELOAD_S)):
+            if self.is_collected:
                 return self.close()
+            if time.monotonic() - reloaded < RELOAD_S:
+                continue
+            reloaded = time.monotonic()
             if self._reload():
                 with self._lock:
                     self._update(reconnect=True)
@@ -155,20 +162,17 @@ class Pool:
                 metadata = self.session.metadata() if self.session else self.credentials.metadata
                 if nodes and (metadata or not self.session):
                     self._read_topology(random.choice(nodes).channel, metadata)
-            except grpc.RpcError as error:
-                log.debug("cannot watch the topology: %s", error.details())
-                if self.session and error.code() == grpc.StatusCode.UNAUTHENTICATED:
+            except (errors.Error, DecodeError) as error:
+                log.debug("cannot watch the topology: %s", error)
+                if self.session and isinstance(error, errors.Unauthenticated):
                     pause = TOPOLOGY_LOGIN_RETRY_S
-                elif error.code() in _REFUSALS:
+                elif isinstance(error, _REFUSALS):
                     pause = TOPOLOGY_REFUSED_RETRY_S
-            except ValueError:
-                pass  # The channel was closed.
             self.closed.wait(pause)
 
-    def _read_topology(self, channel: Any, metadata: Metadata) -> None:
-        parse = type(self._topology).FromString
-        watch = channel.unary_stream("/twinkeep.v1.ClusterService/WatchTopology", None, parse)
-        for topology in watch(b"", metadata=metadata):
+    def _read_topology(self, channel: Channel, metadata: Metadata) -> None:
+        for message in channel.watch("/twinkeep.v1.ClusterService/WatchTopology", b"", metadata):
+            topology = type(self._topology).FromString(message)
             with self._lock:
                 if topology.state_index >= self._topology.state_index:
                     self._topology = topology

@@ -4,22 +4,19 @@ import os
 import random
 import stat
 import tempfile
-import threading
 import time
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+
 from ._files import read_text
+from ._fork import Closed
 from ._node import log
 from ._session import TIMEOUT_S, Send
 from .errors import ConfigError, Error
-
-try:
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-except ImportError:
-    raise ConfigError("renew_certificate needs the package cryptography: install twinkeep[renewal]") from None
 
 # The share of a certificate's lifetime after which it is renewed. Processes that share a file differ in
 # it, so that usually only one of them renews.
@@ -36,7 +33,7 @@ class Renewal:
             raise ConfigError(f"renew_certificate replaces {certificate}, so move the key to another file")
         self._certificate, self._private_key = certificate, private_key
 
-    def run(self, send: Send, closed: threading.Event) -> None:
+    def run(self, send: Send, closed: Closed) -> None:
         share, pause = random.uniform(*DUE), PAUSE_MIN_S
         while not closed.is_set():
             try:
@@ -59,7 +56,7 @@ class Renewal:
 
     def _renew(self, send: Send) -> None:
         path = Path(os.path.realpath(self._certificate))
-        old = path.stat()
+        old, pid = path.stat(), os.getpid()
         # The new file comes first: a caller may have only so many certificates, even if none was saved.
         descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
         try:
@@ -68,13 +65,22 @@ class Renewal:
                     os.fchown(descriptor, old.st_uid, old.st_gid)
                 os.chmod(name, stat.S_IMODE(old.st_mode))
                 response = send("CredentialService.RenewCertificate", {"csr_pem": self._csr()}, (), TIMEOUT_S)
+                self._check(response.certificate_chain_pem)
                 file.write(response.certificate_chain_pem)
                 file.flush()
                 os.fsync(descriptor)
             os.replace(name, path)
         finally:
-            Path(name).unlink(missing_ok=True)
+            # A green thread that a fork has copied must leave its parent's file alone.
+            if os.getpid() == pid:
+                Path(name).unlink(missing_ok=True)
         log.info("renewed the certificate %s", self._certificate)
+
+    def _check(self, chain: str) -> None:
+        """Keeps a response that could not be used from replacing a certificate that works."""
+        key = serialization.load_pem_private_key(read_text(self._private_key, "private_key").encode(), None)
+        if x509.load_pem_x509_certificate(chain.encode()).public_key() != key.public_key():
+            raise ConfigError("the response is not a certificate for private_key")
 
     def _csr(self) -> str:
         key = serialization.load_pem_private_key(read_text(self._private_key, "private_key").encode(), None)

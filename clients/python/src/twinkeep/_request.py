@@ -8,10 +8,16 @@ from typing import Any
 import google_crc32c
 from google.protobuf.message import DecodeError
 
-from ._convert import from_message, to_message
+from . import _instance
+from ._convert import to_message
 from ._schema import POOL, message_class
-from ._status import from_item
-from .errors import DataLoss, FailedItem
+from .errors import DataLoss, Error, InvalidArgument, ResourceExhausted
+
+# By their first bytes: what Decrypt cannot read, and what can.
+_OTHER_FORMATS = {
+    b"\xcdTWKFILE": "this is a file from `twinkeep encrypt` or encrypt_file; use decrypt_file",
+    b"\xcf\x01\x01\x00": "this is a message under a data key; use DataKeys.decrypt",
+}
 
 
 class Kind(Enum):
@@ -27,10 +33,24 @@ class Kind(Enum):
 _KEY_GENERATION = (60.0, 0.6, 2.0)
 
 
+def prepare(name: str, kind: Kind, values: dict[str, Any], instance: str | None) -> Any:
+    """Returns a method's request message, with the client's instance and with checksums."""
+    message = to_message(POOL.FindMethodByName(name).input_type, values)
+    if "idempotency_token" in values and not message.idempotency_token:
+        message.idempotency_token = secrets.token_bytes(16)
+    for item in message.items if kind is Kind.BATCH else [message]:
+        if instance:
+            _instance.apply(instance, item)
+        for field in _checksummed(item.DESCRIPTOR):
+            if data := getattr(item, field):
+                setattr(item, f"{field}_crc32c", _crc32c(data))
+    return message
+
+
 class Request:
     """Every attempt of a call sends the same bytes, and so the same idempotency token."""
 
-    def __init__(self, name: str, kind: Kind, values: dict[str, Any], state_index: int) -> None:
+    def __init__(self, name: str, kind: Kind, message: Any, state_index: int) -> None:
         method = POOL.FindMethodByName(name)
         self.kind = kind
         self.name: str = method.name
@@ -38,17 +58,10 @@ class Request:
         is_slow = self.name.startswith(("CreateKey", "GenerateDataKeyPair"))
         self.timeout, self.hedge_min, self.hedge_max = _KEY_GENERATION if is_slow else kind.value
 
-        message = to_message(method.input_type, values)
         message.min_state_index = max(message.min_state_index, state_index)
-        self.token = b""
-        if "idempotency_token" in values:
-            self.token = message.idempotency_token = message.idempotency_token or secrets.token_bytes(16)
-        for item in message.items if kind is Kind.BATCH else [message]:
-            for field in _checksummed(item.DESCRIPTOR):
-                if data := getattr(item, field):
-                    setattr(item, f"{field}_crc32c", _crc32c(data))
+        self.token: bytes = getattr(message, "idempotency_token", b"")
         self.body: bytes = message.SerializeToString()
-        self._message = message
+        self.message = message
         self._response_class = message_class(method.output_type.full_name)
 
     def parse(self, body: bytes) -> Any:
@@ -58,24 +71,22 @@ class Request:
         except DecodeError:
             raise DataLoss("the response does not decode") from None
         if self.kind is not Kind.BATCH:
-            _check(self._message, response)
+            _check(self.message, response)
             return response
-        if len(response.results) != len(self._message.items):
+        if len(response.results) != len(self.message.items):
             raise DataLoss("the response does not have one result for each item")
-        for item, result in zip(self._message.items, response.results, strict=True):
+        for item, result in zip(self.message.items, response.results, strict=True):
             if result.HasField("ok"):
                 _check(item, result.ok)
         return response
 
 
-def to_result(kind: Kind, response: Any) -> Any:
-    """Converts a response message to what the client's method returns."""
-    if kind is Kind.BATCH:
-        return [
-            from_message(r.ok) if r.HasField("ok") else FailedItem(from_item(r.error))
-            for r in response.results
-        ]
-    return from_message(response)
+def explain(error: Error, request: Any) -> None:
+    """Says what a refused ciphertext is. Only the service may refuse it: RSA's can start with any bytes."""
+    if isinstance(error, InvalidArgument | ResourceExhausted):
+        for magic, hint in _OTHER_FORMATS.items():
+            if getattr(request, "ciphertext", b"").startswith(magic):
+                error.args = (f"{hint} ({error.args[0]})",)
 
 
 def _crc32c(data: bytes) -> int:

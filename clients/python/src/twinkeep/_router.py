@@ -14,8 +14,8 @@ LATENCY_SAMPLES = 100
 
 
 class Router:
-    def __init__(self, zone: str | None) -> None:
-        self.state_index = 0
+    def __init__(self, zone: str | None, state_index: int) -> None:
+        self.state_index = state_index
         self._zone = zone
         self._lock = threading.Lock()
         # One budget for each kind: during an election all writes are hedged, just when crypto needs its own.

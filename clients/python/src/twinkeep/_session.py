@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from . import errors
+from . import _fork, errors
 from ._credentials import Metadata, authorization
 from ._login import Login
 from ._node import log
@@ -20,6 +20,8 @@ from ._node import log
 Send = Callable[[str, dict[str, Any], Metadata, float], Any]
 
 TIMEOUT_S = 10.0
+# Calls wait for this renewal, and the login after it needs no leader.
+INHERITED_TIMEOUT_S = 2.0
 PAUSE_MIN_S = 1.0
 PAUSE_UNAVAILABLE_MAX_S = 2.0
 PAUSE_REFUSED_MAX_S = 30.0
@@ -36,17 +38,20 @@ class _Token:
 
 
 class Session:
-    def __init__(self, login: Login) -> None:
+    def __init__(self, login: Login, parent: "Session | None") -> None:
+        """A forked child starts with its parent's token, so that it spends no use of the secret id."""
         self.error: errors.Error | None = None
         """Why the last attempt failed."""
         self._login = login
-        self._token: _Token | None = None
+        self._token: _Token | None = parent._token if parent else None
+        # The parent may have renewed that token since the fork.
+        self._may_be_renewed = bool(self._token)
         self._changed = threading.Condition()
         self._waiters: set[Callable[[], None]] = set()
-        self._due = 0.0
+        self._due: float = parent._due if parent and self._token else 0.0
         self._not_before = 0.0
         self._pause = PAUSE_MIN_S
-        self._is_closed = False
+        self._closed = _fork.Closed()
 
     def metadata(self) -> Metadata:
         """Returns the header with a valid token, or no header."""
@@ -80,7 +85,7 @@ class Session:
 
     def close(self) -> None:
         with self._changed:
-            self._is_closed = True
+            self._closed.set()
             self._changed.notify()
             self._wake_calls()
 
@@ -93,20 +98,21 @@ class Session:
 
     def _wait_until_due(self) -> bool:
         with self._changed:
-            while not self._is_closed and (wait := self._due - time.monotonic()) > 0:
+            while not self._closed.is_set() and (wait := self._due - time.monotonic()) > 0:
                 self._changed.wait(wait)
-            return not self._is_closed
+            return not self._closed.is_set()
 
     def _renew(self, send: Send) -> _Token | None:
         """Returns the token if its expiry was extended."""
         token = self._token
-        if not token or (left := token.expires - time.monotonic()) <= 0:
+        if not token or ((left := token.expires - time.monotonic()) <= 0 and not self._may_be_renewed):
             return None
         try:
             # The other half of the time is for a login.
-            details = send("LoginService.RenewOwnToken", {}, token.metadata, min(TIMEOUT_S, left / 2)).details
+            timeout = min(TIMEOUT_S, left / 2) if left > 0 else INHERITED_TIMEOUT_S
+            details = send("LoginService.RenewOwnToken", {}, token.metadata, timeout).details
         except errors.Error as error:
-            if not self._is_closed:
+            if not self._closed.is_set():
                 log.warning("cannot renew the token, signing in again: %s", error)
             if isinstance(error, errors.Unauthenticated):
                 self.reject(token.metadata)
@@ -129,13 +135,14 @@ class Session:
         with self._changed:
             now = time.monotonic()
             self._token, self.error, self._pause = token, None, PAUSE_MIN_S
+            self._may_be_renewed = False
             self._not_before = now + PAUSE_MIN_S * random.uniform(0.5, 1)
             self._due = max(now + (token.expires - now) * random.uniform(0.4, 0.6), self._not_before)
             self._wake_calls()
 
     def _failed(self, error: errors.Error) -> None:
         with self._changed:
-            if self._is_closed:
+            if self._closed.is_set():
                 return
             now, pause = time.monotonic(), self._pause
             self._pause = min(2 * pause, PAUSE_REFUSED_MAX_S)

@@ -1,29 +1,34 @@
 """Turns gRPC statuses into exceptions."""
 
-import re
+import base64
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import unquote
 
-import grpc
 from google.protobuf.message import DecodeError
 
 from . import errors
 from ._convert import decode
 from ._schema import message_class
+from ._stream import Stream
 
+# By gRPC status code. The other codes are Internal.
 _CLASSES: dict[int, type[errors.Error]] = {
-    code.value[0]: getattr(errors, code.name.title().replace("_", ""), errors.Internal)
-    for code in grpc.StatusCode
-} | {grpc.StatusCode.OUT_OF_RANGE.value[0]: errors.ResourceExhausted}
-
-# grpcio describes connection failures only in text. If these stop matching, a certificate error is
-# reported at the deadline, and an unsent write is reported as having an unknown outcome.
-_UNSENT = "failed to connect to all addresses"
-# In TLS 1.3, a node refuses the caller's certificate after the handshake. grpcio calls that alert corruption.
-_TLS = re.compile(
-    r"CERTIFICATE_VERIFY_FAILED|verification check failed|not in peer certificate|TSI_DATA_CORRUPTED", re.I
-)
+    3: errors.InvalidArgument,
+    4: errors.DeadlineExceeded,
+    5: errors.NotFound,
+    6: errors.AlreadyExists,
+    7: errors.PermissionDenied,
+    8: errors.ResourceExhausted,
+    9: errors.FailedPrecondition,
+    10: errors.Aborted,
+    11: errors.ResourceExhausted,
+    12: errors.Unimplemented,
+    14: errors.Unavailable,
+    15: errors.DataLoss,
+    16: errors.Unauthenticated,
+}
 
 
 @dataclass(frozen=True)
@@ -36,19 +41,22 @@ class Failure:
     maybe_done: bool = False
 
 
-def from_status(status: Any) -> Failure:
-    metadata = dict(status.trailing_metadata() or ())
-    code, text = status.code(), status.details() or status.code().name
+def from_stream(stream: Stream) -> Failure:
+    if broken := stream.broken:
+        if broken.is_tls:
+            hint = "check root, the endpoint's name, and the caller certificate's issuer and expiry"
+            return Failure(errors.TlsError(f"TLS failed; {hint}: {broken.text}"), is_transport=True)
+        return Failure(errors.Unavailable(broken.text), is_transport=True, maybe_done=broken.was_sent)
+    metadata = {name.decode("latin-1"): value.decode("latin-1") for name, value in stream.headers.items()}
+    code = int(metadata["grpc-status"])
+    text = unquote(metadata.get("grpc-message", "")) or f"gRPC status {code}"
     request_id = metadata.get("x-twinkeep-request-id")
-    reason = _reason(metadata.get("grpc-status-details-bin", b""))
-    error = _CLASSES[code.value[0]](text)
+    reason = _reason(metadata.get("grpc-status-details-bin", ""))
+    error = _CLASSES.get(code, errors.Internal)(text)
     is_ambiguous = isinstance(error, errors.Unavailable | errors.Internal)
     if is_ambiguous and not request_id and reason == "UNSPECIFIED":
-        is_unsent = text.startswith(_UNSENT)
-        if is_unsent and _TLS.search(text):
-            hint = "check root, the endpoint's name, and the caller certificate's issuer and expiry"
-            return Failure(errors.TlsError(f"TLS failed; {hint}: {text}"), is_transport=True)
-        return Failure(errors.Unavailable(text), is_transport=True, maybe_done=not is_unsent)
+        # A proxy, or the node's HTTP/2 server, has responded instead of the service.
+        return Failure(errors.Unavailable(text), is_transport=True, maybe_done=True)
     error.reason, error.request_id = reason, request_id
     delay_ms = metadata.get("grpc-retry-pushback-ms") or metadata.get("retry-after-ms", "")
     if delay_ms.isdecimal():
@@ -64,8 +72,9 @@ def from_item(item: Any) -> errors.Error:
     return error
 
 
-def _reason(details: bytes) -> Any:
-    with suppress(DecodeError):
+def _reason(header: str) -> Any:
+    with suppress(DecodeError, ValueError):
+        details = base64.b64decode(header + "==")  # gRPC omits the padding.
         for detail in message_class("standard.Status").FromString(details).details:
             if detail.type_url.endswith("/google.rpc.ErrorInfo"):
                 return message_class("standard.ErrorInfo").FromString(detail.value).reason

@@ -10,7 +10,7 @@ class Error(Exception):
     """The base class of this package's exceptions."""
 
     reason: ErrorReason = "UNSPECIFIED"
-    """The service's stable reason, or UNSPECIFIED if the error did not come from the service."""
+    """The service's stable reason. Local errors have UNSPECIFIED, or INVALID_CIPHERTEXT for damaged data."""
     request_id: str | None = None
     """Identifies the call in the audit log."""
     address: str | None = None
@@ -32,7 +32,7 @@ class Error(Exception):
 
 
 class ConfigError(Error):
-    """A setting or file is invalid, or the client was closed or forked."""
+    """A setting or file is invalid, or the client was closed."""
 
 
 class TlsError(Error):

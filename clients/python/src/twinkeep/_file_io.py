@@ -1,0 +1,127 @@
+"""Opens the input and output of file encryption: paths, or binary streams."""
+
+import errno
+import io
+import os
+import stat
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Protocol
+
+from ._file_format import Metadata, Read, is_file_name
+from ._files import StrPath
+from .errors import InvalidArgument
+
+
+class Reader(Protocol):
+    def read(self, size: int, /) -> bytes | None: ...
+
+
+class Writer(Protocol):
+    def write(self, data: bytes, /) -> object: ...
+
+
+Source = StrPath | Reader
+Destination = StrPath | Writer
+
+
+@contextmanager
+def reading(source: Source) -> Iterator[tuple[Read, Metadata]]:
+    if not isinstance(source, str | os.PathLike):
+        _check_stream("source", source, "read")
+        yield partial(_read, source), Metadata()
+        return
+    with open(source, "rb") as file:
+        status, name = os.fstat(file.fileno()), os.fsencode(os.path.basename(source))
+        metadata = Metadata(name if is_file_name(name) else None, status.st_mode & 0o7777, status.st_mtime_ns)
+        yield partial(_read, file), metadata if stat.S_ISREG(status.st_mode) else Metadata()
+
+
+@contextmanager
+def writing(
+    destination: Destination, overwrite: bool, restored: Metadata
+) -> Iterator[Callable[[bytes], None]]:
+    """A path gets its file only if the block succeeds. Without a mode to restore, that file is private."""
+    if not isinstance(destination, str | os.PathLike):
+        _check_stream("destination", destination, "write")
+        yield partial(_write, destination)
+        if flush := getattr(destination, "flush", None):
+            flush()
+        return
+    path = os.path.realpath(destination)
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise InvalidArgument(f"destination {path!r} is not a regular file; open it and pass the stream")
+    if os.path.exists(path) and not overwrite:
+        raise _exists(path)
+    descriptor, temporary = tempfile.mkstemp(prefix=".twinkeep-", dir=os.path.dirname(path))
+    try:
+        with open(descriptor, "wb") as file:
+            yield partial(_write, file)
+            file.flush()
+            if restored.mode is not None:
+                os.chmod(temporary, restored.mode & 0o777)
+            if restored.modified_ns is not None:
+                with suppress(OverflowError):
+                    os.utime(temporary, ns=(restored.modified_ns,) * 2)
+            os.fsync(descriptor)
+        _publish(temporary, path, overwrite)
+    finally:
+        with suppress(FileNotFoundError):
+            os.unlink(temporary)
+
+
+def _publish(temporary: str, path: str, overwrite: bool) -> None:
+    if overwrite:
+        os.replace(temporary, path)
+    else:
+        try:
+            os.link(temporary, path)
+        except OSError:
+            if os.path.lexists(path):
+                raise _exists(path) from None
+            os.replace(temporary, path)  # This file system has no hard links.
+    # The caller may delete the source next. Windows and unreadable directories cannot be synced.
+    with suppress(PermissionError):
+        directory = os.open(os.path.dirname(path), os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+
+
+def _exists(path: str) -> FileExistsError:
+    return FileExistsError(errno.EEXIST, "the destination exists; pass overwrite=True to replace it", path)
+
+
+def _check_stream(name: str, stream: object, method: str) -> None:
+    if isinstance(stream, io.TextIOBase) or not hasattr(stream, method):
+        raise InvalidArgument(
+            f"{name} must be a path or a binary stream, such as io.BytesIO, not {type(stream).__name__}"
+        )
+
+
+def _read(source: Reader, size: int) -> bytes:
+    parts = []
+    while size:
+        part = source.read(size)
+        if not isinstance(part, bytes | bytearray):
+            # None means "no data yet". Taking it for the end would lose the rest.
+            raise InvalidArgument("source must be a blocking stream that returns bytes")
+        if not part:
+            break
+        parts.append(part)
+        size -= len(part)
+    return b"".join(parts)
+
+
+def _write(destination: Writer, data: bytes) -> None:
+    while data:
+        written = destination.write(data)
+        if not isinstance(destination, io.RawIOBase):
+            return
+        # Only unbuffered streams write less than they are given.
+        if not isinstance(written, int) or not written:
+            raise InvalidArgument("destination must be a blocking stream")
+        data = data[written:]
