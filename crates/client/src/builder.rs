@@ -19,9 +19,11 @@ use twinkeep_pki::tls::{self, ConfigError};
 use zeroize::Zeroizing;
 
 use crate::budget::Budget;
-use crate::channel::{Channel, Token, TokenSource};
+use crate::channel::Channel;
 use crate::client::{Client, Shared};
 use crate::connect::Dialer;
+use crate::contexts::parse_instance;
+use crate::credentials::{self, Credentials, Login, Renewal, Session, Token, TokenSource};
 use crate::fence::IncarnationFence;
 use crate::latency::Latency;
 use crate::metrics::Totals;
@@ -44,10 +46,10 @@ pub enum BuildError {
     /// No root certificate was configured, so endpoints cannot be verified.
     #[error("no root certificate was given; give the cluster's endpoint root")]
     NoRoot,
-    /// The root certificates or the token cannot be read.
+    /// The root certificates, the token, the login or another setting cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// The file.
+        /// The file, or the name of the setting.
         path: PathBuf,
         /// The cause.
         #[source]
@@ -95,6 +97,11 @@ pub struct Builder {
     node_keys: Option<Vec<[u8; 32]>>,
     identity: Option<Identity>,
     token: Option<TokenSource>,
+    login: Option<Login>,
+    renew_certificate: bool,
+    defer_credential: bool,
+    label: Option<String>,
+    instance: Option<String>,
     crypto_deadline: Duration,
     control_deadline: Duration,
     hedge_floor: Duration,
@@ -118,6 +125,11 @@ impl Default for Builder {
             node_keys: None,
             identity: None,
             token: None,
+            login: None,
+            renew_certificate: false,
+            defer_credential: false,
+            label: None,
+            instance: None,
             crypto_deadline: Duration::from_secs(2),
             control_deadline: Duration::from_secs(10),
             hedge_floor: Duration::ZERO,
@@ -195,7 +207,7 @@ impl Builder {
         self
     }
 
-    /// Like [`Self::identity`], but reads PEM files. [`Client::reload_identity`] reads them again.
+    /// Like [`Self::identity`], but reads PEM files, and reloads them every two seconds.
     #[must_use]
     pub fn identity_files(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some(Identity::Files { chain: chain.into(), key: key.into() });
@@ -209,11 +221,55 @@ impl Builder {
         self
     }
 
-    /// Like [`Self::token`], but reads a file, and reloads it every five seconds. Use it for a
+    /// Like [`Self::token`], but reads a file, and reloads it every two seconds. Use it for a
     /// projected Kubernetes token.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.token = Some(TokenSource::File(path.into()));
+        self
+    }
+
+    /// Signs in with an AppRole or a JWT, instead of using any configured certificate or token.
+    ///
+    /// From the first call on, a background task renews the token, and signs in again when the
+    /// token expires or is refused. If the cluster refuses the login, calls fail at once with
+    /// [`Error::Unauthenticated`](crate::Error::Unauthenticated), and the task retries every 15 to
+    /// 30 s.
+    #[must_use]
+    pub fn login(mut self, login: Login) -> Self {
+        self.login = Some(login);
+        self
+    }
+
+    /// Sets whether to renew the certificate of [`Self::identity_files`] after about half of its
+    /// lifetime. Default: `false`. The renewal keeps the key and replaces the certificate's file,
+    /// whose directory must be writable.
+    #[must_use]
+    pub fn renew_certificate(mut self, renew: bool) -> Self {
+        self.renew_certificate = renew;
+        self
+    }
+
+    /// Sets whether [`Self::build`] succeeds although the token file or a login's file cannot be
+    /// used yet. Calls then fail until it can. Default: `false`.
+    #[must_use]
+    pub fn defer_credential(mut self, defer: bool) -> Self {
+        self.defer_credential = defer;
+        self
+    }
+
+    /// Names this client in the logs about its credential, for a program that has several.
+    #[must_use]
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.label = Some(label.into());
+        self
+    }
+
+    /// Sets the instance, by name or id, for new keys, secrets, `alias/NAME` and the login, unless
+    /// a request names another. Default: the caller's default instances.
+    #[must_use]
+    pub fn instance(mut self, instance: impl Into<String>) -> Self {
+        self.instance = Some(instance.into());
         self
     }
 
@@ -331,12 +387,31 @@ impl Builder {
     /// Outside a Tokio runtime.
     pub fn build(mut self) -> Result<Client, BuildError> {
         let roots = if self.node_keys.is_some() { Vec::new() } else { self.read_roots()? };
-        let token = self.token.as_ref().map(TokenSource::read).transpose()?.map(Arc::new);
-        let credential = if token.is_some() { None } else { self.read_identity()?.map(Arc::new) };
+        if let Some(instance) = &self.instance {
+            parse_instance(instance).map_err(|remedy| invalid("the instance", remedy))?;
+        }
+        let credentials = self.credentials()?;
+        let credential = credentials.certificate.clone();
+        let files = match &self.identity {
+            Some(Identity::Files { chain, key }) if credential.is_some() => Some((chain, key)),
+            _ => None,
+        };
+        let renewal = match (self.renew_certificate, files) {
+            (false, _) => None,
+            (true, Some((chain, key))) => Some(
+                Renewal::new(chain, key)
+                    .map_err(|source| BuildError::Read { path: chain.clone(), source })?,
+            ),
+            (true, None) => {
+                let remedy = "renew_certificate needs identity_files, and no token or login";
+                return Err(invalid("the certificate", remedy));
+            }
+        };
+        let has_files = files.is_some() || credentials.token_file.is_some();
         let fence = Arc::new(self.load_fence()?);
         let config = match self.node_keys.take() {
-            Some(keys) => tls::pinned_caller(credential.clone(), keys)?,
-            None => tls::wary_caller(credential.clone(), &roots, Arc::clone(&fence) as _)?,
+            Some(keys) => tls::pinned_caller(credential, keys)?,
+            None => tls::wary_caller(credential, &roots, Arc::clone(&fence) as _)?,
         };
         let mut connector =
             Connector::new(config, self.connect_timeout).tcp_limit(self.tcp_timeout);
@@ -359,7 +434,7 @@ impl Builder {
             connector = connector.proxy_for(user);
         }
         let dialer = Dialer::new(connector, self.connect_timeout);
-        let dial = dial(dialer, self.keep_alive, token.clone());
+        let dial = dial(dialer, self.keep_alive, Arc::clone(&credentials.token));
         let (streams, probes) = (self.crypto_stream && !self.request_ids, self.health_probes);
         let pool = Pool::new(&self.endpoints, self.zone, streams, probes, dial);
         let pool = pool.map_err(|error| BuildError::Endpoint(error.to_string()))?;
@@ -371,7 +446,8 @@ impl Builder {
             control_deadline: self.control_deadline,
             hedge_floor: self.hedge_floor,
             request_ids: self.request_ids,
-            credential,
+            credentials,
+            instance: self.instance,
             state_index: AtomicU64::new(0),
             crypto_latency: Latency::new(),
             batch_latency: Latency::new(),
@@ -383,14 +459,42 @@ impl Builder {
         });
         let following = self.follow_topology.then(|| topology::follow(Arc::downgrade(&shared)));
         let watching = probe::watch(Arc::downgrade(&shared), self.health_probes);
-        let reloading = self
-            .token
-            .zip(token)
-            .and_then(|(source, token)| source.follow(token, Arc::downgrade(&shared)));
-        shared
-            .tasks
-            .get_or_init(|| following.into_iter().chain(reloading).chain([watching]).collect());
+        let mut tasks: Vec<_> = following.into_iter().chain([watching]).collect();
+        if has_files {
+            if self.defer_credential {
+                shared.reload();
+            }
+            let reloading = credentials::follow_files(Arc::downgrade(&shared), renewal);
+            tasks.push(tokio::spawn(reloading).abort_handle());
+        }
+        if let Some(session) = shared.credentials.session.clone() {
+            tasks.push(tokio::spawn(session.run(Arc::downgrade(&shared))).abort_handle());
+        }
+        shared.tasks.get_or_init(|| tasks);
         Ok(Client::new(shared))
+    }
+
+    /// Reads the login, or else the token, or else the certificate.
+    fn credentials(&mut self) -> Result<Credentials, BuildError> {
+        let mut credentials = Credentials { label: self.label.take(), ..Credentials::default() };
+        if let Some(mut login) = self.login.take() {
+            login.instance = login.instance.or_else(|| self.instance.clone());
+            login.check().map_err(|remedy| invalid("the login", &remedy))?;
+            if !self.defer_credential {
+                login.request().map_err(|problem| invalid("the login", &problem))?;
+            }
+            credentials.session = Some(Arc::new(Session::new(login)));
+        } else if let Some(source) = &self.token {
+            if let TokenSource::File(path) = source {
+                credentials.token_file = Some(path.clone());
+            }
+            if !self.defer_credential || credentials.token_file.is_none() {
+                credentials.token.replace(source.read()?);
+            }
+        } else {
+            credentials.certificate = self.read_identity()?.map(Arc::new);
+        }
+        Ok(credentials)
     }
 
     fn load_fence(&self) -> Result<IncarnationFence, BuildError> {
@@ -426,7 +530,13 @@ impl Builder {
     }
 }
 
-fn dial(dialer: Dialer, keep_alive: Duration, token: Option<Arc<Token>>) -> Dial {
+/// Reports an invalid setting. [`BuildError`] was released as exhaustive, and cannot grow.
+fn invalid(setting: &str, problem: &str) -> BuildError {
+    let source = io::Error::new(io::ErrorKind::InvalidInput, problem.to_owned());
+    BuildError::Read { path: setting.into(), source }
+}
+
+fn dial(dialer: Dialer, keep_alive: Duration, token: Arc<Token>) -> Dial {
     Box::new(move |address| {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .http2_keep_alive_interval(keep_alive)
@@ -435,7 +545,7 @@ fn dial(dialer: Dialer, keep_alive: Duration, token: Option<Arc<Token>>) -> Dial
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .user_agent(concat!("twinkeep-client/", env!("CARGO_PKG_VERSION")))?;
-        Ok(Channel::new(endpoint.connect_with_connector_lazy(dialer.clone()), token.clone()))
+        Ok(Channel::new(endpoint.connect_with_connector_lazy(dialer.clone()), Some(token.clone())))
     })
 }
 

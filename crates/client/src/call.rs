@@ -52,6 +52,9 @@
 //! return to that node if there is no better one. The node must then serve it. After [`SHEDS_MAX`]
 //! sheds, so must every other node.
 //!
+//! **Logins.** A client with a login first waits for a token. If a node refuses that token, the
+//! call is made once more with the next one, within the same deadline.
+//!
 //! A call on a crypto stream makes its first attempt on a fast path ([`crate::exchange`]). It
 //! enters this module, with that attempt, only if the attempt is slow or fails.
 
@@ -68,7 +71,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use crate::client::Shared;
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 use crate::jitter::jitter;
 use crate::message::{ChecksumMismatch, ResponseMessage};
 use crate::node::Node;
@@ -95,6 +98,8 @@ pub(crate) struct CallOptions {
     pub(crate) limit: Duration,
     /// The node that the call is pinned to, if any.
     pub(crate) pinned: Option<Arc<Node>>,
+    /// Whether the call needs the token of the client's login, if the client has one.
+    pub(crate) needs_login: bool,
 }
 
 /// Sends a request to a node, with the remaining time as its timeout. The flag says whether the
@@ -119,7 +124,45 @@ pub(crate) async fn call<A: ResponseMessage>(
     shared: &Shared,
     options: &CallOptions,
     started: Instant,
+    mut first_attempt: FirstAttempt<A>,
+    send: Send<'_, A>,
+    check: Check<'_, A>,
+) -> Result<A, Error> {
+    let session = shared.session(options);
+    let is_unknown = |error: &Error| error.outcome() == Outcome::Unknown;
+    let mut refusal: Option<Error> = None;
+    let error = loop {
+        let first = std::mem::replace(&mut first_attempt, FirstAttempt::NotStarted);
+        let (is_sent, mut sent) = (!matches!(first, FirstAttempt::NotStarted), started);
+        if let Some(session) = session.filter(|_| !is_sent) {
+            if let Err(error) = session.until_signed_in(started, options.limit).await {
+                break refusal.filter(is_unknown).unwrap_or(error);
+            }
+            sent = Instant::now();
+        }
+        let maybe_done = refusal.as_ref().is_some_and(is_unknown);
+        let error = match attempts(shared, options, started, first, maybe_done, send, check).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let Some(session) = session.filter(|_| error.is_unauthenticated()) else { break error };
+        session.reject(sent);
+        if refusal.is_some() || (is_unknown(&error) && !options.safety.repeats()) {
+            break error;
+        }
+        refusal = Some(error);
+    };
+    shared.totals.failed_calls.add();
+    Err(error)
+}
+
+/// Makes attempts until one decides the call. `maybe_done` is whether it may already be applied.
+async fn attempts<A: ResponseMessage>(
+    shared: &Shared,
+    options: &CallOptions,
+    started: Instant,
     first_attempt: FirstAttempt<A>,
+    maybe_done: bool,
     send: Send<'_, A>,
     check: Check<'_, A>,
 ) -> Result<A, Error> {
@@ -143,7 +186,7 @@ pub(crate) async fn call<A: ResponseMessage>(
         has_attempted: false,
         hedges: 0,
         hedge_at: started,
-        maybe_done: false,
+        maybe_done,
         is_settling: false,
         refused: Vec::new(),
         unreachable: Vec::new(),
@@ -158,7 +201,7 @@ pub(crate) async fn call<A: ResponseMessage>(
             shared.observe_state_index(response.state_index());
             Ok(response)
         }
-        _ => result.inspect_err(|_| shared.totals.failed_calls.add()),
+        _ => result,
     }
 }
 

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use twinkeep_pki::Credential;
-use twinkeep_pki::credential::CredentialError;
 
 use crate::budget::Budget;
-use crate::builder::{Builder, now_unix};
+use crate::builder::Builder;
 use crate::call::CallOptions;
+use crate::credentials::{Credentials, Session};
 use crate::fence::IncarnationFence;
 use crate::latency::Latency;
 use crate::message::RequestMessage;
@@ -35,7 +34,9 @@ pub(crate) struct Shared {
     pub(crate) control_deadline: Duration,
     pub(crate) hedge_floor: Duration,
     pub(crate) request_ids: bool,
-    pub(crate) credential: Option<Arc<Credential>>,
+    pub(crate) credentials: Credentials,
+    /// Where keys and secrets are, if a request does not say.
+    pub(crate) instance: Option<String>,
     /// The highest `state_index` of any response.
     pub(crate) state_index: AtomicU64,
     pub(crate) crypto_latency: Latency,
@@ -44,7 +45,7 @@ pub(crate) struct Shared {
     pub(crate) write_latency: Latency,
     pub(crate) fence: Arc<IncarnationFence>,
     pub(crate) totals: Totals,
-    /// The background tasks: topology discovery, token reloading and health probes.
+    /// The background tasks: topology discovery, health probes and care of the credential.
     pub(crate) tasks: OnceLock<Vec<AbortHandle>>,
 }
 
@@ -112,6 +113,11 @@ impl Shared {
             && self.pool.len() > 1
     }
 
+    /// Returns the session whose token a call needs.
+    pub(crate) fn session(&self, options: &CallOptions) -> Option<&Session> {
+        self.credentials.session.as_deref().filter(|_| options.needs_login)
+    }
+
     fn limit(&self, safety: Safety) -> Duration {
         if safety.crypto() { self.crypto_deadline } else { self.control_deadline }
     }
@@ -127,6 +133,7 @@ pub struct Client {
     limit: Option<Duration>,
     pinned: Option<Arc<Node>>,
     any_state: bool,
+    needs_login: bool,
     trace: Option<Trace>,
     pub(crate) on_approval_wait: Option<fn(&str)>,
 }
@@ -153,6 +160,7 @@ impl Client {
             limit: None,
             pinned: None,
             any_state: false,
+            needs_login: true,
             trace: None,
             on_approval_wait: None,
         }
@@ -219,7 +227,16 @@ impl Client {
     #[must_use]
     pub fn activity(&self) -> Activity {
         let (shared, now) = (&self.shared, Instant::now());
+        let credentials = &shared.credentials;
         Activity {
+            reload_failures: credentials.reloads.count.read(),
+            renewal_failures: credentials.renewals.count.read(),
+            login_failures: credentials.logins.count.read(),
+            credential_problem: credentials.problem(),
+            certificate_expires_unix: credentials
+                .certificate
+                .as_ref()
+                .map(|in_use| in_use.facts().not_after_unix),
             failed_calls: shared.totals.failed_calls.read(),
             budget_refusals: shared.totals.budget_refusals.read(),
             budget_left: shared.budget.left(),
@@ -240,16 +257,9 @@ impl Client {
             .map(|current| (current.cluster.to_string(), current.incarnation.get()))
     }
 
-    /// Reloads the files given to [`Builder::identity_files`]. Later calls use new connections with
-    /// the new certificate; calls in flight finish on the old connections.
-    ///
-    /// # Errors
-    /// [`CredentialError`] if the files cannot be used. The old certificate then stays in use.
-    pub fn reload_identity(&self) -> Result<(), CredentialError> {
-        let credential = self.shared.credential.as_ref().ok_or(CredentialError::NoFiles)?;
-        credential.reload(now_unix()).map(drop)?;
-        self.shared.pool.redial();
-        Ok(())
+    /// Returns a client whose calls do not wait for its login.
+    pub(crate) fn without_login(&self) -> Self {
+        Self { needs_login: false, ..self.clone() }
     }
 
     pub(crate) fn trace(&self) -> Trace {
@@ -258,10 +268,13 @@ impl Client {
 
     pub(crate) fn options(&self, safety: Safety) -> CallOptions {
         let limit = self.limit.unwrap_or_else(|| self.shared.limit(safety)).min(LIMIT_MAX);
-        CallOptions { safety, limit, pinned: self.pinned.clone() }
+        CallOptions { safety, limit, pinned: self.pinned.clone(), needs_login: self.needs_login }
     }
 
     pub(crate) fn fill<R: RequestMessage>(&self, request: &mut R) {
+        if let Some(instance) = &self.shared.instance {
+            crate::instance::apply(request, instance);
+        }
         request.prepare();
         let wanted = request.min_state_index();
         if !self.any_state {

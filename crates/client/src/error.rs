@@ -172,6 +172,11 @@ impl Error {
         }
     }
 
+    /// Returns whether a node refused the credential, also after an attempt with unknown outcome.
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        matches!(self, Self::Unauthenticated(_) | Self::Other { code: Code::Unauthenticated, .. })
+    }
+
     /// Converts a status from a node or from the transport.
     pub(crate) fn of(
         status: &Status,

@@ -145,6 +145,9 @@ impl FastAttempt {
         trace: &Trace,
         now: Instant,
     ) -> Option<Self> {
+        if shared.session(options).is_some_and(|session| !session.has_token()) {
+            return None;
+        }
         let (node, picked) = match &options.pinned {
             Some(pinned) => (Arc::clone(pinned), None),
             None => {

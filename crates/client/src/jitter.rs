@@ -6,8 +6,13 @@ use std::time::Duration;
 /// Returns a random duration between half of `time` and `time`, so that clients do not retry
 /// together.
 pub(crate) fn jitter(time: Duration) -> Duration {
-    let random = RandomState::new().hash_one(time) % 512;
-    time / 2 + (time / 2) * u32::try_from(random).expect("less than 512") / 511
+    between(time / 2, time)
+}
+
+/// Returns a random duration from `least` to `most`.
+pub(crate) fn between(least: Duration, most: Duration) -> Duration {
+    let random = RandomState::new().hash_one(most) % 512;
+    least + (most - least) * u32::try_from(random).expect("less than 512") / 511
 }
 
 #[cfg(test)]

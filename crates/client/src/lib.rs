@@ -49,6 +49,8 @@
 //! - **Certificate errors.** If a certificate is refused on every node, or the caller's on every
 //!   reachable node, the call fails at once with the node, cause and remedy
 //!   ([`Error::CertificateRefused`]).
+//! - **Credentials.** The client reloads its token file or certificate, and can keep itself signed
+//!   in ([`Builder::login`]) or renew its certificate ([`Builder::renew_certificate`]).
 //! - **Recovered clusters.** After a forced recovery, nodes of an older incarnation are refused
 //!   ([`Builder::memory_file`]).
 //! - **Metrics.** [`Client::activity`] returns counters for each node.
@@ -74,12 +76,15 @@ mod channel;
 mod checksums;
 mod client;
 mod connect;
+pub mod contexts;
 mod control;
+mod credentials;
 mod data_keys;
 mod error;
 mod exchange;
 mod fence;
 pub mod file;
+mod instance;
 mod jitter;
 mod latency;
 mod lists;
@@ -101,6 +106,7 @@ mod trace;
 
 pub use builder::{BuildError, Builder};
 pub use client::Client;
+pub use credentials::Login;
 pub use data_keys::{DataKeyError, DataKeyOptions, DataKeys};
 pub use error::{Error, Outcome};
 pub use exchange::Answers;

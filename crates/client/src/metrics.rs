@@ -55,6 +55,17 @@ pub struct Activity {
     pub change_budget_left: u64,
     /// The newest cluster incarnation seen; 0 before the first connection.
     pub incarnation: u64,
+    /// Failed attempts to read the token file or the certificate again.
+    pub reload_failures: u64,
+    /// Failed attempts to renew the certificate.
+    pub renewal_failures: u64,
+    /// Failed attempts to sign in.
+    pub login_failures: u64,
+    /// Why the last reload, certificate renewal or login failed, if it did. Calls may still work
+    /// with the earlier credential, until that expires.
+    pub credential_problem: Option<String>,
+    /// When the certificate in use expires, in seconds since 1970.
+    pub certificate_expires_unix: Option<u64>,
     /// The nodes that the client currently knows. A node's counters disappear when it leaves the
     /// cluster.
     pub nodes: Vec<NodeActivity>,
@@ -102,7 +113,7 @@ type NodeMetric = (&'static str, &'static str, &'static str, fn(&NodeActivity) -
 /// Name, type, help text and value of a per-client metric.
 type ClientMetric = (&'static str, &'static str, &'static str, fn(&Activity) -> u64);
 
-const CLIENT_METRICS: [ClientMetric; 5] = [
+const CLIENT_METRICS: [ClientMetric; 9] = [
     ("twinkeep_client_failed_calls_total", "counter", "Calls that returned any error", |all| {
         all.failed_calls
     }),
@@ -129,6 +140,27 @@ const CLIENT_METRICS: [ClientMetric; 5] = [
         "gauge",
         "Newest cluster incarnation seen; 0 before the first connection",
         |all| all.incarnation,
+    ),
+    (
+        "twinkeep_client_reload_failures_total",
+        "counter",
+        "Failed attempts to read the token file or the certificate again",
+        |all| all.reload_failures,
+    ),
+    (
+        "twinkeep_client_renewal_failures_total",
+        "counter",
+        "Failed attempts to renew the certificate",
+        |all| all.renewal_failures,
+    ),
+    ("twinkeep_client_login_failures_total", "counter", "Failed attempts to sign in", |all| {
+        all.login_failures
+    }),
+    (
+        "twinkeep_client_credential_is_failing",
+        "gauge",
+        "1 if the last reload, certificate renewal or login failed",
+        |all| u64::from(all.credential_problem.is_some()),
     ),
 ];
 
@@ -294,6 +326,11 @@ mod tests {
             budget_left: 500,
             change_budget_left: 500,
             incarnation: 1,
+            reload_failures: 0,
+            renewal_failures: 0,
+            login_failures: 0,
+            credential_problem: None,
+            certificate_expires_unix: None,
             nodes: vec![node],
         };
         let text = all.prometheus();

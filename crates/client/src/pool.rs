@@ -218,6 +218,16 @@ impl Pool {
         }
     }
 
+    /// Makes later crypto calls open new streams. Calls in flight finish on the old ones.
+    pub(crate) fn renew_streams(&self) {
+        let members = self.members.read();
+        members
+            .nodes
+            .iter()
+            .filter_map(|node| node.stream_manager())
+            .for_each(StreamManager::renew);
+    }
+
     /// Returns the known leader, unless it recently failed or was unresponsive. Any other node
     /// forwards writes, and waits for an election if necessary.
     pub(crate) fn leader(&self, now: Instant) -> Option<Arc<Node>> {

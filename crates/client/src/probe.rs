@@ -74,6 +74,8 @@ async fn run(shared: Weak<Shared>, is_probing: bool) {
                         "the cluster was recovered; reopening all connections"
                     );
                     shared.pool.redial();
+                    // A recovery ends all tokens, which an idle client would not notice.
+                    shared.credentials.session.iter().for_each(|session| session.hurry());
                 }
             }
         }

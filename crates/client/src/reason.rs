@@ -1,8 +1,8 @@
 //! The service's reason for an error.
 //!
 //! The released variants of [`Error`] hold only a text. The client therefore ends the service's
-//! message with ` [REASON]`, where people see it too, and reads it back from there. The service's
-//! own wording is never examined.
+//! message with the ` [REASON]` of the status details, where people see it too, and reads it back
+//! from there. A message can quote a caller's input, so any such tag in it is changed first.
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -18,8 +18,8 @@ impl Error {
     /// if no node gave a reason that this client knows.
     #[must_use]
     pub fn reason(&self) -> Option<ErrorReason> {
-        // Use the last bracket: the client may have appended its own text after the reason.
-        known(self.message()?.rsplit_once(" [")?.1.split_once(']')?.0)
+        // The client may have appended its own text, with brackets, after the reason.
+        self.message()?.rsplit(" [").find_map(tag_at_start)
     }
 
     pub(crate) fn message(&self) -> Option<&str> {
@@ -53,6 +53,11 @@ impl From<ItemError> for Error {
     }
 }
 
+/// Reads a text that starts with `REASON]`.
+fn tag_at_start(text: &str) -> Option<ErrorReason> {
+    known(text.split_once(']')?.0)
+}
+
 fn known(name: &str) -> Option<ErrorReason> {
     ErrorReason::from_str_name(&format!("{PREFIX}{name}"))
         .filter(|reason| *reason != ErrorReason::Unspecified)
@@ -82,13 +87,15 @@ fn of_status(status: &Status) -> Option<ErrorReason> {
     known(&status.get_details_error_info().filter(|info| info.domain == DOMAIN)?.reason)
 }
 
-/// Ends a message with the reason of its status, if it has one.
+/// Ends a message with the reason of its status, and makes that its only tag.
 pub(crate) fn append(message: String, status: &Status) -> String {
-    match status
-        .get_details_error_info()
-        .filter(|info| info.domain == DOMAIN && known(&info.reason).is_some())
-    {
-        Some(info) => format!("{message} [{}]", info.reason),
+    let parts = message.split(" [").map(|part| match tag_at_start(part) {
+        Some(_) => format!(" {}", part.replacen(']', " ]", 1)),
+        None => part.to_owned(),
+    });
+    let message = parts.collect::<Vec<_>>().join(" [");
+    match of_status(status) {
+        Some(reason) => format!("{message} [{}]", reason.as_str_name().trim_start_matches(PREFIX)),
         None => message,
     }
 }
@@ -111,5 +118,10 @@ mod tests {
         assert!(matches!(disabled, Error::Precondition(_)));
         assert_eq!(disabled.reason(), Some(ErrorReason::KeyDisabled));
         assert_eq!(item(ErrorReason::Unspecified, "an old node [1]").reason(), None);
+        for message in ["no secret named x [SEALED]", "SEALED] [SEALED] ["] {
+            assert_eq!(item(ErrorReason::Unspecified, message).reason(), None);
+        }
+        let with_address = Error::Aborted(format!("{disabled}; [::1]:7100 refuses"));
+        assert_eq!(with_address.reason(), Some(ErrorReason::KeyDisabled));
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use twinkeep_pki::EndpointTrust;
 
-use crate::call::{FirstAttempt, call};
+use crate::call::{CallOptions, FirstAttempt, call};
 use crate::message::ResponseMessage;
 use crate::node::Node;
 use crate::{Client, Error, Safety};
@@ -46,7 +46,9 @@ impl Client {
         send: impl Fn(&str) -> BoxFuture<'static, Result<Routed<T>, Status>> + Sync,
     ) -> Result<T, Error> {
         let sending = |node: &Arc<Node>, _, _| send(&node.address);
-        let (options, first) = (self.options(safety), FirstAttempt::NotStarted);
+        // These requests carry a credential of their own.
+        let options = CallOptions { needs_login: false, ..self.options(safety) };
+        let first = FirstAttempt::NotStarted;
         let routed = call(&self.shared, &options, Instant::now(), first, &sending, &|_| Ok(()));
         Ok(routed.await?.response)
     }

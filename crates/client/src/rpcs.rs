@@ -12,6 +12,9 @@ use crate::error::Error;
 use crate::exchange::Answers;
 use crate::safety::Safety;
 
+/// The most items that a node accepts in one batch.
+const BATCH_ITEMS_MAX: usize = 256;
+
 /// A write may be retried only if it has an idempotency token, by which the service detects a
 /// repeat.
 fn with_token(token: &[u8]) -> Safety {
@@ -151,16 +154,28 @@ macro_rules! methods {
             $(
                 $(#[$b_doc])*
                 ///
+                /// Takes any number of items. Every 256 are sent as a call with its own deadline.
+                ///
                 /// # Errors
-                /// [`Error`] when the batch fails as a whole. Each item has a result of its own.
+                /// [`Error`] when a call fails as a whole. Each item has a result of its own.
                 pub async fn $b_call(
                     &self,
-                    request: v1::$b_request,
+                    mut request: v1::$b_request,
                 ) -> Result<v1::$b_response, Error> {
-                    self.exchange(|_| Safety::Batch, request, |channel, request| async move {
-                        $stub::new(channel).$b_call(request).await
-                    })
-                    .await
+                    let mut items = std::mem::take(&mut request.items).into_iter();
+                    let mut all = v1::$b_response::default();
+                    while items.len() > 0 {
+                        let items = items.by_ref().take(BATCH_ITEMS_MAX).collect();
+                        let part = v1::$b_request { items, ..request };
+                        let part = self
+                            .exchange(|_| Safety::Batch, part, |channel, request| async move {
+                                $stub::new(channel).$b_call(request).await
+                            })
+                            .await?;
+                        all.results.extend(part.results);
+                        all.state_index = all.state_index.max(part.state_index);
+                    }
+                    Ok(all)
                 }
             )*
             $(

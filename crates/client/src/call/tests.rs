@@ -122,7 +122,8 @@ impl Sim {
             control_deadline: Duration::from_secs(10),
             hedge_floor: Duration::ZERO,
             request_ids: false,
-            credential: None,
+            credentials: Default::default(),
+            instance: None,
             state_index: Default::default(),
             crypto_latency: Latency::new(),
             batch_latency: Latency::new(),
@@ -159,7 +160,7 @@ impl Sim {
             sim.seen.lock().push(seen);
             play(behavior).boxed()
         };
-        let options = CallOptions { safety, limit, pinned: None };
+        let options = CallOptions { safety, limit, pinned: None, needs_login: true };
         let (started, first_attempt) = (Instant::now(), FirstAttempt::NotStarted);
         let result = call(&self.shared, &options, started, first_attempt, &send, &|_| Ok(())).await;
         let own = own.lock().clone();
@@ -436,7 +437,7 @@ async fn idempotent_write_is_retried_after_a_concurrent_change() {
                 if *count.lock() > conflicts { Ok(FakeResponse(0, 0)) } else { Err(conflict) };
             std::future::ready(result).boxed()
         };
-        let options = CallOptions { safety, limit: 10_000 * MS, pinned: None };
+        let options = CallOptions { safety, limit: 10_000 * MS, pinned: None, needs_login: true };
         let result =
             call(&sim.shared, &options, Instant::now(), FirstAttempt::NotStarted, &send, &|_| {
                 Ok(())

@@ -15,6 +15,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
+use twinkeep_core::lifecycle::AliasName;
 use twinkeep_envelope::message::{self, InvalidMessage, Message, NoMessage, Wrapped};
 use twinkeep_envelope::{Context, SealError};
 use twinkeep_proto::v1;
@@ -140,6 +141,9 @@ impl DataKeys {
 
     /// Decrypts a message from [`Self::seal`]. The plaintext is wiped on drop.
     ///
+    /// If the cache was created with a key id, the message must be encrypted under that key. With
+    /// an alias, which can move, it may be under any key that the caller can decrypt with.
+    ///
     /// # Errors
     /// [`DataKeyError`] if the data key cannot be unwrapped, the message is damaged, or the context
     /// differs.
@@ -242,8 +246,10 @@ impl DataKeys {
     fn unwrap(&self, wrapped: &[u8]) -> SharedFetch<Arc<DataKey>> {
         let client = self.0.client.clone();
         let wrapped = Bytes::copy_from_slice(wrapped);
+        // An alias may have moved since, and the wrapped key names its own KMS key.
+        let is_alias = self.0.key_id.contains(AliasName::PREFIX);
         let request = v1::DecryptRequest {
-            key_id: self.0.key_id.clone(),
+            key_id: if is_alias { String::new() } else { self.0.key_id.clone() },
             ciphertext: wrapped.clone(),
             encryption_context: self.0.options.encryption_context.clone(),
             ..Default::default()

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use toml_edit::{DocumentMut, Item, Table};
 
 use super::Context;
-use super::file::{Config, Endpoint};
+use super::file::{Config, Endpoint, builder};
 use crate::ui::output::replace;
 
 /// A directory with a caller's `NAME.pem`, `NAME.key`, `endpoint-root.pem` and `NAME.toml`.
@@ -99,7 +99,7 @@ impl CallerFiles<'_> {
         &self,
         endpoints: Vec<Endpoint>,
     ) -> anyhow::Result<twinkeep_client::Client> {
-        let built = self.config(&self.folder, endpoints).builder().build();
+        let built = builder(self.config(&self.folder, endpoints)).build();
         built.map_err(|error| super::not_built(error, &self.path("pem")))
     }
 
@@ -109,7 +109,7 @@ impl CallerFiles<'_> {
         endpoints: Vec<Endpoint>,
         keys: Vec<[u8; 32]>,
     ) -> anyhow::Result<twinkeep_client::Client> {
-        let built = self.config(&self.folder, endpoints).builder().node_keys(keys).build();
+        let built = builder(self.config(&self.folder, endpoints)).node_keys(keys).build();
         built.map_err(|error| super::not_built(error, &self.path("pem")))
     }
 

@@ -1,15 +1,6 @@
 //! Selects the cluster and the caller.
 //!
-//! The first of these sources that exists is used:
-//!
-//! 1. the file in `--config` or `$TWINKEEP_CONFIG`, with the context named by `--context` or
-//!    `$TWINKEEP_CONTEXT`, or else the file's current context;
-//! 2. the context named by `--context` or `$TWINKEEP_CONTEXT` in `~/.config/twinkeep/config.toml`
-//!    (or under `$XDG_CONFIG_HOME`), where `dev` is the development cluster;
-//! 3. the development cluster in `$TWINKEEP_HOME`;
-//! 4. the context selected with `twinkeep context use`;
-//! 5. the development cluster in `.dev`;
-//! 6. the only cluster of a file without named contexts.
+//! [`twinkeep_client::contexts`] selects and reads the context, as it does for applications.
 //!
 //! Flags override individual values of the source. A single `--endpoint` pins every call to that
 //! node.
@@ -19,11 +10,11 @@ pub(crate) mod file;
 pub(crate) mod instance;
 pub(crate) mod selection;
 
-use std::env;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use twinkeep_client::contexts::{self, Selector};
 use twinkeep_client::{BuildError, Client, Error};
 use twinkeep_dev::Layout;
 use twinkeep_pki::credential::CredentialError;
@@ -80,8 +71,6 @@ pub(crate) struct Context {
     /// $TWINKEEP_TOKEN_FILE.
     #[arg(long, global = true, value_name = "FILE", conflicts_with_all = ["certificate", "as"])]
     token_file: Option<PathBuf>,
-    #[arg(skip)]
-    environment_token: Option<PathBuf>,
     /// Caller identity in a development cluster: `app` or `admin`.
     #[arg(long = "as", id = "as", global = true, value_name = "CALLER")]
     caller: Option<String>,
@@ -110,17 +99,25 @@ pub(crate) enum Source {
     Dev(Box<Layout>),
 }
 
+impl Source {
+    fn open(source: contexts::Source) -> anyhow::Result<Self> {
+        Ok(match source {
+            contexts::Source::Named(name) => Self::Named(name),
+            contexts::Source::Dev(home) => Self::Dev(Box::new(Layout::open(&home)?)),
+        })
+    }
+}
+
 impl Context {
     /// Takes from the environment what the command line does not say. clap would do so too, and
     /// then show `--config` in each example of usage as if it had to be given.
-    pub(crate) fn with_environment(mut self) -> Self {
-        let named = |name| env::var_os(name).filter(|value| !value.is_empty());
-        self.config = self.config.or_else(|| named("TWINKEEP_CONFIG").map(PathBuf::from));
-        self.environment_token = named("TWINKEEP_TOKEN_FILE").map(PathBuf::from);
-        self.context = self
-            .context
-            .or_else(|| Some(named("TWINKEEP_CONTEXT")?.to_string_lossy().into_owned()));
-        self
+    pub(crate) fn with_environment(self) -> Self {
+        let Selector { config, context } = self.selector().with_environment();
+        Self { config, context, ..self }
+    }
+
+    fn selector(&self) -> Selector {
+        Selector { config: self.config.clone(), context: self.context.clone() }
     }
 
     /// Returns how to print.
@@ -231,7 +228,7 @@ impl Context {
         }
         let addresses: Vec<_> = config.endpoints.iter().map(|node| node.address.clone()).collect();
         let certificate = config.certificate.clone().unwrap_or_default();
-        let builder = config.builder().request_ids(true);
+        let builder = file::builder(config).request_ids(true);
         let built = match node_keys {
             Some(keys) => builder.node_keys(keys).build(),
             None => builder.build(),
@@ -299,7 +296,7 @@ impl Context {
         {
             return Err(not_development(&format!("the context `{name}`"), to_do));
         }
-        let home = home.map_or_else(dev_home, Path::to_path_buf);
+        let home = home.map_or_else(Selector::dev_home, Path::to_path_buf);
         // Processes are identified by the paths on their command lines, which must not depend on
         // the working directory.
         Layout::open(&std::path::absolute(home)?)
@@ -317,11 +314,13 @@ impl Context {
     /// from.
     pub(crate) fn load(&self, name: Option<&str>) -> anyhow::Result<(Option<Source>, Config)> {
         let source = match name {
-            Some(name) => Some(self.named(name)?),
+            Some(name) => Some(Source::open(self.selector().named(name)?)?),
             None => self.selected()?,
         };
         let config = match &source {
-            Some(Source::Named(name)) => self.file()?.take(name, &self.file_path()?)?,
+            Some(Source::Named(name)) => {
+                self.selector().read(&contexts::Source::Named(name.clone()))?
+            }
             Some(Source::Dev(layout)) => self.dev(layout)?,
             None => Config::default(),
         };
@@ -334,77 +333,26 @@ impl Context {
         Ok((source, config))
     }
 
-    fn named(&self, name: &str) -> anyhow::Result<Source> {
-        if name != DEV || self.config.is_some() {
-            return Ok(Source::Named(name.to_owned()));
-        }
-        let layout = self.dev_layout()?;
-        layout.map(Box::new).map(Source::Dev).with_context(|| {
-            format!(
-                "there is no development cluster in {}; create one with `twinkeep dev up`",
-                dev_home().display()
-            )
-        })
-    }
-
-    /// Selects the source in the order that the module comment lists.
+    /// Selects the source of the context that commands use.
     pub(crate) fn selected(&self) -> anyhow::Result<Option<Source>> {
-        if let Some(name) = &self.context {
-            return self.named(name).map(Some);
-        }
-        if self.config.is_some() {
-            let current = self.file()?.current;
-            return match current {
-                Some(name) => Ok(Some(Source::Named(name))),
-                None => bail!(
-                    "{} has no current context; select one with `--context`",
-                    self.file_path()?.display()
-                ),
-            };
-        }
-        let dev = self.dev_layout()?;
-        let file = match self.file_path() {
-            Ok(path) => File::read_if_there(&path)?,
-            Err(_) => File::default(),
-        };
-        let chosen = file.current.as_ref().filter(|_| !file.unnamed);
-        match (dev, chosen) {
-            (Some(layout), _) if env::var_os("TWINKEEP_HOME").is_some() => {
-                Ok(Some(Source::Dev(Box::new(layout))))
-            }
-            (_, Some(name)) => self.named(name).map(Some),
-            (Some(layout), None) => Ok(Some(Source::Dev(Box::new(layout)))),
-            (None, None) => Ok(file.current.map(Source::Named)),
-        }
+        self.selector().selected()?.map(Source::open).transpose()
     }
 
     /// Returns the file with the contexts: the one that was named, else the user's own.
     pub(crate) fn file_path(&self) -> anyhow::Result<PathBuf> {
-        if let Some(path) = &self.config {
-            return Ok(path.clone());
-        }
-        let folder = env::var_os("XDG_CONFIG_HOME").filter(|path| Path::new(path).is_absolute());
-        let folder = folder.map(PathBuf::from).or_else(|| {
-            env::var_os("HOME")
-                .filter(|home| !home.is_empty())
-                .map(|home| Path::new(&home).join(".config"))
-        });
-        let folder = folder.context("$HOME is not set; pass a file with `--config`")?;
-        Ok(folder.join("twinkeep/config.toml"))
+        Ok(self.selector().file_path()?)
     }
 
     /// Reads that file.
     pub(crate) fn file(&self) -> anyhow::Result<File> {
-        match &self.config {
-            Some(path) => File::read(path),
-            None => File::read_if_there(&self.file_path()?),
-        }
+        Ok(self.selector().file()?)
     }
 
     pub(crate) fn dev_layout(&self) -> anyhow::Result<Option<Layout>> {
-        Layout::load(&dev_home())
+        Layout::load(&Selector::dev_home())
     }
 
+    /// Returns the context of a development cluster, with the caller of `--as`.
     pub(crate) fn dev(&self, layout: &Layout) -> anyhow::Result<Config> {
         let caller = self.caller.as_deref().unwrap_or(DEV_CALLER);
         let callers = layout.path("callers");
@@ -415,19 +363,10 @@ impl Context {
                 certificate.display()
             );
         }
-        let nodes = layout.nodes().iter().filter(|node| !node.witness);
-        let endpoints = nodes.map(|node| Endpoint {
-            zone: Some(node.zone.clone()),
-            address: node.client_address.to_string(),
-        });
         Ok(Config {
-            endpoints: endpoints.collect(),
-            zone: None,
-            root: Some(callers.join("endpoint-root.pem")),
             private_key: Some(callers.join(format!("{caller}.key"))),
             certificate: Some(certificate),
-            token_file: None,
-            instance: instance::of_dev(layout)?,
+            ..self.selector().read(&contexts::Source::Dev(layout.path("")))?
         })
     }
 
@@ -446,12 +385,12 @@ impl Context {
 
     fn overlaid(&self, config: Config) -> Config {
         let given = self.given();
-        // The environment's token may be for another cluster than a context that is named.
-        let is_chosen = self.caller.is_some()
-            || (self.context.is_some()
-                && (config.certificate.is_some() || config.token_file.is_some()));
-        let default = self.environment_token.clone().filter(|_| !is_chosen).or(config.token_file);
-        let token_file = given.token_file.or(default.filter(|_| given.certificate.is_none()));
+        let config = match self.caller {
+            Some(_) => config,
+            None => self.selector().with_environment_token(config),
+        };
+        let default = config.token_file.filter(|_| given.certificate.is_none());
+        let token_file = given.token_file.or(default);
         Config {
             endpoints: match given.endpoints.is_empty() {
                 true => config.endpoints,
@@ -498,10 +437,6 @@ fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
         certificate.display()
     ));
     anyhow::Error::from(error).context(Advice { what, hint })
-}
-
-fn dev_home() -> PathBuf {
-    env::var_os("TWINKEEP_HOME").map_or_else(|| ".dev".into(), PathBuf::from)
 }
 
 /// Returns a text as a POSIX shell reads it as one word: in single quotes, where it needs any.

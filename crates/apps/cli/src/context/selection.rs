@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use twinkeep_client::Builder;
 use twinkeep_dev::CONSOLE_SOCKET;
 
-use super::file::{Config, DEFAULT, DEV};
+use super::file::{Config, DEFAULT, DEV, builder};
 use super::{Context, Source};
 
 /// The contexts as they were at the start: a later `twinkeep context use` must not redirect an open
@@ -20,7 +20,7 @@ pub(crate) struct Selection {
 impl Selection {
     pub(crate) fn client_of(&self, name: &str) -> anyhow::Result<Builder> {
         let found = self.names.iter().zip(&self.configs).find(|(known, _)| *known == name);
-        Ok(found.context("there is no such context")?.1.clone().builder())
+        Ok(builder(found.context("there is no such context")?.1.clone()))
     }
 }
 
