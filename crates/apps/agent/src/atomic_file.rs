@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -27,6 +27,17 @@ impl AtomicFile {
             Ok(Self { replacement, target: target.to_owned() })
         };
         create().with_context(|| format!("cannot write {}", target.display()))
+    }
+
+    /// Sets the owner and group before the mode, so that nobody else can open the file meanwhile.
+    pub(crate) fn set_access(
+        &self,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        mode: u32,
+    ) -> io::Result<()> {
+        fchown(self.replacement.file(), uid, gid)?;
+        self.replacement.file().set_permissions(Permissions::from_mode(mode))
     }
 
     /// Fails if the path exists and must not be replaced.

@@ -1,15 +1,19 @@
 //! The configuration file. `docs/reference/agent.md` describes its keys.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::Deserialize;
 use twinkeep_client::{BuildError, Builder, Client};
 use twinkeep_files::input;
 use twinkeep_files::text::from_toml;
 
-use crate::{kmip, kubernetes, monitoring, proxy, renewal, secrets};
+use crate::logins::{LOGINS_MAX, Logins};
+use crate::sink::SINKS_MAX;
+use crate::{kmip, kubernetes, logins, monitoring, proxy, renewal, secrets, sink};
 
 /// The agent's configuration.
 #[derive(Debug, Deserialize)]
@@ -23,6 +27,25 @@ pub struct Config {
     #[serde(default)]
     pub(crate) renewal: renewal::Config,
     pub(crate) monitoring: Option<monitoring::Config>,
+    #[serde(default, rename = "login")]
+    pub(crate) logins: BTreeMap<String, logins::Config>,
+    #[serde(default, rename = "sink")]
+    pub(crate) sinks: Vec<sink::Config>,
+    /// The file, which SIGHUP reads again.
+    #[serde(skip)]
+    pub(crate) path: PathBuf,
+    /// Shows whether the file has changed.
+    #[serde(skip)]
+    pub(crate) sha256: Vec<u8>,
+}
+
+/// What clients are built for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// One client's unusable file must not stop the others.
+    Run,
+    /// Every file must be usable, and no connection is opened.
+    Check,
 }
 
 /// The nodes and the agent's own credential, with the keys of a CLI context.
@@ -35,6 +58,7 @@ pub(crate) struct Cluster {
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) private_key: Option<PathBuf>,
     pub(crate) token_file: Option<PathBuf>,
+    login: Option<String>,
     memory_file: Option<PathBuf>,
 }
 
@@ -52,8 +76,19 @@ impl Config {
     /// The first problem, with its key or line.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = input::text(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let dir = std::path::absolute(path)?.with_file_name("");
-        Self::parse(&text, &dir).with_context(|| format!("cannot use {}", path.display()))
+        let absolute = std::path::absolute(path)?;
+        let config = Self::parse(&text, &absolute.with_file_name(""))
+            .with_context(|| format!("cannot use {}", path.display()))?;
+        let sha256 = digest(&SHA256, text.as_bytes()).as_ref().to_vec();
+        Ok(Self { path: absolute, sha256, ..config })
+    }
+
+    /// Builds the agent's own client, and those of the logins.
+    pub(crate) fn clients(&self, purpose: Purpose) -> anyhow::Result<(Client, Logins)> {
+        // First, because its errors name the keys of `[cluster]`, which the logins use too.
+        let own = self.cluster.client(purpose, self.renewal.enabled)?;
+        let logins = Logins::new(self, purpose)?;
+        Ok((self.cluster.login.as_ref().map_or(own, |name| logins.client(name)), logins))
     }
 
     pub(crate) fn parse(text: &str, dir: &Path) -> anyhow::Result<Self> {
@@ -69,6 +104,8 @@ impl Config {
         self.secrets.iter_mut().for_each(|secrets| secrets.resolve(dir));
         self.kubernetes.iter_mut().for_each(|kubernetes| kubernetes.resolve(dir));
         self.kmip.iter_mut().for_each(|kmip| kmip.resolve(dir));
+        self.logins.values_mut().for_each(|login| login.resolve(dir));
+        self.sinks.iter_mut().for_each(|sink| sink.resolve(dir));
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -76,24 +113,65 @@ impl Config {
         self.proxy.iter().try_for_each(proxy::Config::check)?;
         self.kubernetes.iter().try_for_each(kubernetes::Config::check)?;
         self.kmip.iter().try_for_each(kmip::Config::check)?;
-        if let Some(secrets) = &self.secrets {
-            let Cluster { root, certificate, private_key, token_file, memory_file, .. } =
-                &self.cluster;
-            let files = [certificate, private_key, token_file, memory_file].into_iter().flatten();
-            let state_file = self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file);
-            secrets.check(files.chain([root]).chain(state_file))?;
+        if let Some(files) =
+            self.cluster.certificate.as_ref().zip(self.cluster.private_key.as_ref())
+        {
+            self.renewal.check(files.0, files.1)?;
         }
+        self.check_logins()?;
+        self.check_written_files()?;
         self.check_listeners()?;
         let needs_credential = self.secrets.is_some() || self.kubernetes.is_some();
         ensure!(
             !needs_credential || self.cluster.has_credential(),
-            "[secrets] and [kubernetes] need cluster.certificate or cluster.token-file"
+            "[secrets] and [kubernetes] need cluster.certificate, cluster.token-file or \
+             cluster.login"
         );
         ensure!(
-            self.proxy.is_some() || self.kmip.is_some() || needs_credential,
-            "the agent has nothing to do; add [proxy], [kmip], [[secrets.file]] or [kubernetes]"
+            self.proxy.is_some()
+                || self.kmip.is_some()
+                || needs_credential
+                || !self.sinks.is_empty(),
+            "the agent has nothing to do; add [proxy], [kmip], [[secrets.file]], [[sink]] or \
+             [kubernetes]"
         );
         Ok(())
+    }
+
+    fn check_logins(&self) -> anyhow::Result<()> {
+        ensure!(self.logins.len() <= LOGINS_MAX, "login: list at most {LOGINS_MAX}");
+        let mut uses: Vec<_> = self.sinks.iter().map(|sink| ("sink", &sink.login)).collect();
+        uses.extend(self.cluster.login.iter().map(|name| ("cluster", name)));
+        let of_kmip = self.kmip.iter().flat_map(kmip::Config::logins);
+        uses.extend(of_kmip.map(|name| ("kmip.client", name)));
+        for (section, name) in &uses {
+            ensure!(self.logins.contains_key(*name), "{section}.login: add [login.{name:?}]");
+        }
+        for (name, login) in &self.logins {
+            login.check(name)?;
+            ensure!(
+                uses.iter().any(|(_, used)| *used == name),
+                "login.{name:?} is not used; name it in cluster.login, sink.login or \
+                 kmip.client.login"
+            );
+        }
+        Ok(())
+    }
+
+    /// Refuses a sink or a secret that would replace another of the agent's files.
+    fn check_written_files(&self) -> anyhow::Result<()> {
+        let Cluster { root, certificate, private_key, token_file, memory_file, .. } = &self.cluster;
+        let files = [certificate, private_key, token_file, memory_file].into_iter().flatten();
+        let mut taken: BTreeSet<_> = files.chain([root]).collect();
+        taken.extend(self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file));
+        taken.extend(self.logins.values().flat_map(logins::Config::files));
+        ensure!(self.sinks.len() <= SINKS_MAX, "sink: list at most {SINKS_MAX}");
+        for sink in &self.sinks {
+            sink.mode()?;
+            let path = sink.path.display();
+            ensure!(taken.insert(&sink.path), "sink.path: {path} is used twice; choose another");
+        }
+        self.secrets.as_ref().map_or(Ok(()), |secrets| secrets.check(taken.into_iter()))
     }
 
     /// Refuses two listeners on one address or socket.
@@ -135,20 +213,13 @@ fn real_path(path: &Path) -> PathBuf {
 
 impl Cluster {
     pub(crate) fn has_credential(&self) -> bool {
-        self.certificate.is_some() || self.token_file.is_some()
+        self.certificate.is_some() || self.token_file.is_some() || self.login.is_some()
     }
 
-    pub(crate) fn client(&self) -> anyhow::Result<Client> {
-        self.build(Client::builder().follow_topology(self.has_credential()))
-    }
-
-    /// Returns a client that opens no connection of its own accord.
-    pub(crate) fn offline_client(&self) -> anyhow::Result<Client> {
-        self.build(Client::builder().follow_topology(false).health_probes(false))
-    }
-
-    /// Adds the nodes to a builder, but not the agent's credential.
-    pub(crate) fn nodes(&self, builder: Builder) -> Builder {
+    /// Returns a builder with the nodes, but without a credential.
+    pub(crate) fn builder(&self, purpose: Purpose) -> Builder {
+        let is_online = purpose == Purpose::Run;
+        let builder = Client::builder().follow_topology(is_online).health_probes(is_online);
         let mut builder = builder.root_file(&self.root);
         for Endpoint { zone, address } in &self.endpoints {
             builder = match zone {
@@ -165,13 +236,16 @@ impl Cluster {
         builder
     }
 
-    fn build(&self, builder: Builder) -> anyhow::Result<Client> {
-        let mut builder = self.nodes(builder);
+    /// Builds the client that has the agent's certificate or token file, if any.
+    fn client(&self, purpose: Purpose, renews: bool) -> anyhow::Result<Client> {
+        let mut builder = self.builder(purpose);
         if let (Some(certificate), Some(key)) = (&self.certificate, &self.private_key) {
-            builder = builder.identity_files(certificate, key);
-        }
-        if let Some(path) = &self.token_file {
+            let renews = renews && purpose == Purpose::Run;
+            builder = builder.identity_files(certificate, key).renew_certificate(renews);
+        } else if let Some(path) = &self.token_file {
             builder = builder.token_file(path);
+        } else {
+            builder = builder.follow_topology(false);
         }
         builder.build().map_err(|error| {
             let key = match &error {
@@ -201,6 +275,10 @@ impl Cluster {
             self.certificate.is_none() || self.token_file.is_none(),
             "set either cluster.certificate or cluster.token-file, not both"
         );
+        ensure!(
+            self.login.is_none() || (self.certificate.is_none() && self.token_file.is_none()),
+            "cluster.login replaces cluster.certificate and cluster.token-file; set only one"
+        );
         // A hedge could otherwise stay in the lost zone.
         ensure!(
             self.has_credential() || self.endpoints.iter().all(|node| node.zone.is_some()),
@@ -217,6 +295,8 @@ mod tests {
 
     const CLUSTER: &str =
         "[cluster]\nendpoints = [{ zone = 'a', address = '127.0.0.1:1' }]\nroot = 'root.pem'\n";
+
+    const LOGIN: &str = "[login.a]\nrole = 'r'\njwt-file = 'jwt'\n";
 
     #[test]
     fn windows_file_is_read_and_paths_are_relative_to_it() {
@@ -260,6 +340,12 @@ mod tests {
             ("[proxy]\nsocket = 's'\nconnections-max = 0", "proxy.connections-max"),
             ("[proxy]\nsocket = 's'\nhosts = ['kms:443']", "proxy.hosts"),
             ("[proxy]\nsockets = 's'", "sockets"),
+            ("login = 'a'\ntoken-file = 't'", "set only one"),
+            ("login = 'a'", "cluster.login: add [login."),
+            ("login = 'a'\n[login.a]\nrole = 'r'\nsecret-id = 's'", "role with jwt-file"),
+            (LOGIN, "is not used"),
+            (&format!("{LOGIN}[[sink]]\nlogin = 'a'\npath = 'jwt'"), "sink.path"),
+            (&format!("{LOGIN}[[sink]]\nlogin = 'a'\npath = 't'\nmode = '0666'"), "sink.mode"),
         ] {
             let error = Config::parse(&format!("{CLUSTER}{rest}"), Path::new("/")).unwrap_err();
             assert!(error.to_string().contains(expected), "{rest}: {error}");

@@ -1,7 +1,7 @@
 //! `twinkeep agent`, which runs beside an application.
 //!
 //! Each section of the [`Config`] starts a module. The modules share one client, and so one view of
-//! the nodes' health. KMIP has a client for each caller instead.
+//! the nodes' health. Each login, and each KMIP caller, has a client of its own.
 
 mod atomic_file;
 mod check;
@@ -9,12 +9,15 @@ mod config;
 mod kmip;
 mod kubernetes;
 mod listener;
+mod logins;
 mod metrics;
 mod module;
 mod monitoring;
 mod proxy;
+mod reload;
 mod renewal;
 mod secrets;
+mod sink;
 mod socket;
 mod zone;
 
@@ -29,15 +32,19 @@ use twinkeep_client::Client;
 use twinkeep_sysmem::signal::Signals;
 
 pub use crate::config::Config;
+use crate::config::Purpose;
 use crate::kmip::Kmip;
 use crate::kubernetes::Plugin;
+use crate::logins::Logins;
 use crate::module::Module;
 use crate::monitoring::Monitoring;
 use crate::proxy::Proxy;
 #[doc(hidden)]
 pub use crate::proxy::classify::is_repeatable;
+use crate::reload::Reloader;
 use crate::renewal::Renewal;
 use crate::secrets::SecretFiles;
+use crate::sink::Sinks;
 
 /// How long modules have to finish their requests at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,8 +58,14 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
     twinkeep_sysmem::process::harden()?;
     let stop_signals = [SignalKind::interrupt(), SignalKind::terminate()];
     let mut signals = Signals::unless_ignored(&stop_signals).and(SignalKind::hangup());
-    let client = config.cluster.client()?;
-    let modules = modules(config, &client)?;
+    let (client, logins) = config.clients(Purpose::Run)?;
+    let mut modules = modules(config, &client, logins)?;
+    let reloader = Arc::new(Reloader::new(config, &client, modules.clone()));
+    modules.push(Arc::clone(&reloader) as _);
+    // Last, because it reports on the others.
+    if let Some(monitoring) = &config.monitoring {
+        modules.push(Arc::new(Monitoring::new(monitoring, &client, modules.clone())?));
+    }
     let stop = CancellationToken::new();
     let mut tasks: JoinSet<_> =
         modules.iter().map(|module| Arc::clone(module).run(stop.clone())).collect();
@@ -65,7 +78,7 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
         tokio::select! {
             Some(ended) = tasks.join_next() => ended??,
             signal = signals.next() => match signal == SignalKind::hangup() {
-                true => reload(config, &client, &modules),
+                true => reloader.reload_all(),
                 false => break,
             },
         }
@@ -84,18 +97,20 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
 /// Outside a Tokio runtime.
 pub fn check(config: &Config) -> anyhow::Result<()> {
     twinkeep_sysmem::process::harden()?;
-    let (cluster, client) = (&config.cluster, config.cluster.offline_client()?);
+    let (cluster, (client, logins)) = (&config.cluster, config.clients(Purpose::Check)?);
     config.proxy.iter().try_for_each(|proxy| Proxy::check(proxy, &cluster.root, &client))?;
     config.kubernetes.iter().try_for_each(Plugin::check)?;
-    config.kmip.iter().try_for_each(|kmip| Kmip::check(kmip, cluster))?;
+    config.kmip.iter().try_for_each(|kmip| Kmip::check(kmip, cluster, &logins))?;
     config.secrets.iter().try_for_each(SecretFiles::check)?;
-    if let (Some(certificate), Some(key)) = (&cluster.certificate, &cluster.private_key) {
-        Renewal::new(&config.renewal, certificate, key, &client)?;
-    }
+    config.sinks.iter().try_for_each(sink::Config::check)?;
     cluster.zone.iter().try_for_each(|zone| zone::check(zone, &client))
 }
 
-fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Module>>> {
+fn modules(
+    config: &Config,
+    client: &Client,
+    logins: Logins,
+) -> anyhow::Result<Vec<Arc<dyn Module>>> {
     let mut modules: Vec<Arc<dyn Module>> = Vec::new();
     if let Some(proxy) = &config.proxy {
         modules.push(Arc::new(Proxy::new(proxy, &config.cluster.root, client)?));
@@ -104,28 +119,17 @@ fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Modul
         modules.push(Arc::new(Plugin::new(kubernetes, client)?));
     }
     if let Some(kmip) = &config.kmip {
-        modules.push(Arc::new(Kmip::new(kmip, &config.cluster)?));
+        modules.push(Arc::new(Kmip::new(kmip, &config.cluster, &logins)?));
     }
     if let Some(secrets) = &config.secrets {
         modules.push(Arc::new(SecretFiles::new(secrets, client)?));
     }
-    if let (Some(certificate), Some(key)) =
-        (&config.cluster.certificate, &config.cluster.private_key)
-    {
-        modules.push(Arc::new(Renewal::new(&config.renewal, certificate, key, client)?));
+    if config.cluster.certificate.is_some() {
+        modules.push(Arc::new(Renewal(client.clone())));
     }
-    // Last, because it reports on the others.
-    if let Some(monitoring) = &config.monitoring {
-        modules.push(Arc::new(Monitoring::new(monitoring, client, modules.clone())?));
+    if !config.sinks.is_empty() {
+        modules.push(Arc::new(Sinks::new(&config.sinks, &logins)));
     }
+    modules.push(Arc::new(logins));
     Ok(modules)
-}
-
-fn reload(config: &Config, client: &Client, modules: &[Arc<dyn Module>]) {
-    if config.cluster.certificate.is_some()
-        && let Err(error) = client.reload_identity()
-    {
-        tracing::error!(%error, "the old cluster.certificate stays in use");
-    }
-    modules.iter().for_each(|module| module.reload());
 }

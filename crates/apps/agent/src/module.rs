@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
+use twinkeep_pki::supplied::SuppliedCertificate;
 
+use crate::Config;
 use crate::metrics::Exposition;
 
 /// A part of the agent. Its constructor binds sockets and reads files, so that mistakes fail the
 /// start.
 pub(crate) trait Module: Send + Sync + 'static {
     /// Runs until `stop`. An error stops the whole agent, so transient failures must be retried.
-    fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>>;
+    fn run(self: Arc<Self>, _stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Returns why `/readyz` must fail.
     fn problem(&self) -> Option<String> {
@@ -20,6 +24,14 @@ pub(crate) trait Module: Send + Sync + 'static {
 
     /// Writes the module's metrics, at each scrape.
     fn metrics(&self, _out: &mut Exposition) {}
+
+    /// Returns the module's server certificate with its configuration key. SIGHUP reloads it.
+    fn certificate(&self) -> Option<(&'static str, &SuppliedCertificate)> {
+        None
+    }
+
+    /// Applies what can change without a restart, from the configuration that SIGHUP has read.
+    fn reconfigure(&self, _config: &Config) {}
 
     /// Handles SIGHUP.
     fn reload(&self) {}

@@ -158,8 +158,9 @@ async fn slow_certificate_files_show_their_expiry_before_a_client_connects() -> 
     until_ready(&agent, "old", false)?;
 
     for (file, words) in [("ann.pem", "pinned twice"), ("old.key", "kmip.client.certificates")] {
-        let error = start_agent(&cluster, "b", &clients.replace("old.pem", file)).unwrap_err();
-        assert!(error.to_string().contains(words), "{error}");
+        let other = start_agent(&cluster, "b", &clients.replace("old.pem", file))?;
+        assert!(other.log().contains(words), "{}", other.log());
+        cluster.fails("twinkeep agent --check kmip-b.toml", 1, words)?;
     }
     certificate(&cluster, "kmip", 2001)?;
     cluster.succeeds(&format!("kill -HUP {}", agent.pid()))?;

@@ -15,7 +15,7 @@ use twinkeep_kmip::{Error, Result, cipher, discovery};
 
 use super::config::ClientConfig;
 use super::folder::Folder;
-use super::pin::Pin;
+use super::pin::{Fingerprint, Pin, Pins};
 use super::probe::Probe;
 use super::store::Store;
 use super::{Throttle, locate, now_unix};
@@ -25,7 +25,8 @@ pub(super) const CONNECTIONS_MAX: usize = 256;
 
 pub(super) struct Caller {
     pub(super) name: String,
-    pub(super) pins: Vec<Arc<Pin>>,
+    pub(super) client: Client,
+    pins: Mutex<Pins>,
     pub(super) connections: Semaphore,
     /// Counts by operation and outcome.
     pub(super) counts: Mutex<BTreeMap<(Option<Operation>, &'static str), u64>>,
@@ -36,10 +37,11 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(config: &ClientConfig, pins: Vec<Arc<Pin>>, client: &Client) -> Self {
+    pub(super) fn new(config: &ClientConfig, client: &Client) -> Self {
         Self {
             name: config.name.clone(),
-            pins,
+            client: client.clone(),
+            pins: Mutex::default(),
             connections: Semaphore::new(CONNECTIONS_MAX),
             counts: Mutex::default(),
             check: Check::default(),
@@ -49,9 +51,35 @@ impl Caller {
         }
     }
 
+    pub(super) fn pins(&self) -> Vec<Arc<Pin>> {
+        self.pins.lock().all.clone()
+    }
+
+    pub(super) fn pin(&self, fingerprint: &Fingerprint) -> Option<Arc<Pin>> {
+        self.pins.lock().all.iter().find(|pin| pin.fingerprint == *fingerprint).cloned()
+    }
+
+    /// Replaces the pins, and closes the connections of those that are gone.
+    pub(super) fn set_pins(&self, new: Pins) {
+        let (client, mut pins) = (&self.name, self.pins.lock());
+        for error in &new.problems {
+            tracing::error!(client, error, "cannot pin a certificate; fix it and send SIGHUP");
+        }
+        for old in pins.all.iter().filter(|old| !new.all.iter().any(|new| Arc::ptr_eq(old, new))) {
+            old.removed.cancel();
+            tracing::info!(client, fingerprint = old.fingerprint.0, "removed a pinned certificate");
+        }
+        *pins = new;
+    }
+
+    /// Tells whether the client's token file, login or a certificate file cannot be used.
+    pub(super) fn has_failing_credential(&self) -> bool {
+        self.client.activity().credential_problem.is_some() || !self.pins.lock().problems.is_empty()
+    }
+
     /// Tells whether the client could connect and get its objects.
     pub(super) fn is_ready(&self) -> bool {
-        self.check.passes() && self.pins.iter().any(|pin| pin.left_s() != Some(0))
+        self.check.passes() && self.pins().iter().any(|pin| pin.left_s() != Some(0))
     }
 
     /// Checks an idle client too, because many storage systems call only when they boot.

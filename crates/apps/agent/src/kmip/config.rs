@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde::Deserialize;
 use twinkeep_core::secret::SecretName;
 
-use super::pin::{Fingerprint, Pin};
+use super::pin::Fingerprint;
 
 /// Each client has its own connections to the nodes.
 const CLIENTS_MAX: usize = 64;
@@ -33,11 +33,12 @@ pub(crate) struct Config {
 pub(super) struct ClientConfig {
     pub(super) name: String,
     #[serde(default)]
-    fingerprints: Vec<Fingerprint>,
+    pub(super) fingerprints: Vec<Fingerprint>,
     /// Pins certificates as `fingerprints` does, and shows their dates before the client connects.
     #[serde(default)]
-    certificates: Vec<PathBuf>,
-    pub(super) token_file: PathBuf,
+    pub(super) certificates: Vec<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
+    pub(super) login: Option<String>,
     pub(super) instance: String,
     /// Has no default, so that renaming an entry cannot hide a client's keys.
     pub(super) folder: String,
@@ -50,10 +51,14 @@ impl Config {
         let files = self
             .clients
             .iter_mut()
-            .flat_map(|client| client.certificates.iter_mut().chain([&mut client.token_file]));
+            .flat_map(|client| client.certificates.iter_mut().chain(&mut client.token_file));
         for path in files.chain([&mut self.tls_certificate, &mut self.tls_key]) {
             *path = dir.join(&path);
         }
+    }
+
+    pub(crate) fn logins(&self) -> impl Iterator<Item = &String> {
+        self.clients.iter().flat_map(|client| &client.login)
     }
 
     pub(crate) fn check(&self) -> anyhow::Result<()> {
@@ -62,8 +67,12 @@ impl Config {
             "[kmip] needs 1 to {CLIENTS_MAX} [[kmip.client]] entries"
         );
         let (mut names, mut seen) = (BTreeSet::new(), BTreeSet::new());
-        for ClientConfig { name, fingerprints, certificates, instance, folder, .. } in &self.clients
-        {
+        for client in &self.clients {
+            let ClientConfig { name, fingerprints, certificates, instance, folder, .. } = client;
+            ensure!(
+                client.token_file.is_some() != client.login.is_some(),
+                "{name:?} needs either kmip.client.token-file or kmip.client.login"
+            );
             ensure!(
                 !name.is_empty() && names.insert(name),
                 "kmip.client.name {name:?} is empty or repeated"
@@ -94,18 +103,6 @@ impl Config {
     }
 }
 
-impl ClientConfig {
-    /// Reads the client's certificate files, and returns all its pins.
-    pub(super) fn pins(&self) -> anyhow::Result<Vec<Pin>> {
-        let files = self.certificates.iter().map(|path| {
-            Pin::from_file(path).with_context(|| {
-                format!("cannot use {} in kmip.client.certificates", path.display())
-            })
-        });
-        files.chain(self.fingerprints.iter().cloned().map(Pin::new).map(Ok)).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,6 +128,8 @@ mod tests {
             ("cd", "ab", "repeats a fingerprint"),
             ("cd", "c", "SHA-256"),
             ("fingerprints", "# fingerprints", "needs kmip.client.certificates"),
+            ("token-file", "# token-file", "needs either kmip.client.token-file"),
+            ("token-file", "login", "kmip.client.login: add"),
             ("'two'", "'one'", "kmip.client.name"),
             ("kmip/two", "kmip/two/*", "kmip.client.folder"),
             ("7111", "5696", "kmip.listen"),

@@ -80,14 +80,20 @@ impl Kmip {
         let Some(mut stream) = accepted.context("no TLS handshake")?? else { return Ok(()) };
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let fingerprint = Fingerprint::of(chain.first().context("no client certificate")?);
-        let mut callers = self.callers.iter();
-        let caller = callers.find(|one| one.pins.iter().any(|pin| pin.fingerprint == fingerprint));
-        let caller = caller.context("unknown client certificate")?;
+        let found = self.callers.iter().find_map(|one| Some((one, one.pin(&fingerprint)?)));
+        let (caller, pin) = found.context("unknown client certificate")?;
         let _permit = caller.connections.try_acquire().with_context(|| {
             format!("client {} already has {CONNECTIONS_MAX} connections", caller.name)
         })?;
         // Many clients close without a TLS alert, so an error between requests is a normal end.
-        while let Some(Ok(first)) = stop.run_until_cancelled(stream.read_u8()).await {
+        loop {
+            let first = tokio::select! {
+                biased;
+                () = pin.removed.cancelled() => break,
+                () = stop.cancelled() => break,
+                first = stream.read_u8() => first,
+            };
+            let Ok(first) = first else { break };
             exchange(&mut stream, first, caller).await?;
         }
         drop(timeout(TRANSFER_TIMEOUT, stream.shutdown()).await);

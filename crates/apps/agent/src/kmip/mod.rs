@@ -22,21 +22,21 @@ mod probe;
 mod store;
 mod tls;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use twinkeep_client::Client;
 use twinkeep_pki::supplied::SuppliedCertificate;
 
 use self::caller::{CONNECTIONS_MAX, Caller, label};
 pub(crate) use self::config::Config;
-use crate::config::Cluster;
+use self::pin::Pins;
+use crate::config::{Cluster, Purpose};
+use crate::logins::Logins;
 use crate::metrics::Exposition;
 use crate::module::Module;
 use crate::{listener, renewal};
@@ -51,13 +51,13 @@ pub(crate) struct Kmip {
 }
 
 impl Kmip {
-    pub(crate) fn new(config: &Config, cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn new(config: &Config, cluster: &Cluster, logins: &Logins) -> anyhow::Result<Self> {
         let certificate = Arc::new(certificate(config)?);
-        let callers = callers(config, cluster, true)?;
-        let pins = callers.iter().flat_map(|caller| caller.pins.clone()).collect();
+        let callers = callers(config, cluster, logins, Purpose::Run)?;
+        update_pins(&callers, Some(config));
         Ok(Self {
+            acceptor: tls::acceptor(Arc::clone(&certificate), callers.clone())?,
             callers,
-            acceptor: tls::acceptor(Arc::clone(&certificate), pins)?,
             listener: listener::bind("kmip.listen", config.listen)?,
             certificate,
             failed_connections: AtomicU64::new(0),
@@ -66,9 +66,15 @@ impl Kmip {
     }
 
     /// Reads the files that [`Self::new`] needs, but uses no network.
-    pub(crate) fn check(config: &Config, cluster: &Cluster) -> anyhow::Result<()> {
-        certificate(config)?;
-        callers(config, cluster, false).map(drop)
+    pub(crate) fn check(config: &Config, cluster: &Cluster, logins: &Logins) -> anyhow::Result<()> {
+        renewal::check_expiry("kmip.tls-certificate", &certificate(config)?)?;
+        let callers = callers(config, cluster, logins, Purpose::Check)?;
+        for (caller, pins) in callers.iter().zip(read_pins(&callers, Some(config))) {
+            if let Some(problem) = pins.problems.first() {
+                bail!("kmip.client {:?}: {problem}", caller.name);
+            }
+        }
+        Ok(())
     }
 
     fn expiry_metrics(&self, out: &mut Exposition) {
@@ -85,7 +91,7 @@ impl Kmip {
             "Time until a KMIP client's pinned certificate expires.",
         );
         for caller in &self.callers {
-            for pin in &caller.pins {
+            for pin in caller.pins() {
                 if let Some(left_s) = pin.left_s() {
                     let fingerprint = &pin.fingerprint.0;
                     out.sample(&[("client", &caller.name), ("fingerprint", fingerprint)], left_s);
@@ -132,6 +138,13 @@ impl Module for Kmip {
         for caller in &self.callers {
             out.sample(&[("client", caller.name.as_str())], u8::from(caller.is_ready()));
         }
+        out.gauge(
+            "kmip_client_credential_is_failing",
+            "1 while a KMIP client's token file, login or certificate file cannot be used.",
+        );
+        for caller in &self.callers {
+            out.sample(&[("client", &caller.name)], u8::from(caller.has_failing_credential()));
+        }
         out.gauge("kmip_connections", "Open connections of a KMIP client.");
         for caller in &self.callers {
             let open = CONNECTIONS_MAX - caller.connections.available_permits();
@@ -145,10 +158,18 @@ impl Module for Kmip {
         self.expiry_metrics(out);
     }
 
+    fn certificate(&self) -> Option<(&'static str, &SuppliedCertificate)> {
+        Some(("kmip.tls-certificate", &self.certificate))
+    }
+
+    fn reconfigure(&self, config: &crate::Config) {
+        update_pins(&self.callers, config.kmip.as_ref());
+    }
+
     fn reload(&self) {
-        self.callers.iter().for_each(|caller| caller.check.reload());
-        if let Err(error) = self.certificate.reload() {
-            tracing::error!(%error, "the old kmip.tls-certificate stays in use");
+        for caller in &self.callers {
+            caller.client.reload_credential();
+            caller.check.reload();
         }
     }
 }
@@ -161,24 +182,41 @@ fn certificate(config: &Config) -> anyhow::Result<SuppliedCertificate> {
 fn callers(
     config: &Config,
     cluster: &Cluster,
-    is_online: bool,
+    logins: &Logins,
+    purpose: Purpose,
 ) -> anyhow::Result<Vec<Arc<Caller>>> {
-    let (mut callers, mut pinned) = (Vec::new(), BTreeSet::new());
+    let mut callers = Vec::new();
     for entry in &config.clients {
-        let pins: Vec<_> = entry.pins()?.into_iter().map(Arc::new).collect();
-        ensure!(
-            pins.iter().all(|pin| pinned.insert(pin.fingerprint.clone())),
-            "a certificate of {:?} is pinned twice; list it once, in kmip.client.certificates or \
-             kmip.client.fingerprints",
-            entry.name
-        );
-        let builder = Client::builder().follow_topology(is_online).health_probes(is_online);
-        let client = cluster.nodes(builder).token_file(&entry.token_file).build();
-        let client = client
-            .with_context(|| format!("cannot use kmip.client.token-file of {:?}", entry.name))?;
-        callers.push(Arc::new(Caller::new(entry, pins, &client)));
+        let client = match &entry.login {
+            Some(name) => logins.client(name),
+            None => cluster
+                .builder(purpose)
+                .label(format!("kmip.client {}", entry.name))
+                .token_file(entry.token_file.clone().unwrap_or_default())
+                .defer_credential(purpose == Purpose::Run)
+                .build()
+                .with_context(|| {
+                    format!("cannot use kmip.client.token-file of {:?}", entry.name)
+                })?,
+        };
+        callers.push(Arc::new(Caller::new(entry, &client)));
     }
     Ok(callers)
+}
+
+/// Returns the pins of each caller. A caller that is no longer configured has none.
+fn read_pins(callers: &[Arc<Caller>], config: Option<&Config>) -> Vec<Pins> {
+    let read = |caller: &Arc<Caller>| {
+        let entry = config?.clients.iter().find(|entry| entry.name == caller.name)?;
+        Some(Pins::read(entry, &caller.pins()))
+    };
+    let mut pins: Vec<_> = callers.iter().map(|caller| read(caller).unwrap_or_default()).collect();
+    Pins::drop_repeated(&mut pins);
+    pins
+}
+
+fn update_pins(callers: &[Arc<Caller>], config: Option<&Config>) {
+    callers.iter().zip(read_pins(callers, config)).for_each(|(caller, pins)| caller.set_pins(pins));
 }
 
 fn now_unix() -> i64 {

@@ -1,17 +1,20 @@
 //! Pinned client certificates, and when they expire.
 
-use std::path::Path;
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
 use twinkeep_files::input;
 use twinkeep_pki::pem;
 use x509_parser::certificate::{Validity, X509Certificate};
 
+use super::config::ClientConfig;
 use crate::renewal::left_s;
 
 /// A certificate with which a client may connect.
@@ -20,18 +23,78 @@ pub(super) struct Pin {
     pub(super) fingerprint: Fingerprint,
     /// A fingerprint has no dates, so this is unset until the agent has seen the certificate.
     expiry_unix: OnceLock<u64>,
+    file: Option<PathBuf>,
+    /// Ends the connections that were made with this certificate.
+    pub(super) removed: CancellationToken,
+}
+
+/// The pins of one client.
+#[derive(Default)]
+pub(super) struct Pins {
+    pub(super) all: Vec<Arc<Pin>>,
+    /// Why some of the configured pins are missing or outdated.
+    pub(super) problems: Vec<String>,
+}
+
+impl Pins {
+    /// Reads a client's certificate files. A pin in `old` stays if it is unchanged, or if its file
+    /// cannot be read.
+    pub(super) fn read(config: &ClientConfig, old: &[Arc<Pin>]) -> Self {
+        let mut pins = Self::default();
+        let keep = |new: Pin| {
+            let same =
+                old.iter().find(|old| old.fingerprint == new.fingerprint && old.file == new.file);
+            same.cloned().unwrap_or_else(|| Arc::new(new))
+        };
+        for path in &config.certificates {
+            match Pin::from_file(path) {
+                Ok(pin) => pins.all.push(keep(pin)),
+                Err(error) => {
+                    pins.all
+                        .extend(old.iter().find(|old| old.file.as_ref() == Some(path)).cloned());
+                    let path = path.display();
+                    pins.problems
+                        .push(format!("cannot use {path} in kmip.client.certificates: {error:#}"));
+                }
+            }
+        }
+        pins.all.extend(config.fingerprints.iter().cloned().map(Pin::new).map(keep));
+        pins
+    }
+
+    /// Drops every certificate that is pinned twice, because it does not identify one client.
+    pub(super) fn drop_repeated(clients: &mut [Self]) {
+        let mut counts = BTreeMap::new();
+        for pin in clients.iter().flat_map(|pins| &pins.all) {
+            *counts.entry(pin.fingerprint.clone()).or_insert(0) += 1;
+        }
+        for Self { all, problems } in clients {
+            for pin in all.extract_if(.., |pin| counts[&pin.fingerprint] > 1) {
+                problems.push(format!(
+                    "the certificate {} is pinned twice; list it once, in kmip.client.certificates \
+                     or kmip.client.fingerprints",
+                    pin.fingerprint.0
+                ));
+            }
+        }
+    }
 }
 
 impl Pin {
-    pub(super) fn new(fingerprint: Fingerprint) -> Self {
-        Self { fingerprint, expiry_unix: OnceLock::new() }
+    fn new(fingerprint: Fingerprint) -> Self {
+        Self {
+            fingerprint,
+            expiry_unix: OnceLock::new(),
+            file: None,
+            removed: CancellationToken::new(),
+        }
     }
 
     /// Pins the first certificate of a PEM file.
-    pub(super) fn from_file(path: &Path) -> anyhow::Result<Self> {
+    fn from_file(path: &Path) -> anyhow::Result<Self> {
         let chain = pem::read_certificates(&input::pem(path, input::TEXT_BYTES_MAX)?)?;
         let certificate = chain.first().context("the file has no certificate")?;
-        let pin = Self::new(Fingerprint::of(certificate));
+        let pin = Self { file: Some(path.to_owned()), ..Self::new(Fingerprint::of(certificate)) };
         pin.read_dates(certificate).ok().context("the certificate is malformed")?;
         Ok(pin)
     }

@@ -25,7 +25,8 @@ pub(super) struct Probe {
     client: Client,
     instance: String,
     prefix: String,
-    /// 0 until a node has accepted the token, or if the token does not expire.
+    has_login: bool,
+    /// 0 until a node has accepted the token, if it does not expire, or if a login replaces it.
     token_expiry_unix: AtomicU64,
 }
 
@@ -35,6 +36,7 @@ impl Probe {
             client: client.with_deadline(CALL_TIMEOUT).with_traceparent(TRACEPARENT),
             instance: config.instance.clone(),
             prefix: format!("{}/{OBJECTS}", config.folder),
+            has_login: config.login.is_some(),
             token_expiry_unix: AtomicU64::new(0),
         }
     }
@@ -47,7 +49,9 @@ impl Probe {
     /// Lists the folder as Locate does, and reads one object under each key.
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let identity = self.client.get_caller_identity(Default::default()).await?;
-        self.token_expiry_unix.store(identity.expires_unix_ms / 1000, Relaxed);
+        if !self.has_login {
+            self.token_expiry_unix.store(identity.expires_unix_ms / 1000, Relaxed);
+        }
         let (mut used_keys, mut reads) = (BTreeSet::new(), 0);
         for secret in self.list().await? {
             let has_value = !secret.current_version_id.is_empty();

@@ -1,5 +1,6 @@
 //! Mutual TLS 1.2 or 1.3 with pinned client certificates, whose issuer does not matter.
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
@@ -14,14 +15,15 @@ use rustls::{
 use tokio_rustls::TlsAcceptor;
 use twinkeep_pki::supplied::SuppliedCertificate;
 
-use super::pin::{Fingerprint, Pin, parse};
+use super::caller::Caller;
+use super::pin::{Fingerprint, parse};
 
 pub(super) fn acceptor(
     certificate: Arc<SuppliedCertificate>,
-    pins: Vec<Arc<Pin>>,
+    callers: Vec<Arc<Caller>>,
 ) -> Result<TlsAcceptor, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = Verifier { pins, algorithms: provider.signature_verification_algorithms };
+    let verifier = Verifier { callers, algorithms: provider.signature_verification_algorithms };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -32,10 +34,15 @@ pub(super) fn acceptor(
     Ok(Arc::new(config).into())
 }
 
-#[derive(Debug)]
 struct Verifier {
-    pins: Vec<Arc<Pin>>,
+    callers: Vec<Arc<Caller>>,
     algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Verifier")
+    }
 }
 
 fn public_key(der: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
@@ -54,7 +61,7 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let fingerprint = Fingerprint::of(certificate);
-        let Some(pin) = self.pins.iter().find(|pin| pin.fingerprint == fingerprint) else {
+        let Some(pin) = self.callers.iter().find_map(|caller| caller.pin(&fingerprint)) else {
             return Err(Error::General(format!(
                 "no kmip.client has the fingerprint {}",
                 fingerprint.0

@@ -50,12 +50,14 @@ use self::upstream::Upstream;
 use crate::listener::Listener;
 use crate::metrics::Exposition;
 use crate::module::Module;
-use crate::renewal::left_s;
+use crate::renewal::{check_expiry, left_s};
 use crate::socket::UnixSocket;
 
 /// The socket grants no access of its own, so the agent's group may use it.
 const SOCKET_MODE: u32 = 0o660;
 const WARN_EVERY: Duration = Duration::from_secs(10);
+/// The PKCS#11 module sends this header while it cannot read its token file.
+const TOKEN_OUTDATED: &str = "x-twinkeep-token-outdated";
 const OUTCOMES: [&str; 4] = ["forwarded", "refused", "unavailable", "unknown"];
 
 pub(crate) struct Proxy {
@@ -65,6 +67,7 @@ pub(crate) struct Proxy {
     guard: Guard,
     forwarder: Arc<Forwarder>,
     requests: [[AtomicU64; OUTCOMES.len()]; Api::ALL.len()],
+    outdated_tokens: AtomicU64,
     last_warning: Mutex<Option<Instant>>,
 }
 
@@ -89,6 +92,7 @@ impl Proxy {
             guard: Guard::new(&config.hosts),
             forwarder: Arc::new(Forwarder::new(client.clone(), upstream)),
             requests: Default::default(),
+            outdated_tokens: AtomicU64::new(0),
             last_warning: Mutex::default(),
         })
     }
@@ -96,7 +100,7 @@ impl Proxy {
     /// Reads the files that [`Self::new`] needs, but does not listen.
     pub(crate) fn check(config: &Config, root: &Path, client: &Client) -> anyhow::Result<()> {
         Upstream::new(config, root, client)?;
-        certificate(config)?;
+        certificate(config)?.map_or(Ok(()), |tls| check_expiry("proxy.tls-certificate", &tls))?;
         config.socket.as_deref().map_or(Ok(()), UnixSocket::check).context("proxy.socket")
     }
 
@@ -107,6 +111,9 @@ impl Proxy {
     async fn respond(self: Arc<Self>, request: Request<Incoming>, is_tcp: bool) -> Response<Bytes> {
         let (head, body) = request.into_parts();
         let (mut api, has_target) = (Api::of(&head), head.headers.contains_key("x-amz-target"));
+        if head.headers.contains_key(TOKEN_OUTDATED) {
+            self.outdated_tokens.fetch_add(1, Ordering::Relaxed);
+        }
         let result = self.forward(&mut api, head, body, is_tcp).await;
         let outcome = match &result {
             Ok(response) if !response.status().is_server_error() => 0,
@@ -169,6 +176,11 @@ impl Module for Proxy {
                 out.sample(&labels, count.load(Ordering::Relaxed));
             }
         }
+        out.counter(
+            "outdated_token_requests_total",
+            "Requests of a PKCS#11 module that cannot read its token file.",
+        )
+        .sample(&[], self.outdated_tokens.load(Ordering::Relaxed));
         out.gauge("free_connections", "Connections that the proxy can still accept.")
             .sample(&[], self.connection_permits.available_permits());
         if let Some(left_s) = self.certificate_left_s() {
@@ -180,10 +192,8 @@ impl Module for Proxy {
         }
     }
 
-    fn reload(&self) {
-        if let Some(Err(error)) = self.certificate.as_ref().map(|files| files.reload()) {
-            tracing::error!(%error, "the old proxy.tls-certificate stays in use");
-        }
+    fn certificate(&self) -> Option<(&'static str, &SuppliedCertificate)> {
+        Some(("proxy.tls-certificate", self.certificate.as_deref()?))
     }
 }
 

@@ -1,0 +1,201 @@
+//! The `[[sink]]` entries, which keep a login's token in a file for other programs.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use serde::Deserialize;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use twinkeep_client::Client;
+use twinkeep_files::input;
+use zeroize::Zeroizing;
+
+use crate::atomic_file::AtomicFile;
+use crate::logins::Logins;
+use crate::metrics::Exposition;
+use crate::module::Module;
+
+pub(crate) const SINKS_MAX: usize = 256;
+/// How often a file is compared with an unchanged token, so that a lost file is written again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Config {
+    pub(crate) login: String,
+    pub(crate) path: PathBuf,
+    owner: Option<String>,
+    group: Option<String>,
+    mode: Option<String>,
+}
+
+impl Config {
+    pub(crate) fn resolve(&mut self, dir: &Path) {
+        self.path = dir.join(&self.path);
+    }
+
+    pub(crate) fn mode(&self) -> anyhow::Result<u32> {
+        let Some(text) = &self.mode else {
+            return Ok(if self.group.is_some() { 0o640 } else { 0o600 });
+        };
+        let mode = u32::from_str_radix(text, 8).ok().filter(|mode| mode & !0o244 == 0o400);
+        mode.context("sink.mode: use \"0600\", \"0640\" or \"0644\", or the same with 4 for 6")
+    }
+
+    fn owner_and_group(&self) -> anyhow::Result<(Option<u32>, Option<u32>)> {
+        let owner = self.owner.as_deref().map(|name| id("/etc/passwd", name)).transpose();
+        let group = self.group.as_deref().map(|name| id("/etc/group", name)).transpose();
+        Ok((owner.context("sink.owner")?, group.context("sink.group")?))
+    }
+
+    /// Checks the entry without writing.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        self.owner_and_group()?;
+        AtomicFile::check(&self.path).with_context(|| format!("sink.path: {}", self.path.display()))
+    }
+
+    /// Returns whether the file had to be replaced.
+    async fn update(&self, token: &str) -> anyhow::Result<bool> {
+        let ((owner, group), mode) = (self.owner_and_group()?, self.mode()?);
+        let contents = Zeroizing::new([token, "\n"].concat());
+        let is_current = self.path.symlink_metadata().is_ok_and(|found| {
+            found.is_file()
+                && found.mode() & 0o777 == mode
+                && owner.is_none_or(|owner| owner == found.uid())
+                && group.is_none_or(|group| group == found.gid())
+                && input::secret(&self.path).is_ok_and(|old| old == contents)
+        });
+        if is_current {
+            return Ok(false);
+        }
+        if let Some(dir) = self.path.parent() {
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        }
+        let file = AtomicFile::create(&self.path, 0o600)?;
+        file.set_access(owner, group, mode).context(
+            "cannot set sink.owner or sink.group; only root can set another owner, and the agent's \
+             user must be a member of the group",
+        )?;
+        file.commit(contents).await.map(|()| true)
+    }
+}
+
+/// Reads a number, or looks a name up in a file with lines of `NAME:x:ID:…`.
+fn id(file: &str, name: &str) -> anyhow::Result<u32> {
+    if let Ok(number) = name.parse() {
+        return Ok(number);
+    }
+    let text = input::text(file).with_context(|| format!("cannot read {file}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let id = line.and_then(|line| line.split(':').nth(1)?.parse().ok());
+    id.with_context(|| format!("{name:?} is not in {file}; give the number instead"))
+}
+
+pub(crate) struct Sinks(Vec<Sink>);
+
+struct Sink {
+    config: Config,
+    client: Client,
+    /// Whether the file holds a token that is valid, as far as the client knows.
+    is_current: AtomicBool,
+}
+
+impl Sinks {
+    pub(crate) fn new(configs: &[Config], logins: &Logins) -> Self {
+        let sink = |config: &Config| Sink {
+            config: config.clone(),
+            client: logins.client(&config.login),
+            is_current: AtomicBool::new(false),
+        };
+        Self(configs.iter().map(sink).collect())
+    }
+}
+
+impl Sink {
+    async fn keep_current(&self) {
+        let (path, mut last_error) = (&self.config.path, String::new());
+        loop {
+            // Without a valid token, the file stays as it is. The client logs why.
+            let token = self.client.next_login_token("").now_or_never().unwrap_or_default();
+            let mut is_current = !token.is_empty();
+            if is_current {
+                match self.config.update(&token).await {
+                    Ok(has_changed) => {
+                        last_error.clear();
+                        if has_changed {
+                            info!(?path, "wrote a token file");
+                        }
+                    }
+                    Err(error) => {
+                        let error = format!("{error:#}");
+                        if error != last_error {
+                            warn!(?path, error, "cannot write a token file");
+                        }
+                        (is_current, last_error) = (false, error);
+                    }
+                }
+            }
+            self.is_current.store(is_current, Relaxed);
+            drop(timeout(CHECK_INTERVAL, self.client.next_login_token(&token)).await);
+        }
+    }
+}
+
+impl Module for Sinks {
+    fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let sinks: Vec<_> = self.0.iter().map(Sink::keep_current).collect();
+            stop.run_until_cancelled(join_all(sinks)).await;
+            Ok(())
+        })
+    }
+
+    fn problem(&self) -> Option<String> {
+        let path = &self.0.iter().find(|sink| !sink.is_current.load(Relaxed))?.config.path;
+        Some(format!("{} does not have the current token; see the agent's log", path.display()))
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        out.gauge("sink_is_current", "1 while a sink holds its login's valid token.");
+        for Sink { config, is_current, .. } in &self.0 {
+            let path = config.path.to_string_lossy();
+            out.sample(&[("path", &path)], u8::from(is_current.load(Relaxed)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn file_gets_its_owner_group_and_mode_and_is_repaired() {
+        let dir = tempfile::tempdir().unwrap();
+        let own = dir.path().metadata().unwrap();
+        // Only root can give a file away.
+        let (uid, gid) = if own.uid() == 0 { (4201, 4202) } else { (own.uid(), own.gid()) };
+        let (owner, group) = (Some(uid.to_string()), Some(gid.to_string()));
+        let path = dir.path().join("new/token");
+        let sink = Config { login: String::new(), path: path.clone(), owner, group, mode: None };
+        assert!(sink.update("one").await.unwrap() && !sink.update("one").await.unwrap());
+        let found = path.metadata().unwrap();
+        assert_eq!((found.uid(), found.gid(), found.mode() & 0o777), (uid, gid, 0o640));
+        fs::write(&path, "").unwrap();
+        assert!(sink.update("one").await.unwrap());
+        assert_eq!(fs::read_to_string(&path).unwrap(), "one\n");
+    }
+
+    #[test]
+    fn names_are_looked_up_in_full() {
+        assert_eq!(id("/etc/passwd", "root").unwrap(), 0);
+        assert!(id("/etc/group", "roo").unwrap_err().to_string().contains("give the number"));
+    }
+}
