@@ -78,7 +78,7 @@ async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() ->
     assert_eq!(signs_as(&session, find(&session, label("web@1"))?)?, first);
     cluster.succeeds("twinkeep alias update web --key next")?;
     drop(agent);
-    let _agent = std::thread::scope(|scope| {
+    let agent = std::thread::scope(|scope| {
         let restart = scope.spawn(|| start_agent(&cluster));
         // On a busy machine, the agent may start later than one call waits.
         assert_eq!(twinkeep_tests::eventually(|| signs_as(&session, key))?, first);
@@ -109,6 +109,11 @@ async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() ->
     assert_eq!(listed.find_objects(&[Attribute::Sign(true)])?.len(), 2);
     let next = find(&listed, label("next"))?;
     signs_as(&listed, next)?;
+    fs::write(cluster.path("app.token"), "")?;
+    signs_as(&listed, next)?;
+    let metrics = format!("curl -sSf http://{}/metrics", agent.address("monitoring.listen")?);
+    let metrics = cluster.succeeds(&metrics)?;
+    assert!(metrics.contains("outdated_token_requests_total 1\n"), "{metrics}");
     let refusal = |session: &Session, key| code(session.sign(&Mechanism::EcdsaSha256, key, b"a"));
     fs::write(cluster.path("app.token"), &pin)?;
     assert_eq!(refusal(&listed, next), Some(RvError::FunctionRejected));
@@ -123,7 +128,8 @@ fn start_agent(cluster: &Cluster) -> anyhow::Result<Agent> {
     let node = &cluster.nodes()[0];
     let config = format!(
         "[cluster]\nendpoints = [{{ zone = '{}', address = '{}' }}]\nroot = \
-         'callers/endpoint-root.pem'\n[proxy]\nsocket = 'agent.sock'\nnode-port = {}\n",
+         'callers/endpoint-root.pem'\n[proxy]\nsocket = 'agent.sock'\nnode-port = {}\n\
+         [monitoring]\nlisten = '127.0.0.1:0'\n",
         node.zone,
         node.client_address,
         node.https_address.context("no HTTPS")?.port()

@@ -34,6 +34,8 @@ pub(crate) type Bearer = Zeroizing<String>;
 pub(crate) struct Agent {
     pub(crate) socket: PathBuf,
     pub(crate) bearer: Bearer,
+    /// Whether the bearer is an earlier token, because the token file cannot be read.
+    pub(crate) is_outdated: bool,
 }
 
 #[derive(Deserialize)]
@@ -53,10 +55,12 @@ impl Agent {
     ) -> Result<T> {
         let fail = |code, cause: &str| explain(code, format!("{rpc} {subject}: {cause}"));
         let body = body.to_string();
+        // The module has no metrics, so it tells the agent.
+        let outdated = if self.is_outdated { "X-Twinkeep-Token-Outdated: 1\r\n" } else { "" };
         let head = format!(
             "POST /v1/{rpc} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nUser-Agent: \
              twinkeep-pkcs11/{}\r\nContent-Type: application/json\r\nContent-Length: \
-             {}\r\nAuthorization: Bearer ",
+             {}\r\n{outdated}Authorization: Bearer ",
             env!("CARGO_PKG_VERSION"),
             body.len()
         );
@@ -71,7 +75,12 @@ impl Agent {
             return serde_json::from_slice(&body).map_err(malformed);
         }
         let refusal: Refusal = serde_json::from_slice(&body).map_err(malformed)?;
-        Err(fail(refusal.return_code(), &refusal.message))
+        let code = refusal.return_code();
+        let note = match self.is_outdated && code == CKR_PIN_INCORRECT {
+            true => "; this is an earlier token, because this process cannot read its token-file",
+            false => "",
+        };
+        Err(fail(code, &(refusal.message + note)))
     }
 
     fn send(&self, request: &[u8]) -> io::Result<(u16, Zeroizing<Vec<u8>>)> {

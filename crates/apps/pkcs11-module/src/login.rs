@@ -25,7 +25,7 @@ pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8])
     }
     let bearer =
         bearer(pin).ok_or_else(|| explain(CKR_PIN_INCORRECT, "the PIN must be a bearer token"))?;
-    let agent = Agent { socket, bearer };
+    let agent = Agent { socket, bearer, is_outdated: false };
     // libp11 tries only once after a fork, so a short outage would disable a worker permanently.
     if inherited.as_ref() != Some(&agent.bearer) {
         agent.call::<IgnoredAny>("GetCallerIdentity", "with the PIN", &json!({}))?;
@@ -46,25 +46,34 @@ pub(crate) fn log_out(session: CK_SESSION_HANDLE) -> Result<()> {
 }
 
 /// Reads the token file for each call, so that it can be replaced. If that fails, as it may after
-/// the program drops its privileges, the last token stays in use.
+/// the program drops its privileges, the last token stays in use, and the cause is reported once.
 pub(crate) fn agent(session: CK_SESSION_HANDLE) -> Result<Agent> {
     with_session(session, |_, slot| {
         let socket = slot.socket.clone();
         if let Some(bearer) = slot.pin.clone() {
-            return Ok(Agent { socket, bearer });
+            return Ok(Agent { socket, bearer, is_outdated: false });
         }
         let path = slot.instance.token_file.as_ref().ok_or(CKR_USER_NOT_LOGGED_IN)?;
-        let bearer = read_file(path)
+        let read = read_file(path)
             .map_err(|error| error.to_string())
-            .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()))
-            .or_else(|cause| slot.file_token.take().ok_or(cause))
-            .map_err(|cause| {
-                let label = slot.instance.label();
-                // Not the path, which may be a misplaced token.
-                explain(CKR_FUNCTION_FAILED, format!("the token-file of {label}: {cause}"))
-            })?;
+            .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()));
+        // Not the path, which may be a misplaced token.
+        let problem = |cause| format!("the token-file of {}: {cause}", slot.instance.label());
+        let bearer = match (read.map_err(problem), slot.file_token.clone()) {
+            (Ok(bearer), _) => {
+                slot.is_file_failing = false;
+                bearer
+            }
+            (Err(problem), Some(last)) => {
+                if !std::mem::replace(&mut slot.is_file_failing, true) {
+                    explain(CKR_OK, format!("{problem}; using the last token until it expires"));
+                }
+                last
+            }
+            (Err(problem), None) => return Err(explain(CKR_FUNCTION_FAILED, problem)),
+        };
         slot.file_token = Some(bearer.clone());
-        Ok(Agent { socket, bearer })
+        Ok(Agent { socket, bearer, is_outdated: slot.is_file_failing })
     })
 }
 

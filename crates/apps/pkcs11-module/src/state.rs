@@ -40,6 +40,8 @@ pub(crate) struct Slot {
     pub(crate) inherited_pin: Option<Bearer>,
     /// The last usable content of the token file.
     pub(crate) file_token: Option<Bearer>,
+    /// Whether the token file was unusable at the last call.
+    pub(crate) is_file_failing: bool,
     /// Every object that a search has found. A handle is the index plus one.
     pub(crate) objects: Vec<Object>,
 }
@@ -83,6 +85,7 @@ pub(crate) fn initialize(trusts_environment: bool) -> Result<()> {
         pin: None,
         inherited_pin: None,
         file_token: None,
+        is_file_failing: false,
         objects: Vec::new(),
     });
     *guard =

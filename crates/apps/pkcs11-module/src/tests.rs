@@ -78,7 +78,8 @@ fn pin_is_one_word() {
 #[test]
 fn call_is_repeated_if_the_agent_exits_during_the_response() {
     let directory = tempfile::tempdir().unwrap();
-    let agent = Agent { socket: directory.path().join("s"), bearer: "t".to_owned().into() };
+    let socket = directory.path().join("s");
+    let agent = Agent { socket, bearer: "t".to_owned().into(), is_outdated: false };
     let listener = UnixListener::bind(&agent.socket).unwrap();
     std::thread::spawn(move || {
         for length in [0, 10, RESPONSE.len() - 1, RESPONSE.len()] {
