@@ -15,6 +15,7 @@ mod ca_expiry;
 mod cas;
 mod ceremony;
 mod certificates;
+mod clients;
 mod clocks;
 mod compromise;
 mod compromise_advice;

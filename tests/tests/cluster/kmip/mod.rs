@@ -19,14 +19,14 @@ use twinkeep_tests::{Cluster, eventually, in_private_network, tools};
 const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/kmip_clients");
 
 #[track_caller]
-fn assert_fails<T: Debug>(result: anyhow::Result<T>, reason: Reason, words: &str) {
+pub(crate) fn assert_fails<T: Debug>(result: anyhow::Result<T>, reason: Reason, words: &str) {
     let error = result.expect_err("the operation must fail");
     let error: twinkeep_kmip::Error = error.downcast().expect("a KMIP error");
     assert!(error.reason == reason && error.message.contains(words), "{error}");
 }
 
 /// Returns the whole response of the agent's monitoring port.
-fn monitoring(agent: &Agent, path: &str) -> anyhow::Result<String> {
+pub(crate) fn monitoring(agent: &Agent, path: &str) -> anyhow::Result<String> {
     let (mut stream, mut text) =
         (TcpStream::connect(agent.address("monitoring.listen")?)?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
@@ -34,7 +34,7 @@ fn monitoring(agent: &Agent, path: &str) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn until_metric(agent: &Agent, line: &str) -> anyhow::Result<()> {
+pub(crate) fn until_metric(agent: &Agent, line: &str) -> anyhow::Result<()> {
     eventually(|| {
         let text = monitoring(agent, "/metrics")?;
         ensure!(text.contains(line), "no {line} in {text}");
