@@ -44,6 +44,32 @@ fn opened(blob: &[u8]) -> Option<Vec<u8>> {
     message.open(&key(), &context).ok().map(|mut plaintext| std::mem::take(&mut *plaintext))
 }
 
+/// The Python client runs the same cases.
+#[test]
+fn shared_messages_open_and_damaged_ones_are_refused() {
+    fn text(value: &serde_json::Value) -> &str {
+        value.as_str().unwrap()
+    }
+    let shared: serde_json::Value =
+        serde_json::from_str(include_str!("../../tests/vectors/clients.json")).unwrap();
+    for case in shared["messages"].as_array().unwrap() {
+        let pairs = case["pairs"].as_array().unwrap().iter();
+        let pairs = pairs.map(|pair| (text(&pair[0]).as_bytes(), text(&pair[1]).as_bytes()));
+        let (blob, context) = (bytes(text(&case["blob"])), Context::from_pairs(pairs).unwrap());
+        let plaintext = Message::parse(&blob).unwrap().open(&key(), &context).unwrap();
+        assert_eq!(*plaintext, bytes(text(&case["plaintext"])), "{}", case["name"]);
+    }
+    for case in shared["damaged_messages"].as_array().unwrap() {
+        let (blob, context) = (bytes(text(&case["blob"])), bytes(text(&case["context"])));
+        let context = Context::from_raw(&context).unwrap();
+        let error = match Message::parse(&blob) {
+            Ok(message) => message.open(&key(), &context).map_or("invalid", |_| "none"),
+            Err(_) => "malformed",
+        };
+        assert_eq!(case["error"], error, "{}", case["name"]);
+    }
+}
+
 #[test]
 fn published_vectors_hold_in_both_directions() {
     let given = vectors();

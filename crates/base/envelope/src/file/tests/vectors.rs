@@ -4,10 +4,10 @@
 use ring::digest;
 use serde::Deserialize;
 
-use super::{content, opened_with, seal_chunks};
+use super::{Refused, content, opened_with, seal_chunks};
 use crate::OpenKey;
 use crate::file::chunk::{FileKey, Part};
-use crate::file::{ChunkSize, Metadata, Modified, Sealer};
+use crate::file::{BadChunk, BadPreface, ChunkSize, Malformed, Metadata, Modified, Sealer};
 use crate::tests::vectors::Hex;
 
 #[derive(Deserialize)]
@@ -60,6 +60,41 @@ fn files_seal_to_the_published_bytes_and_open() {
         let (out, metadata) = opened_with(&key, &sealed);
         assert!(out == content(file.plaintext_bytes), "{}", file.name);
         assert_eq!(metadata.unwrap().encode(), file.metadata.0, "{}", file.name);
+    }
+}
+
+/// The Python client runs the same cases.
+#[test]
+fn damaged_files_release_only_the_chunks_before_the_damage() {
+    let (key, vectors) = load();
+    let shared: serde_json::Value =
+        serde_json::from_str(include_str!("../../../tests/vectors/clients.json")).unwrap();
+    let number = |value: &serde_json::Value| usize::try_from(value.as_u64().unwrap()).unwrap();
+    for case in shared["damaged_files"].as_array().unwrap() {
+        let base = vectors.files.iter().find(|file| case["base"] == file.name.as_str()).unwrap();
+        let sealed = seal(&key, &vectors, base);
+        let parts = case["parts"].as_array().unwrap().iter().map(|part| match part.as_str() {
+            Some(text) => hex::decode(text).unwrap(),
+            None => sealed[number(&part[0])..number(&part[1])].to_vec(),
+        });
+        let (out, result) = opened_with(&key, &parts.collect::<Vec<_>>().concat());
+        let error = match result.unwrap_err() {
+            Refused::Malformed(Malformed::Magic) => "magic",
+            Refused::Malformed(Malformed::TooShort) => "short_header",
+            Refused::Malformed(Malformed::Version(_)) => "version",
+            Refused::Malformed(Malformed::Suite(_)) => "suite",
+            Refused::Malformed(Malformed::ChunkSize(_)) => "chunk_size",
+            Refused::Malformed(Malformed::Flags(_)) => "flags",
+            Refused::Malformed(Malformed::WrappedKeyLen(_)) => "wrapped_key_length",
+            Refused::Preface(BadPreface::Damaged) => "header",
+            Refused::Preface(BadPreface::UnknownMetadata) => "metadata",
+            Refused::Chunk(BadChunk::Damaged { .. }) => "chunk",
+            Refused::Chunk(BadChunk::End { .. }) => "last_chunk",
+            Refused::Chunk(BadChunk::Truncated { .. }) => "truncated",
+            Refused::Chunk(BadChunk::TooMany) => "too_many",
+        };
+        assert_eq!(case["error"], error, "{}", case["name"]);
+        assert!(out == content(number(&case["released_bytes"])), "{}", case["name"]);
     }
 }
 
