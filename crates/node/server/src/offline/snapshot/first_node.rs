@@ -1,7 +1,10 @@
 //! Turns a restored state into the first node of a new incarnation. The state is rewritten
 //! ([`twinkeep_state::recovery::restore`]) in `next/`, and moved into place once it is complete.
 
+mod former;
+
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,6 +54,13 @@ pub(super) struct NodeArgs {
     /// Replace the CAs, for example after they have expired. Needs --admin-out.
     #[arg(long)]
     pub(super) new_cas: bool,
+    /// For `twinkeep cluster bootstrap`: refuse while an old node responds, list the old nodes in
+    /// --admin-out, and print no next steps.
+    #[arg(long, hide = true, requires = "admin_out")]
+    for_bootstrap: bool,
+    /// An old node's address that may respond, because another service has it now.
+    #[arg(long, hide = true, value_name = "IP", requires = "for_bootstrap")]
+    reused_address: Vec<IpAddr>,
 }
 
 fn quorum(text: &str) -> Result<Quorum, String> {
@@ -144,6 +154,9 @@ impl NodeArgs {
         let plan = Plan::new(self, &point)?;
         plan.check()?;
         let former = former_nodes(point.newest())?;
+        let stopped =
+            self.for_bootstrap.then(|| former::check_stopped(&point, &self.reused_address));
+        let stopped = stopped.transpose()?;
         let Staged { record, trust, resealed } =
             self.stage(&plan, config.placement()?, data, scratch, point)?;
         if let (Some(resealed), Some(out)) = (&resealed, &self.out) {
@@ -152,12 +165,25 @@ impl NodeArgs {
         if let Some(admin) = &plan.admin {
             admin.write(trust.cluster)?;
         }
+        if let (Some(addresses), Some(out)) = (&stopped, &self.admin_out) {
+            write_private(&out.join("former-nodes"), addresses.join("\n").as_bytes())?;
+        }
         let review = plan.report.save_review(data)?;
         promote_staged(data)?;
         plan.report.print(review.as_deref());
+        if self.for_bootstrap {
+            return Ok(());
+        }
         print_next_steps(&record, &former, data, self.out.as_deref());
-        if let Some(admin) = &plan.admin {
-            println!("{admin}");
+        match &plan.admin {
+            Some(admin) => println!(
+                "{admin}\nadmit the other nodes with `twinkeep cluster bootstrap`, with that \
+                 --admin-out directory as its --out"
+            ),
+            None => println!(
+                "then admit the other nodes as fresh ones, with `twinkeep cluster order`, and \
+                 promote them"
+            ),
         }
         if self.new_cas {
             println!(
@@ -313,7 +339,4 @@ fn print_next_steps(
             addresses.join(", ")
         );
     }
-    println!(
-        "then admit the other nodes as fresh ones, with `twinkeep cluster order`, and promote them"
-    );
 }
