@@ -7,6 +7,7 @@ mod configure;
 mod grow;
 mod guide;
 mod renewal;
+mod restore;
 mod resume;
 mod setup;
 

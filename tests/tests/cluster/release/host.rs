@@ -87,6 +87,41 @@ impl Drop for Host {
     }
 }
 
+/// Restores with one command, and signs each request that it waits for. The approvers' tokens have
+/// expired too, so they borrow the restore's context.
+const APPROVED_RESTORE: &str = r#"
+set -o pipefail
+timeout 240 twinkeep setup --volume kms --restore saved --backup $PWD/backup --address 127.0.9.2 \
+    --wait-for-approval 2>&1 | while read -r line; do
+    echo "$line"
+    [[ $line =~ waiting.*(apr-[0-9a-f]{32}) ]] || continue
+    for name in ann bob; do
+        twinkeep --config kms/setup/cluster/restore-admin/restore-admin.toml approval approve \
+            "${BASH_REMATCH[1]}" --key $name.key --name $name --yes </dev/null
+    done
+done"#;
+
+#[test]
+fn setup_restores_a_backup_of_release_0_4_0_whose_certificates_have_expired() -> anyhow::Result<()>
+{
+    let Some(mut fixture) = Fixture::unpack("0.4.0", &["flock", "openssl"])? else { return Ok(()) };
+    fixture.clock_offset = format!("{:+}", fixture.clock_offset.parse::<i64>()? + 400 * 24 * 3600);
+    let host = Host(fixture);
+    host.shell("mv kms/setup saved; mv kms/backup backup; rm -r kms .config")?;
+    for caller in ["admin", "ops"] {
+        let check = format!("openssl x509 -checkend 0 -in saved/cluster/{caller}/{caller}.pem");
+        ensure!(host.shell(&format!("{check} -noout || echo expired"))?.contains("expired"));
+    }
+
+    // The backup has an approval rule.
+    let restore = format!("{SETUP} --restore saved --backup $PWD/backup --address 127.0.9.2");
+    let waiting = host.shell(&format!("{restore} || echo code $?"))?;
+    ensure!(waiting.contains("Waiting for approvers") && waiting.contains("code 7"), "{waiting}");
+    host.shell(APPROVED_RESTORE)?;
+    host.shell("twinkeep decrypt message.twinkeep -o - | cmp - ../samples/message")?;
+    host.check_list("approval list-rules", "rules.json")
+}
+
 #[test]
 fn setup_of_release_0_4_0_starts_runs_again_and_keeps_its_approvals() -> anyhow::Result<()> {
     let Some(fixture) = Fixture::unpack("0.4.0", &["flock"])? else { return Ok(()) };

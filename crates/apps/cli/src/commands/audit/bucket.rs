@@ -12,7 +12,7 @@ use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 use crate::ui::prompt::read_access_key_secret;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Credential {
     /// The bucket's access key id. Its secret is read from --secret-file, a prompt or standard
     /// input.

@@ -134,7 +134,7 @@ pub(super) struct Node {
     /// Whether the node is on this machine, and needs no `hosts.shell`.
     #[serde(default)]
     pub(super) local: bool,
-    listen: Option<IpAddr>,
+    pub(super) listen: Option<IpAddr>,
     client_port: Option<NonZeroU16>,
     peer_port: Option<NonZeroU16>,
     #[serde(default)]
@@ -211,7 +211,8 @@ impl Node {
 impl ClusterFile {
     /// Parses and validates a file, without contacting a host or resolving a name.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut file: Self = from_toml(text)?;
+        // The parser keeps the CRs of a multi-line string, which would end up in a script.
+        let mut file: Self = from_toml(&text.replace("\r\n", "\n"))?;
         let max = NodeList::NODES_MAX;
         ensure!(file.nodes.len() <= max, "nodes: list at most {max}");
         for (name, node) in &mut file.nodes {

@@ -58,8 +58,18 @@ pub(super) struct Host<'a> {
 impl Host<'_> {
     /// Calls a function of `host.sh`.
     pub(super) async fn run(&self, step: &str, arguments: &[&str]) -> anyhow::Result<Results> {
-        let ran = timeout(STEP_MAX, self.execute(self.script(step, arguments))).await;
-        let ran = ran.with_context(|| format!("no result after {} s", STEP_MAX.as_secs()));
+        self.run_for(STEP_MAX, step, arguments).await
+    }
+
+    /// As [`Self::run`], with another time limit.
+    pub(super) async fn run_for(
+        &self,
+        limit: Duration,
+        step: &str,
+        arguments: &[&str],
+    ) -> anyhow::Result<Results> {
+        let ran = timeout(limit, self.execute(self.script(step, arguments).into())).await;
+        let ran = ran.with_context(|| format!("no result after {} s", limit.as_secs()));
         ran.and_then(|ran| ran).with_context(|| format!("{self}: step `{step}` failed"))
     }
 
@@ -108,7 +118,7 @@ impl Host<'_> {
         )
     }
 
-    async fn execute(&self, script: String) -> anyhow::Result<Results> {
+    async fn execute(&self, script: Zeroizing<String>) -> anyhow::Result<Results> {
         let words: Vec<_> = match self.node.local {
             true => vec!["sh".to_owned()],
             false => self.cluster.hosts.shell.iter().map(|word| self.node.expand(word)).collect(),

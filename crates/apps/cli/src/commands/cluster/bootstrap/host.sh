@@ -26,6 +26,7 @@ inspect() {
     [ ! -e "$config" ] || result config <"$config"
     [ ! -e "$config.generated" ] || result generated <"$config.generated"
     [ ! -e "$config.restarting" ] || result restarting </dev/null
+    for admin in new out; do [ ! -e "$config.restore/$admin/cluster-id" ] || result restored </dev/null; done
     [ ! -e "$data/identity.toml" ] || as_user cat "$data/identity.toml" | result identity
 }
 
@@ -139,6 +140,85 @@ initialize() {
 
 # $1: the directory of `initialize`.
 clean_up() { as_user rm -rf "$1"; }
+
+# Locks the directory that keeps a restore's output until the workstation has saved it.
+open_restore() {
+    dir=$config.restore
+    mkdir -p "$dir"
+    # The restore of an interrupted run may still be running.
+    exec 9<"$dir"
+    flock 9
+    # A restore that was interrupted at its very end finishes without issuing another admin.
+    if [ -e "$dir/new/cluster-id" ]; then rm -rf "$dir/out"; mv "$dir/new" "$dir/out"; fi
+    rm -rf "$dir/new" "$dir"/pipe-*
+}
+
+# Ends the writers that still wait for a reader.
+close_pipes() {
+    for pipe in "$dir"/pipe-*; do
+        if [ -p "$pipe" ]; then : <>"$pipe"; rm "$pipe"; fi
+    done
+}
+
+# $1: the backup's location and credential, as JSON. $2: the record of the options. The rest: options of `snapshot-restore`.
+# --bundle and --identity have a file's content, which goes through a named pipe and never reaches the disk.
+restore() {
+    access=$1 options=$2 pipes=0
+    shift 2
+    open_restore
+    [ ! -e "$data/identity.toml" ] || return 0
+    # A node that was started with an empty data directory is waiting for `init`.
+    if [ -S "$data/admin.sock" ]; then sh -c "$stop" 9<&-; rm -f "$data/admin.sock"; fi
+    trap close_pipes EXIT
+    for option; do
+        shift
+        case $option in --bundle=* | --identity=*)
+            pipes=$((pipes + 1))
+            pipe=$dir/pipe-$pipes
+            mkfifo -m 0600 "$pipe"
+            chown "$user" "$pipe"
+            (exec >/dev/null 2>&1 9<&-; printf %s "${option#*=}" | timeout 300 dd of="$pipe" conv=nocreat,notrunc) &
+            option=${option%%=*}=$pipe
+        esac
+        set -- "$@" "$option"
+    done
+    install -d -m 0700 -o "$user" "$dir/new"
+    install -m 0600 /dev/null "$dir/log"
+    printf %s "$options" >"$dir/options.new"
+    commit "$dir/options"
+    printf %s "$access" | as_user twinkeepd snapshot-restore --config "$config" --bucket-from-stdin --for-bootstrap \
+        --admin-out "$dir/new" "$@" >"$dir/log" 2>&1 || fail "$(restore_report)"
+}
+
+# Prints the restore's output without its progress.
+restore_report() { sed '/^restore: /d' "$dir/log" | tail -n 200; }
+
+restored() {
+    open_restore
+    for file in "$dir"/out/admin/* "$dir/out/cluster-id" "$dir/out/former-nodes"; do
+        [ ! -f "$file" ] || as_user cat "$file" | result "${file##*/}"
+    done
+    result options <"$dir/options"
+    restore_report | result report
+}
+
+start_restored() {
+    rm -rf "$config.restore"
+    # A running node locks its data directory. One that was killed has left its socket.
+    [ ! -S "$data/admin.sock" ] || flock -n "$data" rm -f "$data/admin.sock" || true
+    sh -c "$start"
+}
+
+node_files() {
+    [ ! -S "$data/admin.sock" ] || result socket </dev/null
+    [ ! -e "$data/endpoint.pem" ] || result endpoint </dev/null
+}
+
+# $1: a share.
+unseal() {
+    progress=$(printf '%s\n' "$1" | as_user twinkeep unseal --socket "$data/admin.sock" --output table)
+    printf %s "$progress" | result progress
+}
 
 # $1: the join pass.
 join_cluster() {

@@ -13,7 +13,7 @@ use super::{ADMIN, OPS};
 use crate::context::CallerFiles;
 
 /// As long as the first administrator's certificate.
-const LIFETIME_S: u64 = 365 * 24 * 3600;
+pub(super) const LIFETIME_S: u64 = 365 * 24 * 3600;
 
 /// The options whose values a root key ceremony can change. They are compared with the cluster.
 const CEREMONY_OPTIONS: [&str; 3] = ["--operator=", "--recovery-threshold=", "--shares="];
@@ -97,7 +97,7 @@ fn save(first: &Prepared<'_>, results: &Results, out: &OutputDir) -> anyhow::Res
         let text = results.require(&name).with_context(|| {
             format!(
                 "{} was initialized, but its output was lost before it was saved, as after a \
-                 reboot; stop the node, empty its data directory, and use a new --out",
+                 reboot; stop the node, empty its data directory, and run this command again",
                 first.host
             )
         })?;

@@ -12,6 +12,7 @@ mod config_change;
 mod drop_in;
 mod host;
 mod initialize;
+mod local;
 mod membership;
 mod operators;
 mod output_dir;
@@ -19,6 +20,7 @@ mod plan;
 mod prepare;
 mod reconfigure;
 mod report;
+mod restore;
 mod settings;
 pub(super) mod setup;
 #[cfg(test)]
@@ -28,7 +30,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use twinkeep_client::{Client, v1};
 use twinkeep_files::input;
 
@@ -38,6 +40,8 @@ use self::output_dir::OutputDir;
 use self::plan::Step;
 use self::prepare::Prepared;
 use self::report::{Configured, PendingChange, Report, Waiting};
+use self::restore::RestoreFlags;
+use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S_MAX;
 use crate::context::{Context, Endpoint, Unmatched, announce_approval_wait};
 use crate::service::status::{from_leader, named_address};
@@ -49,11 +53,11 @@ use crate::ui::output::{said, show, shown, time};
 const ADMIN: &str = "admin";
 const OPS: &str = "ops";
 
-/// Set up or grow a cluster from a cluster file: configure, initialize, join and promote its nodes.
+/// Set up, grow or restore a cluster from a cluster file: configure, join and promote its nodes.
 ///
-/// Runs commands on the hosts, by default with ssh. Exits with code 7 when it needs the operators'
-/// approvals or --apply-changes. Run it again to continue, also after an error or an interruption.
-/// It uses the credentials in its output directory, not the current context.
+/// Runs commands on the hosts, by default with ssh. Exits with code 7 when it needs other people's
+/// approvals, keys or shares, or --apply-changes. Run it again to continue, also after an error or
+/// an interruption. It uses the credentials in its output directory, not the current context.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Bootstrap {
     /// The cluster file; see docs/reference/cluster-file.md.
@@ -64,8 +68,8 @@ pub(crate) struct Bootstrap {
     /// Only validate the cluster file. No host is contacted.
     #[arg(long)]
     check: bool,
-    /// Only configure the hosts, and start no node. Use it before a restore; see
-    /// docs/operations/region-loss.md.
+    /// Only configure the hosts, and start no node. Use it before a restore by hand; see
+    /// docs/reference/manual-restore.md.
     #[arg(long, conflicts_with = "check")]
     configure_only: bool,
     /// Restart the nodes whose settings have changed, one at a time, and permanently remove the
@@ -81,6 +85,15 @@ pub(crate) struct Bootstrap {
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     #[arg(value_parser = duration::seconds(1..=86_400_u64))]
     wait: u64,
+    /// Restore a lost cluster on empty hosts from the backup at this URL, and resume that backup;
+    /// see docs/operations/restore.md. Needs a new --out, --bundle and --identity.
+    #[arg(long = "restore", value_name = "URL", group = "restoring")]
+    #[arg(conflicts_with_all = ["check", "configure_only"])]
+    bucket: Option<String>,
+    #[command(flatten)]
+    credential: Credential,
+    #[command(flatten)]
+    restore: RestoreFlags,
     #[arg(skip)]
     is_setup: bool,
     /// The backup location that setup sets next.
@@ -109,6 +122,11 @@ impl Bootstrap {
             show(format, &Configured::new(&nodes[0]))?;
             return Ok(ExitCode::SUCCESS);
         }
+        if let Some(location) = &self.bucket {
+            let outcome = self.restore(context, &cluster, &out, &self.source(location)?).await?;
+            show(format, &outcome)?;
+            return Ok(if outcome.is_complete() { ExitCode::SUCCESS } else { EXIT_WAITING.into() });
+        }
         let report = Box::pin(self.advance(context, &cluster, &out)).await.with_context(stopped)?;
         show(format, &report)?;
         Ok(if report.complete { ExitCode::SUCCESS } else { EXIT_WAITING.into() })
@@ -120,6 +138,10 @@ impl Bootstrap {
         cluster: &ClusterFile,
         out: &OutputDir,
     ) -> anyhow::Result<Report> {
+        ensure!(
+            self.bucket.is_some() || !out.path(OutputDir::RESTORING).exists(),
+            "{out} belongs to a restore that is not complete; repeat the command with --restore"
+        );
         let wait = Duration::from_secs(self.wait);
         let mut nodes = prepare::prepare(cluster, out).await?;
         initialize::initialize(&mut nodes[0], out, wait).await?;

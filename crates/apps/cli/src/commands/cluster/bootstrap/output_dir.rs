@@ -22,6 +22,12 @@ impl OutputDir {
     pub(super) const INITIALIZING: &'static str = "initializing";
     /// The options that `init` was given.
     pub(super) const INIT_OPTIONS: &'static str = "init-options";
+    /// Exists from the first to the last step of a restore.
+    pub(super) const RESTORING: &'static str = "restoring";
+    /// The location and the options that the backup was restored with.
+    pub(super) const RESTORE_OPTIONS: &'static str = "restore-options";
+    /// What the restore printed.
+    pub(super) const RESTORE_REPORT: &'static str = "restore-report.txt";
     pub(super) const BUNDLE: &'static str = "recovery-bundle";
     pub(super) const SHARES: &'static str = "shares";
     pub(super) const ORDER: &'static str = "nodes.order";

@@ -12,7 +12,7 @@ use super::cluster_file::ClusterFile;
 use super::config_change::ConfigChange;
 use super::host::{Host, Results};
 use super::output_dir::OutputDir;
-use super::{drop_in, settings};
+use super::{drop_in, local, settings};
 
 /// A host with a configuration and a key.
 pub(super) struct Prepared<'a> {
@@ -50,6 +50,8 @@ pub(super) async fn prepare<'a>(
 ) -> anyhow::Result<Vec<Prepared<'a>>> {
     let expected = out.read(OutputDir::CLUSTER_ID)?;
     let is_initializing = out.path(OutputDir::INITIALIZING).exists();
+    let is_restoring = out.path(OutputDir::RESTORING).exists();
+    cluster.nodes.values().try_for_each(local::check)?;
     let mut nodes: Vec<_> = cluster.nodes.values().collect();
     nodes.sort_by_key(|node| (node.learner, !node.is_data()));
     let mut inspected = Vec::new();
@@ -78,8 +80,14 @@ pub(super) async fn prepare<'a>(
         if let Some(id) = &id {
             let is_ours = match &expected {
                 Some(expected) => expected.trim() == id,
+                None if is_restoring => inspected.is_empty() && found.get("restored").is_some(),
                 None => is_initializing && inspected.is_empty(),
             };
+            ensure!(
+                is_ours || !is_restoring,
+                "{host} still has a node of cluster {id}. To reuse the host, stop that node and \
+                 move its data directory away"
+            );
             ensure!(
                 is_ours,
                 "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; \
@@ -115,7 +123,7 @@ pub(super) async fn prepare<'a>(
         let config = (changed && id.is_none()).then_some(config);
         inspected.push((host, ip, id.is_some(), config, drop_in, change));
     }
-    if let Some(id) = expected {
+    if let Some(id) = expected.filter(|_| !is_restoring) {
         ensure!(
             inspected.iter().any(|(host, _, in_cluster, ..)| *in_cluster && host.node.is_data()),
             "{out} is for cluster {}, but no data node of this file belongs to it; for a new \

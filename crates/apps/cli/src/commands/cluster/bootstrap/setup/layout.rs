@@ -127,8 +127,8 @@ impl Layout {
     pub(super) fn check(&self, is_complete: bool) -> anyhow::Result<()> {
         ensure!(
             !is_complete || self.has_node(),
-            "this host was set up, but {} has no node; mount its disk, or restore the backup as \
-             in docs/operations/install.md",
+            "this host was set up, but {} has no node; mount its disk, or restore the backup with \
+             --restore; see docs/operations/restore.md",
             shown(&self.data)
         );
         let Mode::Volume { .. } = self.mode else { return Ok(()) };
@@ -250,6 +250,17 @@ impl Layout {
         shell(&format!("[ -d {path} ] || install -d -m 0700 -o {user} {path}"))?;
         let tested = shell(&format!("{}test -w {path}", self.as_user())).ok();
         tested.map(drop).with_context(|| format!("give the user {user} write access to {path}"))
+    }
+
+    /// Gives the node a backup that root has copied to this host. Changes nothing else in that
+    /// directory, and nothing at all if the node can already write there.
+    pub(super) fn adopt_backup(&self, path: &Path) {
+        let (user, path, as_user) = (quote(&self.user), word(path), self.as_user());
+        // A network mount may refuse this. The checks that follow then name the directory.
+        let _ = shell(&format!(
+            "cd {path} && ! {as_user}test -w snapshots && chown {user} . && chown -hR {user} \
+             snapshots snapshot-log"
+        ));
     }
 
     pub(super) fn start(&self, cluster: &ClusterFile) -> anyhow::Result<()> {

@@ -12,6 +12,7 @@ mod layout;
 mod new_admin;
 mod recovery;
 mod renewal;
+mod restore;
 mod schedule;
 mod summary;
 
@@ -32,6 +33,7 @@ use self::summary::Summary;
 use super::cluster_file::{ClusterFile, Node};
 use super::output_dir::OutputDir;
 use super::prepare::Prepared;
+use super::restore::RestoreFlags;
 use super::{ADMIN, Bootstrap, OPS};
 use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S;
@@ -94,11 +96,27 @@ pub(crate) struct Setup {
     /// or else 0.
     #[arg(long, hide = true, requires = "renew")]
     watch: Option<u32>,
+    /// Restore a lost host from --backup, with the recovery files that you saved in this directory;
+    /// see docs/operations/restore.md. --bundle, --identity and --share add files from elsewhere.
+    #[arg(long, value_name = "FOLDER", group = "restoring", requires = "bucket")]
+    #[arg(conflicts_with_all = ["aws_region", "renew"])]
+    restore: Option<PathBuf>,
+    #[command(flatten)]
+    restore_flags: RestoreFlags,
 }
 
 impl Setup {
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(mut self, context: &Context) -> anyhow::Result<ExitCode> {
         let layout = Layout::new(self.volume.as_deref(), self.foreground)?;
+        let mut restored = None;
+        if let Some(saved) = &self.restore {
+            restored = Box::pin(self.restore(context, &layout, saved)).await?;
+            if restored.is_none() {
+                return Ok(EXIT_WAITING.into());
+            }
+            // The restore has resumed the backup there.
+            self.bucket = None;
+        }
         layout.check_not_moved()?;
         if self.renew {
             match self.watch {
@@ -108,7 +126,7 @@ impl Setup {
             return Ok(ExitCode::SUCCESS);
         }
         let is_complete = layout.setup.join(COMPLETE).exists();
-        if is_complete && self.foreground && layout.has_node() {
+        if is_complete && self.foreground && layout.has_node() && restored.is_none() {
             eprintln!("the node is already set up; starting it with its saved settings");
             return Err(layout.exec_node());
         }
@@ -197,6 +215,8 @@ impl Setup {
             context_file,
             directory: layout.setup.clone(),
             recovery_directory: Some(dir.path(recovery::FOLDER)).filter(|path| path.exists()),
+            outdated_recovery_files: recovery::is_outdated(&dir, &ops).await?,
+            restore: restored,
             supervised: layout.is_supervised(),
             console_url,
         };

@@ -7,12 +7,14 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use twinkeep_client::Client;
+use twinkeep_files::input;
+use twinkeep_keyring::Bundle;
 
 use super::super::output_dir::OutputDir;
 use super::layout::output_of;
 use crate::system::private::private_folder;
 use crate::system::programs::beside;
-use crate::system::work_dir::WorkDir;
+use crate::system::work_dir::{WorkDir, signature_files};
 use crate::ui::output::shown;
 
 pub(super) const FOLDER: &str = "recovery";
@@ -21,6 +23,26 @@ pub(super) const FOLDER_MODE: u32 = 0o711;
 
 pub(super) fn key_files(setup: &Path) -> [PathBuf; 2] {
     [1, 2].map(|number| setup.join(FOLDER).join(format!("operator-{number}.age")))
+}
+
+/// Lists the recovery bundles in a directory. Their names start with `recovery-bundle`.
+pub(super) fn bundles(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let is_bundle = |path: &PathBuf| {
+        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(OutputDir::BUNDLE))
+    };
+    Ok(signature_files(folder)?.into_iter().filter(is_bundle).collect())
+}
+
+/// Tells whether the directory is still on this host, and has only bundles of earlier root keys.
+pub(super) async fn is_outdated(dir: &WorkDir, ops: &Client) -> anyhow::Result<bool> {
+    let folder = dir.path(FOLDER);
+    if !folder.exists() {
+        return Ok(false);
+    }
+    let current = ops.describe_root(Default::default()).await?.root_key.unwrap_or_default().epoch;
+    let read = |path: &PathBuf| Bundle::parse(&input::text(path).ok()?).ok();
+    let epochs = bundles(&folder)?.iter().filter_map(read).map(|one| one.command_key.epoch).max();
+    Ok(epochs.is_some_and(|newest| newest.get() < current))
 }
 
 /// Creates the operator keys that are missing, and returns the public keys.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
+use super::super::restore::Restored;
 use super::CLUSTER_FILE;
 use super::console::PORT;
 use super::first_use::CONTEXT;
@@ -24,6 +25,10 @@ pub(super) struct Summary {
     pub(super) directory: PathBuf,
     /// Absent once it has been moved away.
     pub(super) recovery_directory: Option<PathBuf>,
+    /// Whether that directory lacks the bundle of the current root key.
+    pub(super) outdated_recovery_files: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restore: Option<Restored>,
     /// Whether systemd or a container runtime starts the node.
     pub(super) supervised: bool,
     pub(super) console_url: Option<String>,
@@ -53,13 +58,26 @@ impl Show for Summary {
                  twinkeep decrypt hello.enc"
             )?;
         }
-        self.duties(out)
+        self.duties(out)?;
+        self.restore.iter().try_for_each(|restored| restored.table(out))
     }
 }
 
 impl Summary {
     fn duties(&self, out: &mut dyn Write) -> io::Result<()> {
-        if let Some(recovery) = &self.recovery_directory {
+        if let Some(recovery) = &self.recovery_directory
+            && self.outdated_recovery_files
+        {
+            writeln!(
+                out,
+                "\nThe root key was rotated, so the bundle and shares in {} no longer restore the \
+                 backup.\n  1. Put the rotation's bundle there as recovery-bundle-2 or similar, \
+                 and replace the shares with the new ones.\n  2. Then store {} off this host, and \
+                 delete its recovery directory here.",
+                shown(recovery),
+                shown(&self.directory)
+            )?;
+        } else if let Some(recovery) = &self.recovery_directory {
             writeln!(
                 out,
                 "\nBefore you store real data:\n  1. Copy {} to a safe place off this host. No \

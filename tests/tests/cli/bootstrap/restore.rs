@@ -1,0 +1,287 @@
+//! `twinkeep setup --restore` and `cluster bootstrap --restore`, as in docs/operations/restore.md.
+
+use std::net::TcpListener;
+
+use anyhow::ensure;
+use twinkeep_tests::ceremony::Ceremony;
+use twinkeep_tests::{eventually, in_private_network};
+
+use super::Workstation;
+use super::resume::{BOOTSTRAP, Hosts, OPS};
+use super::setup::{KILL, Nodes};
+
+const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup";
+const NO_SECRETS: &str = "grep -rlIE -D skip 'tkshare1|AGE-SECRET-KEY'";
+const REGION: &str = "twinkeep cluster bootstrap prod.toml --out restored --restore $HOME/backup";
+const KEYS: &str = "--bundle prod/recovery-bundle --identity ann.age --identity bob.age";
+
+/// Sets up the volume `my-old`, encrypts a file, and saves the recovery files.
+fn old_host(shell: &Workstation) -> anyhow::Result<()> {
+    shell.succeeds(&format!(
+        "umask 077; printf %064d 7 >twinkeep-unseal
+         {SETUP} --volume my-old --address 127.0.1.1 --backup $PWD/backup
+         echo hello | twinkeep encrypt --key alias/first -o hello.enc
+         cp -a my-old/setup saved"
+    ))?;
+    Ok(())
+}
+
+/// Waits until the backup has every earlier write.
+fn until_backed_up(shell: &Workstation, twinkeep: &str) -> anyhow::Result<()> {
+    let now = shell.succeeds("date -u +%FT%TZ -d '1 second'")?;
+    eventually(|| {
+        let shown = shell.succeeds(&format!("{twinkeep} backup schedule show --output json"))?;
+        let shown: serde_json::Value = serde_json::from_str(&shown)?;
+        let until = shown["schedule"]["log"]["complete_until"].as_str().unwrap_or_default();
+        ensure!(until >= now.trim(), "{shown}");
+        Ok(())
+    })
+}
+
+#[test]
+fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    // Neither the revoked certificate nor the role of `ops` may come back.
+    shell.succeeds(
+        "twinkeep access issue-certificate admin --days 30 --out other
+         twinkeep access revoke ops --role OPERATOR
+         twinkeep --config other/admin.toml access revoke-certificate \
+         saved/cluster/admin/admin.pem",
+    )?;
+    until_backed_up(&shell, "twinkeep --config other/admin.toml")?;
+    let restore = |flags: &str, code, phrases: &[&str]| {
+        let source = "--restore saved --backup $PWD/backup --address 127.0.1.2";
+        shell.exits(&format!("{SETUP} --volume my-new {source} {flags}"), code, phrases)
+    };
+    let on_old_host = format!("{SETUP} --volume my-old --restore saved --backup $PWD/backup");
+    shell.exits(&on_old_host, 1, &["already has a node"])?;
+
+    shell.succeeds("rm -r .config; mv saved/recovery/{operator-2.age,shares/share-2.txt} .")?;
+    restore("", 7, &["1 of 2 keys", "none from operator-2"])?;
+    restore("--identity operator-2.age", 1, &["an old node still responds at 127.0.1.1:7100"])?;
+    shell.succeeds(KILL)?;
+    // Without --restore, setup must not create an empty cluster.
+    shell.exits(&format!("{SETUP} --volume my-new"), 1, &["--restore"])?;
+    // The offline restore's refusals arrive with their flags, none of which is implied.
+    let late = "--identity operator-2.age --until 2999-01-01T00:00:00Z";
+    restore(late, 1, &["nothing was restored", "--accept-loss"])?;
+    restore("--identity operator-2.age", 7, &["complete until", "sealed (1 of 2 shares)"])?;
+    restore("--until 5", 2, &["already restored"])?;
+
+    let old_node = TcpListener::bind("127.0.1.1:7101")?;
+    restore("--share share-2.txt", 1, &["an old node responds at 127.0.1.1:7101"])?;
+    let phrases = ["is ready at 127.0.1.2", "renewed automatically", "Before you admit"];
+    let printed = restore("--share share-2.txt --reused-address 127.0.1.1", 0, &phrases)?;
+    drop(old_node);
+    ensure!(!printed.contains("--admin-out") && !printed.contains("cluster order"), "{printed}");
+
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"])?;
+    shell.succeeds("ls backup/snapshots/*/*incarnation-2*")?;
+    shell.exits(&format!("{NO_SECRETS} my-new"), 1, &[])?;
+    let saved = "twinkeep --endpoint 127.0.1.2:7100 --config saved/cluster";
+    shell.exits(&format!("{saved}/admin/admin.toml whoami"), 3, &["revoked"])?;
+    shell.exits(&format!("{saved}/ops/ops.toml backup schedule show"), 3, &[])?;
+    shell.succeeds("twinkeep access list | grep -E '^restore-admin-[0-9a-f]+ +none'")?;
+
+    // The node unseals itself from now on.
+    shell.succeeds(KILL)?;
+    let again = restore("--output json", 0, &["not read again", "\"checklist\""])?;
+    ensure!(!again.contains("restoring the backup"), "{again}");
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"]).map(drop)
+}
+
+#[test]
+fn slow_lost_disk_is_restored_from_only_the_recovery_directory() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    // A start without data leaves a node that waits for `init`.
+    shell.succeeds(&format!(
+        "{KILL}; rm -r my-old/data/* my-old/setup/recovery; mv saved/recovery usb
+         CREDENTIALS_DIRECTORY=$PWD setsid twinkeepd run --config my-old/twinkeepd.toml \
+             </dev/null >empty.log 2>&1 &
+         echo $! >my-old/twinkeepd.pid"
+    ))?;
+    eventually(|| shell.succeeds("grep -q init empty.log && test -S my-old/data/admin.sock"))?;
+    let restore = "--volume my-old --restore usb --backup $PWD/backup --address 127.0.1.1";
+    shell.exits(&format!("{SETUP} {restore} --new-cas"), 0, &["is ready", "The CAs are new"])?;
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"])?;
+    shell.exits("twinkeep doctor", 1, &["usb/operator-1.age"]).map(drop)
+}
+
+#[test]
+fn copy_of_a_cluster_file_does_not_configure_the_workstation() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let hosts = Hosts::new()?;
+    let shell = &hosts.0;
+    shell.succeeds("sed -i 's/127.0.1/192.0.2/; s/^a1 = {/& local = true,/' prod.toml")?;
+    let refusal = ["nodes.a1: `local` is set", "192.0.2.11 is not an address of this machine"];
+    shell.exits(&format!("{BOOTSTRAP} --configure-only"), 1, &refusal)?;
+    ensure!(!shell.path("Ann's hosts").exists());
+    Ok(())
+}
+
+#[test]
+fn crlf_line_ends_do_not_reach_the_scripts_of_a_host() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds(&format!("{KILL}; sed -i 's/$/\\r/' my-old/setup/cluster.toml"))?;
+    shell.exits(&format!("{SETUP} --volume my-old"), 0, &["is ready"]).map(drop)
+}
+
+#[test]
+fn slow_setup_says_that_its_bundle_is_outdated_and_restores_with_the_new() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds("cp saved/recovery/*.age .")?;
+    Ceremony::new(&shell, "new", "twinkeep cluster rotate-root new".to_owned()).complete()?;
+    let printed = shell.exits(&format!("{SETUP} --volume my-old"), 0, &["no longer restore"])?;
+    ensure!(!printed.contains("Before you store real data"), "{printed}");
+
+    shell.succeeds(&format!("{KILL}; rm -r .config"))?;
+    let restore = format!("{SETUP} --volume my-new --restore saved --backup $PWD/backup");
+    shell.exits(&restore, 1, &["needs the --bundle of root key 2-"])?;
+    shell.succeeds("cp new-operator-1/recovery-bundle* saved/recovery/recovery-bundle-2")?;
+    shell.exits(&restore, 7, &["ignoring", "Waiting for shares"])?;
+    let shares = "$(printf -- '--share %s ' new-operator-*/share*)";
+    shell.exits(&format!("{restore} {shares}"), 0, &["is ready at 127.0.1.1"])?;
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"]).map(drop)
+}
+
+#[test]
+fn setup_continues_after_a_power_cut_during_initialization() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    // The node is initialized, and nothing of its output was saved.
+    shell.succeeds(
+        "cd my-old/setup; rm -r complete cluster/{cluster-id,admin,ops} recovery/{shares,rec*}
+         touch cluster/initializing",
+    )?;
+    let setup = format!("{SETUP} --volume my-old --backup $PWD/backup");
+    shell.exits(&setup, 1, &["empty its data directory, and run this command again"])?;
+    shell.exits(&format!("{KILL}; rm -r my-old/data; {setup}"), 0, &["is ready"]).map(drop)
+}
+
+/// Bootstraps two zones and a witness with a backup, encrypts a file, and loses every host.
+fn lose_region(hosts: &Hosts, more_nodes: &str) -> anyhow::Result<()> {
+    let shell = &hosts.0;
+    shell.succeeds(&format!(
+        r#"mkdir backup; sed -i "1a data-config.outbound.directories = ['$HOME/backup']" prod.toml
+        sed -i 's/^b1 = .*/b1 = {{ zone = "b", address = "127.0.2.11" }}/' prod.toml
+        echo '{more_nodes}' >>prod.toml"#
+    ))?;
+    shell.exits(BOOTSTRAP, 7, &[])?;
+    shell.exits(&format!("approve ann; approve bob; {BOOTSTRAP}"), 0, &[])?;
+    shell.succeeds(&format!(
+        "{OPS} backup schedule set --bucket file://$HOME/backup --continuous
+         export TWINKEEP_CONFIG=prod/admin/admin.toml
+         twinkeep instance create main
+         twinkeep access grant admin --role KEY_ADMIN --role KEY_USER --instance main
+         twinkeep key create --instance main --alias first
+         echo hello | twinkeep encrypt --key alias/first -o hello.enc"
+    ))?;
+    until_backed_up(shell, OPS)?;
+    shell.succeeds(
+        r"for host in Ann*/*; do node-service stop ${host##*/}; done; rm -r Ann*
+        sed -i -E 's/(127\.0\.[123])\.1([12])/\1.2\2/' prod.toml",
+    )?;
+    Ok(())
+}
+
+fn approve(shell: &Workstation, name: &str) -> anyhow::Result<String> {
+    shell.succeeds(&format!(
+        "twinkeep operator approve --key {name}.age --name {name} restored/nodes.order \
+         >restored/approvals/{name}"
+    ))
+}
+
+fn check_region(shell: &Workstation, voters: usize) -> anyhow::Result<()> {
+    let ops = "twinkeep --config restored/ops/ops.toml";
+    let members = shell.succeeds(&format!("{ops} cluster members"))?;
+    ensure!(members.matches(" voter ").count() == voters, "{members}");
+    shell.succeeds("ls backup/snapshots/*/*incarnation-2*")?;
+    shell.exits(&format!("{NO_SECRETS} Ann* restored"), 1, &[])?;
+    shell.exits("ls -d Ann*/*/*.restore", 2, &[])?;
+    let decrypt = "twinkeep --config prod/admin/admin.toml --endpoint 127.0.2.21:7100 decrypt";
+    shell.exits(&format!("{decrypt} hello.enc"), 0, &["hello"]).map(drop)
+}
+
+#[test]
+fn slow_lost_region_is_back_with_four_commands() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let hosts = Hosts::new()?;
+    let shell = &hosts.0;
+    let more = r#"a2 = { zone = "a", address = "127.0.1.12" }
+        b2 = { zone = "b", address = "127.0.2.12" }"#;
+    lose_region(&hosts, more)?;
+    let old_directory = REGION.replace("--out restored", "");
+    shell.exits(&format!("{old_directory} {KEYS}"), 2, &["choose a new directory"])?;
+
+    // Ann is in charge. Her four commands are numbered.
+    let ann = format!("{REGION} {KEYS} --share prod/shares/share-1.txt");
+    shell.exits(&ann, 7, &["Waiting for shares", "1 of 2 shares"])?; // 1
+    shell.succeeds("twinkeep unseal --socket Ann*/a1/data/admin.sock <prod/shares/share-3.txt")?;
+    shell.exits(REGION, 7, &["Waiting for approvals"])?; // 2
+    approve(shell, "ann")?; // 3
+    approve(shell, "cai")?;
+    shell.exits(REGION, 0, &["is ready", "restored and resumed", "revoke-certificate"])?; // 4
+
+    check_region(shell, 5)?;
+    shell.exits(&format!("{BOOTSTRAP} --out restored"), 0, &["is ready"]).map(drop)
+}
+
+#[test]
+fn slow_restore_continues_after_being_killed_at_every_step() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let hosts = Hosts::new()?;
+    let shell = &hosts.0;
+    lose_region(&hosts, "")?;
+    let shares = "--share prod/shares/share-1.txt --share prod/shares/share-2.txt";
+    let rerun_until = |code| {
+        for _ in 0..40 {
+            if let (Some(found), printed) = shell.run(&format!("exec {REGION} {KEYS} {shares}"))? {
+                ensure!(found == code, "code {found}: {printed}");
+                return Ok(());
+            }
+        }
+        anyhow::bail!("the restore makes no progress")
+    };
+    shell.succeeds("mkdir interrupt")?;
+    rerun_until(7)?;
+    shell.exits(
+        &format!("{BOOTSTRAP} --out restored"),
+        1,
+        &["repeat the command with --restore"],
+    )?;
+    approve(shell, "ann")?;
+    approve(shell, "bob")?;
+    rerun_until(0)?;
+    shell.succeeds("ls interrupt/{before,after}-{restore,restored,start_restored,unseal}-a1")?;
+    check_region(shell, 3)
+}
