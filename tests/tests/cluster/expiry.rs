@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use twinkeep_client::v1::ReplicationMode;
 use twinkeep_tests::clocks::{restart_with_clocks, set_clocks};
+use twinkeep_tests::kmip::{add_client, certificate, start_agent};
 use twinkeep_tests::{Cluster, Node, eventually, faketime, in_private_network};
 
 const ADMIN: &str = "twinkeep --as admin";
@@ -34,6 +35,29 @@ async fn doctor_names_credentials_until_they_have_a_successor() -> anyhow::Resul
     }
     create("90d")?;
     eventually(|| cluster.succeeds("twinkeep doctor")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_what_an_agent_still_uses() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let client = add_client(&cluster, "nas", "main")?.replace("fingerprints =", "#");
+    let pin = certificate(&cluster, "nas", 2001)?;
+    certificate(&cluster, "kmip", 2001)?;
+    // The second token is a successor that never reaches the agent.
+    cluster.succeeds(&format!(
+        "{ADMIN} access create-token nas --ttl 190h --out nas.token
+         {ADMIN} access create-token nas --ttl 90d"
+    ))?;
+    cluster.until_caught_up().await?;
+    cluster.succeeds("twinkeep doctor")?;
+    let _agent = start_agent(&cluster, "a", &format!("{client}certificates = ['nas.pem']\n"))?;
+    eventually(|| {
+        let doctor = cluster.shell("twinkeep doctor --output json")?.out;
+        for words in ["of the caller nas uses the token tok-", &pin, "kmip.tls-certificate"] {
+            ensure!(doctor.contains(words), "{words}: {doctor}");
+        }
+        Ok(())
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) private_key: Option<PathBuf>,
     pub(crate) token_file: Option<PathBuf>,
-    login: Option<String>,
+    pub(crate) login: Option<String>,
     memory_file: Option<PathBuf>,
 }
 

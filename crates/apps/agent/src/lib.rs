@@ -6,6 +6,7 @@
 mod atomic_file;
 mod check;
 mod config;
+mod expiry_report;
 mod kmip;
 mod kubernetes;
 mod listener;
@@ -33,6 +34,7 @@ use twinkeep_sysmem::signal::Signals;
 
 pub use crate::config::Config;
 use crate::config::Purpose;
+use crate::expiry_report::ExpiryReport;
 use crate::kmip::Kmip;
 use crate::kubernetes::Plugin;
 use crate::logins::Logins;
@@ -60,6 +62,7 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
     let mut signals = Signals::unless_ignored(&stop_signals).and(SignalKind::hangup());
     let (client, logins) = config.clients(Purpose::Run)?;
     let mut modules = modules(config, &client, logins)?;
+    modules.push(Arc::new(ExpiryReport::new(config, &client, modules.clone())));
     let reloader = Arc::new(Reloader::new(config, &client, modules.clone()));
     modules.push(Arc::clone(&reloader) as _);
     // Last, because it reports on the others.

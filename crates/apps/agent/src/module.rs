@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use twinkeep_pki::supplied::SuppliedCertificate;
 
 use crate::Config;
+use crate::expiry_report::Held;
 use crate::metrics::Exposition;
 
 /// A part of the agent. Its constructor binds sockets and reads files, so that mistakes fail the
@@ -24,6 +25,11 @@ pub(crate) trait Module: Send + Sync + 'static {
 
     /// Writes the module's metrics, at each scrape.
     fn metrics(&self, _out: &mut Exposition) {}
+
+    /// Returns the callers that the module has besides `[cluster]`, for the report of what expires.
+    fn held(&self) -> Vec<Held> {
+        Vec::new()
+    }
 
     /// Returns the module's server certificate with its configuration key. SIGHUP reloads it.
     fn certificate(&self) -> Option<(&'static str, &SuppliedCertificate)> {

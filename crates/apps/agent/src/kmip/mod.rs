@@ -36,6 +36,7 @@ use self::caller::{CONNECTIONS_MAX, Caller, label};
 pub(crate) use self::config::Config;
 use self::pin::Pins;
 use crate::config::{Cluster, Purpose};
+use crate::expiry_report::{self, Held};
 use crate::logins::Logins;
 use crate::metrics::Exposition;
 use crate::module::Module;
@@ -121,6 +122,21 @@ impl Module for Kmip {
         let problem = "no kmip.client can read its folder with an unexpired certificate; see the \
                        agent's log and metrics";
         (!self.callers.iter().any(|caller| caller.is_ready())).then(|| problem.to_owned())
+    }
+
+    /// A client's pin that expires last is the successor of its others.
+    fn held(&self) -> Vec<Held> {
+        let held = |caller: &Arc<Caller>| {
+            let pins = caller.pins();
+            let dated =
+                pins.iter().filter_map(|pin| Some((pin.validity_unix()?, &pin.fingerprint)));
+            let last = dated
+                .max_by_key(|((_, end_unix), _)| *end_unix)
+                .map(|(dates, pin)| expiry_report::certificate(&format!("pin {}", pin.0), dates));
+            let (name, client) = (caller.name.clone(), caller.client.clone());
+            Held { name, client, certificates: Vec::from_iter(last) }
+        };
+        self.callers.iter().map(held).collect()
     }
 
     fn metrics(&self, out: &mut Exposition) {

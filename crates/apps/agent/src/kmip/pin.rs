@@ -22,7 +22,7 @@ use crate::renewal::left_s;
 pub(super) struct Pin {
     pub(super) fingerprint: Fingerprint,
     /// A fingerprint has no dates, so this is unset until the agent has seen the certificate.
-    expiry_unix: OnceLock<u64>,
+    validity_unix: OnceLock<(u64, u64)>,
     file: Option<PathBuf>,
     /// Ends the connections that were made with this certificate.
     pub(super) removed: CancellationToken,
@@ -84,7 +84,7 @@ impl Pin {
     fn new(fingerprint: Fingerprint) -> Self {
         Self {
             fingerprint,
-            expiry_unix: OnceLock::new(),
+            validity_unix: OnceLock::new(),
             file: None,
             removed: CancellationToken::new(),
         }
@@ -99,16 +99,23 @@ impl Pin {
         Ok(pin)
     }
 
-    /// Returns the dates of the certificate that has this fingerprint, and remembers its expiry.
+    /// Returns the dates of the certificate that has this fingerprint, and remembers them.
     pub(super) fn read_dates(&self, certificate: &[u8]) -> Result<Validity, CertificateError> {
         let validity = parse(certificate)?.validity().clone();
-        self.expiry_unix.get_or_init(|| validity.not_after.timestamp().try_into().unwrap_or(0));
+        let [start, end] = [validity.not_before, validity.not_after]
+            .map(|time| time.timestamp().try_into().unwrap_or(0));
+        self.validity_unix.get_or_init(|| (start, end));
         Ok(validity)
+    }
+
+    /// Returns the certificate's first and last second, if they are known.
+    pub(super) fn validity_unix(&self) -> Option<(u64, u64)> {
+        self.validity_unix.get().copied()
     }
 
     /// Returns the seconds until the certificate expires, if that is known.
     pub(super) fn left_s(&self) -> Option<u64> {
-        self.expiry_unix.get().copied().map(left_s)
+        self.validity_unix().map(|(_, end_unix)| left_s(end_unix))
     }
 }
 
