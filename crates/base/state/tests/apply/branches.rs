@@ -148,7 +148,10 @@ fn issuer_that_came_back_is_removed_unless_it_has_the_same_keys() {
         for (issuer, remaining) in [(same, 1), (other, 0)] {
             let removed = branch(&point, 1, |node| set_issuer(node, None));
             let added = branch(&removed, 2, |node| set_issuer(node, Some(issuer)));
-            assert_eq!(issuers(&restore(&point, &[&removed, &added]).0).len(), remaining);
+            let (restored, carried) = restore(&point, &[&removed, &added]);
+            assert_eq!(issuers(&restored).len(), remaining);
+            let items = carried.applied.iter().chain(&carried.review);
+            assert_eq!(items.filter(|item| item.kind == "JWT issuer").count(), 1, "{carried:?}");
         }
     }
 }

@@ -26,6 +26,7 @@ mod numbering;
 mod rate_limits;
 mod recovery;
 mod replication;
+mod review;
 mod root;
 mod secret_versions;
 mod secrets;

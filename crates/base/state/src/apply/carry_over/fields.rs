@@ -28,6 +28,7 @@ use twinkeep_core::tenancy::FormerCaller;
 
 use super::Effect;
 use super::compare::{Compare, Found, access, compared, entries, ignored, nested, optional, other};
+use super::proofs::{issuer_rules, people, proofs, texts};
 use super::review::NOT_DELETED;
 
 compared! {
@@ -52,7 +53,12 @@ compared! {
     SealRecord { kind | kcv: access "key", id: ignored }
     Network { vpcs: access "VPCs", endpoint_services: access, region: other, revision: ignored }
     RateLimitsRecord { limits: access, revision: ignored }
-    Rule { required | approvers: access "approvers", lifetime_s: access "lifetime", scope: ignored }
+    Rule {
+        approvers: people,
+        required: count "required approvals",
+        lifetime_s: access "lifetime",
+        scope: ignored,
+    }
     Backups { schedule: optional, revision: ignored }
     Schedule { plan: nested, enabled_ms | enabled_index | is_paused | success | failure: ignored }
     Plan {
@@ -85,7 +91,12 @@ compared! {
         not_before_ms | not_after_ms: access "validity",
         id | created_by | created_ms: ignored,
     }
-    JwtIssuer { issuer | audiences | keys | rules: access, ca_pem: access "CAs" }
+    JwtIssuer {
+        issuer | keys: access,
+        audiences: texts,
+        rules: issuer_rules,
+        ca_pem: access "CAs",
+    }
     LoginRole {
         settings: nested,
         id | is_default: other,
@@ -93,7 +104,7 @@ compared! {
     }
     RoleSettings {
         caller | ttl_s | max_ttl_s | is_periodic | token_cidrs | allows_children: access,
-        method: access "accepted proofs",
+        method: proofs "accepted proofs",
         policy_names | description: other,
     }
     SecretId {
@@ -195,6 +206,12 @@ compared! {
 fn each<T: Compare>(found: &mut Found, name: &str, ours: &[T], theirs: &[T]) {
     other(found, name, &ours.len(), &theirs.len());
     ours.iter().zip(theirs).for_each(|(ours, theirs)| ours.compare(theirs, found));
+}
+
+fn count(found: &mut Found, name: &str, ours: &u32, theirs: &u32) {
+    if ours != theirs {
+        found.push((Effect::Access, format!("{name}: {ours} instead of {theirs}")));
+    }
 }
 
 // A Deny can depend on a tag, an alias or a rule, so a missing one can widen access too.

@@ -8,6 +8,7 @@ mod compare;
 mod diff;
 mod disable;
 mod fields;
+mod proofs;
 mod review;
 mod revoke;
 mod rows;
@@ -141,6 +142,11 @@ pub fn carry_over(
         carried.review.extend(review::differences(&*point, branch)?);
     }
     carried.applied.dedup();
+    // An issuer that this restore removed was not absent at the point, and is listed already.
+    let removed = Vec::from_iter(carried.applied.iter().filter(|item| item.kind == review::ISSUER));
+    carried.review.retain(|item| {
+        item.kind != review::ISSUER || removed.iter().all(|issuer| issuer.name != item.name)
+    });
     Ok(CarriedOver { review: merged(carried.review), ..carried })
 }
 

@@ -34,6 +34,7 @@ use super::diff::changes;
 use super::rows::unknown_rows;
 use super::{Effect, Item};
 
+pub(super) const ISSUER: &str = "JWT issuer";
 pub(super) const LOST: &str = "lost: absent at the point";
 pub(super) const NOT_DELETED: &str = "deletion not repeated";
 const ABSENT: &str = "restored, but deleted or never created there";
@@ -120,7 +121,7 @@ impl Review<'_> {
                 self.list(&secret_id_item(change.record()), &change, "");
             }
         }
-        self.named("JWT issuer", issuers)
+        self.named(ISSUER, issuers)
     }
 
     fn credentials(&mut self) -> Result<(), Fault> {

@@ -16,7 +16,7 @@ use twinkeep_core::state::{Fault, Read};
 use super::branch::{Branch, Setting};
 use super::diff::Change::{Added, Changed, Removed};
 use super::diff::changes;
-use super::review::{LOST, credential_item, issuers, role_item, secret_id_item};
+use super::review::{ISSUER, LOST, credential_item, issuers, role_item, secret_id_item};
 use super::{CarriedOver, Effect, Item};
 use crate::apply::{Apply, next_revision};
 
@@ -292,7 +292,7 @@ impl Revoker<'_, '_> {
                 None => "removed",
             };
             self.note_revocation(
-                Item::new("JWT issuer", &name).with(Effect::Access, detail, branch),
+                Item::new(ISSUER, &name).with(Effect::Access, detail, branch),
                 None,
             )?;
             stored.issuers.remove(&name);
