@@ -48,6 +48,13 @@ pub fn background(
     operations.ports().stop.clone().cancelled_owned().map(move |()| drop(tasks)).boxed()
 }
 
+/// Uploads the rest of the continuous backup's log within a deadline, and logs the result. A data
+/// node calls this when it stops, after its last call.
+pub fn finish_backup(operations: &Operations, me: NodeId) -> BoxFuture<'static, ()> {
+    let scheduler = Scheduler::new(operations, me);
+    async move { scheduler.finish_log().await }.boxed()
+}
+
 type Job = Arc<dyn Fn(&Scheduler) -> BoxFuture<'_, ()> + Send + Sync>;
 type JobFn = fn(&Scheduler) -> BoxFuture<'_, ()>;
 
@@ -63,6 +70,7 @@ const JOBS: &[(&str, JobFn)] = &[
     ("secret-logins", |node| node.check_logins().boxed()),
     ("snapshots", |node| node.save_snapshots().boxed()),
     ("continuous-backup", |node| node.ship_log().boxed()),
+    ("backup-writers", |node| node.watch_other_writers().boxed()),
     ("root-metrics", |node| node.report_root().boxed()),
     ("approval-metrics", |node| node.report_approvals().boxed()),
     ("expiry-metrics", |node| node.report_expiry().boxed()),

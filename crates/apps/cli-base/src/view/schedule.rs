@@ -90,6 +90,11 @@ impl ScheduleView {
         self.last_error.is_some()
     }
 
+    /// Returns the message of the last failure.
+    pub fn last_error(&self) -> Option<&str> {
+        self.last_error.as_ref().map(|last| last.message.as_str())
+    }
+
     fn state(&self) -> &'static str {
         match self {
             Self { paused: true, .. } => "paused by a restore",

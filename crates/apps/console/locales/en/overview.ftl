@@ -100,6 +100,7 @@ FINDING_BACKUP_LAGGING = The continuous backup is behind
 FINDING_BACKUP_OVERDUE = A backup is overdue
 FINDING_BACKUP_PAUSED = Backups are paused
 FINDING_BACKUP_SCHEDULED = Backups are scheduled
+FINDING_BACKUP_SHARED = Another incarnation has written to this backup
 FINDING_BACKUP_UNSCHEDULED = No backups are scheduled
 FINDING_BUNDLE_NO_SLACK = Recovery needs every operator
 FINDING_CERTIFICATE_ENDS = A certificate needs renewal

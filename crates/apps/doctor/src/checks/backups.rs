@@ -24,6 +24,8 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
         warning("backup-paused", text, remedy)
     } else if schedule.overdue {
         warning("backup-overdue", text, runbook)
+    } else if let Some(shared) = super::shared_backup::finding(schedule) {
+        shared
     } else if schedule.is_failing() {
         warning("backup-failing", text, Remedy::page("runbook.md", "backup-failing"))
     } else {

@@ -16,6 +16,7 @@ mod root_age;
 mod root_ceremony;
 mod rotation;
 mod settings;
+mod shared_backup;
 mod size;
 mod timing;
 

@@ -5,6 +5,8 @@
 //! does a leader that got no response to an upload. Readers follow the branch that reaches
 //! furthest.
 
+mod stop;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
@@ -105,6 +107,11 @@ impl<'a> Shipper<'a> {
         }
         // A new leader may not have applied its predecessor's last report yet.
         scheduler.ports.control.catch_up(deadline::after(DEADLINE_DEFAULT)).await.ok()?;
+        Self::load(scheduler, last_upload)
+    }
+
+    /// Continues from the replicated record.
+    fn load(scheduler: &'a Scheduler, last_upload: &'a mut LastUpload) -> Option<Self> {
         // The plan first: if it changes in between, the first round notices.
         let plan = scheduler.schedule()?.plan;
         Some(Self {

@@ -8,6 +8,7 @@ mod approvals;
 mod expiry;
 mod instances;
 mod log_backup;
+mod other_writers;
 mod receipts;
 mod restore;
 mod rewrap;

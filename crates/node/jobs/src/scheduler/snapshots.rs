@@ -136,7 +136,11 @@ impl Scheduler {
             .ok_or(CallError::ConcurrentChange)
     }
 
-    async fn commit_snapshot_result(&self, plan: &Plan, edit: BackupEdit) -> Result<(), CallError> {
+    pub(super) async fn commit_snapshot_result(
+        &self,
+        plan: &Plan,
+        edit: BackupEdit,
+    ) -> Result<(), CallError> {
         let expected = self.still_responsible(plan)?.revision;
         propose(&self.ports, BackupChange { edit, expected }).await.map(drop)
     }

@@ -267,7 +267,7 @@ pub struct LogPart {
     /// Whether any entry has a command that is not routine.
     pub has_changes: bool,
     /// No write that was acknowledged before this time is beyond `last`. `None` if more entries
-    /// are waiting.
+    /// are waiting, or if the node is stopping and has no quorum.
     pub complete_ms: Option<UnixMs>,
     /// The entries, encrypted like a saved snapshot.
     pub payload: Vec<u8>,

@@ -240,6 +240,9 @@ async fn serve_callers(
             Ok(())
         }
     };
+    if stop.is_cancelled() && !is_removed(assembly) {
+        twinkeep_jobs::finish_backup(&services.operations, assembly.me.node).await;
+    }
     services.close(assembly).await?;
     served
 }

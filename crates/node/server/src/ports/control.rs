@@ -37,6 +37,11 @@ impl Control {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
+    /// Tells whether the process is about to exit.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+
     /// Returns this node's proposal queue.
     pub(crate) fn queue(&self) -> &ProposalQueue {
         &self.queue

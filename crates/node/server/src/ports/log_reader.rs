@@ -38,12 +38,24 @@ impl LogReader {
         let keyring = self.custody.keyring().map_err(|_| ControlError::Sealed)?;
         // Before the read index, which then covers every write acknowledged before this time.
         let now_ms = self.clock.unix_ms();
+        let (index, is_confirmed) = match self.read_index(deadline).await {
+            Ok(index) => (index, true),
+            // The other nodes may have stopped already. Applied entries are committed.
+            Err(_) if self.control.is_stopping() => (self.control.applied_index(), false),
+            Err(error) => return Err(error.into()),
+        };
+        let reader = self.clone();
+        let read = move || reader.part(&keyring, after, index, now_ms);
+        let part = tokio::task::spawn_blocking(read).await.map_err(failed)??;
+        Ok(LogPart { complete_ms: part.complete_ms.filter(|_| is_confirmed), ..part })
+    }
+
+    /// Returns an applied index that covers every acknowledged write.
+    async fn read_index(&self, deadline: Instant) -> Result<u64, ControlError> {
         let index = self.control.node().read_index(deadline.into()).await;
         let index = index.map_err(|_| ControlError::NoLeader)?;
         self.control.wait_applied(index, deadline).await?;
-        let reader = self.clone();
-        let read = move || reader.part(&keyring, after, index, now_ms);
-        tokio::task::spawn_blocking(read).await.map_err(failed)?
+        Ok(index)
     }
 
     fn part(
