@@ -29,8 +29,8 @@ use twinkeep_core::state::Fault;
 use twinkeep_storage::{LogDb, StateDb};
 
 use self::file::File;
-pub use self::read::Committed;
 pub(crate) use self::read::read_committed;
+pub use self::read::{Committed, is_change};
 use self::read::{applied_in_log, holds};
 use crate::metrics;
 use crate::types::LogId;

@@ -47,7 +47,7 @@ mod witness;
 mod zones;
 
 pub use address_book::AddressBook;
-pub use backlog::Committed;
+pub use backlog::{Committed, is_change};
 pub use boot::RolledBack;
 pub use changes::Changes;
 pub use config::Config;

@@ -96,7 +96,9 @@ fn log_entries(log: &LogDb, first: u64, last: u64, bytes_max: usize) -> io::Resu
     rows.map(|((_, bytes), _)| decode_entry(bytes).map_err(io::Error::other)).collect()
 }
 
-fn is_change(entry: &Entry) -> bool {
+/// Tells whether an entry has a command that is not routine.
+#[must_use]
+pub fn is_change(entry: &Entry) -> bool {
     let Payload::Normal(signed) = &entry.payload else { return false };
     SignedBatch::from_bytes(&signed.0)
         .and_then(|signed| Batch::from_bytes(&signed.batch))

@@ -88,16 +88,27 @@ impl Catalog {
         }
         let last = self.last();
         let is_rival = |name: &Name| {
-            name.saved_s > last.saved_s
-                || (name.incarnation == last.incarnation && epoch(*name) > epoch(last))
+            name.incarnation == last.incarnation
+                && (name.saved_s > last.saved_s || epoch(*name) > epoch(last))
         };
         if let Some(rival) = self.names().filter(is_rival).max() {
-            bail!(
-                "{last} is the latest snapshot by log position, but {rival} has a later date or \
-                 root key; give --name, {SEE_LIST}"
-            );
+            bail!(self.ambiguity(rival));
         }
         self.check_one_writer(last.incarnation)
+    }
+
+    /// Describes a snapshot of any incarnation that is dated after the last one, if there is one.
+    pub(super) fn later_snapshot(&self) -> Option<String> {
+        let later = self.names().filter(|name| name.saved_s > self.last().saved_s).max();
+        later.map(|rival| self.ambiguity(rival))
+    }
+
+    fn ambiguity(&self, rival: Name) -> String {
+        format!(
+            "{} is the latest snapshot by log position, but {rival} has a later date or root key; \
+             give --name, {SEE_LIST}",
+            self.last()
+        )
     }
 
     /// Requires `--name` for a point in an incarnation that several restores have started.
@@ -214,6 +225,15 @@ mod tests {
             assert_eq!((named.named, named.cluster()), (Some(snapshots[0]), CLUSTER));
         }
         assert!(catalog(&[], &[], None).is_err() && catalog(&[old], &[], Some("other")).is_err());
+    }
+
+    #[test]
+    fn later_snapshot_of_an_earlier_incarnation_is_found() {
+        let mut restored = stored(20, 200);
+        restored.name.incarnation = Incarnation::new(2).unwrap();
+        let later = |old| catalog(&[old, restored], &[], None).unwrap().later_snapshot();
+        assert_eq!(later(stored(10, 200)), None);
+        assert!(later(stored(10, 201)).unwrap().contains("give --name"));
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //! | `catalog`    | the names in a bucket                                        |
 //! | `branches`   | the last state of each incarnation                           |
 //! | `selection`  | chooses the snapshots, and refuses loss without a flag       |
+//! | `rivals`     | finds other histories that have later writes                 |
 //! | `problems`   | collects what cannot be read from the bucket                 |
 //! | `point`      | the state to restore, and the revocations that it takes over |
 //! | `plan`       | applies the options to it, and names the missing ones        |
@@ -31,6 +32,7 @@ mod point;
 mod problems;
 mod rehearsal;
 mod report;
+mod rivals;
 mod selection;
 mod source;
 

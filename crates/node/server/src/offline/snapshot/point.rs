@@ -30,7 +30,7 @@ pub(super) struct Point<'a> {
     pub(super) others: Vec<Replayed>,
     /// How far this restore read each incarnation.
     pub(super) ends: Vec<BranchEnd>,
-    /// The newest state has every write that was acknowledged before this time.
+    /// The backup has every write that the restored history acknowledged before this time.
     pub(super) complete_ms: UnixMs,
     /// The highest incarnation that was authenticated.
     pub(super) incarnation: Incarnation,

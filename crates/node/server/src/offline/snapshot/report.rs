@@ -130,6 +130,10 @@ impl Report {
                  set`"
             );
         }
+        println!(
+            "the audit log is not in the backup: before you wipe a previous node, copy `audit` \
+             from its data directory to your archive"
+        );
         let needed = ClusterVersion::CONTINUOUS_BACKUP;
         if self.version >= needed {
             println!(
@@ -150,9 +154,11 @@ fn warnings(point: &Point<'_>) -> Vec<String> {
     let unknown: BTreeSet<_> = point.unknown.iter().collect();
     let mut all: Vec<_> =
         unknown.iter().map(|text| format!("revocations may be missing: {text}")).collect();
+    let is_later = point.others.iter().any(|other| other.complete_ms > point.complete_ms);
+    let exception = if is_later { ", unless the review lists them as applied again" } else { "" };
     all.push(format!(
         "certificates, tokens and roles that were revoked after {}, and keys that were disabled \
-         after it, are valid again",
+         after it, are valid again{exception}",
         time(point.complete_ms)
     ));
     if point.origin.is_none() {

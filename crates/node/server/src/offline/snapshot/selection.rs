@@ -12,6 +12,7 @@ use super::catalog::{Catalog, SEE_LIST, epoch, is_after};
 use super::point::{Origin, Point};
 use super::problems::Problems;
 use super::report::{time, warn};
+use super::rivals;
 use super::source::{Base, Replayed, Source};
 
 const ROOT_KEY: &str = "root key";
@@ -57,9 +58,19 @@ impl BucketArgs {
         source: &Source<'a>,
         catalog: &Catalog,
     ) -> anyhow::Result<Point<'a>> {
+        self.build_up_to(catalog.highest_incarnation, source, catalog)
+    }
+
+    /// As [`Self::build`], with a point in no higher incarnation than `highest`.
+    fn build_up_to<'a>(
+        &self,
+        highest: Incarnation,
+        source: &Source<'a>,
+        catalog: &Catalog,
+    ) -> anyhow::Result<Point<'a>> {
         let until = self.until();
         let mut problems = Problems::default();
-        let base = self.base(source, catalog, &mut problems)?;
+        let base = self.base(highest, source, catalog, &mut problems)?;
         catalog.check_one_writer(base.name.incarnation)?;
         let replayed = source.replay(&base, until, catalog.horizon(base.name, until))?;
         if !replayed.is_reached {
@@ -78,11 +89,24 @@ impl BucketArgs {
             branches.read((until == Until::End).then_some(&replayed), &mut problems)?;
 
         let own = others.iter().find(|other| other.folder == base.folder).unwrap_or(&replayed);
+        let mut choice = None;
+        if catalog.named.is_none() && !replayed.is_reached {
+            let rivals = rivals::find(&base, &others)?;
+            if let Some(running) = self.running_instead(own, &rivals, catalog) {
+                return self.build_up_to(running, source, catalog);
+            }
+            choice = match rivals[..] {
+                // Its incarnation may have been unreadable.
+                [] => catalog.later_snapshot().filter(|_| until == Until::End),
+                _ => Some(rivals::refusal(&base, own, &rivals)),
+            };
+        }
         // The snapshot that follows a root key rotation may be missing.
         let is_root_replaced = own.claimed_epoch > Some(epoch(base.name))
             || catalog.is_root_replaced(base.name, base.root.created_in(&base.state)?);
-        let complete_ms =
-            others.iter().map(|other| other.complete_ms).fold(replayed.complete_ms, Ord::max);
+        // A replay that ends at damage or at a gap lacks the rest of its own incarnation too.
+        let end = if replayed.is_reached { own } else { &replayed };
+        let complete_ms = end.complete_ms.max(replayed.complete_ms);
         others.retain(|other| other.folder != base.folder || other.index > replayed.index);
         let mut point = Point {
             root: base.root,
@@ -107,8 +131,27 @@ impl BucketArgs {
             unknown: Vec::new(),
         };
         (point.missing, point.unknown) = problems.conclude(self.accept_loss, base.name.incarnation);
+        point.missing.extend(choice);
         self.check_trust(&mut point, &base, is_root_replaced)?;
         Ok(point)
+    }
+
+    /// Returns an earlier incarnation that was running at the time of `--until`, if the history
+    /// that ends with `own` had stopped by then.
+    fn running_instead(
+        &self,
+        own: &Replayed,
+        rivals: &[&Replayed],
+        catalog: &Catalog,
+    ) -> Option<Incarnation> {
+        let until @ Until::Time(unix_ms) = self.until() else { return None };
+        let bases = catalog.bases(until).ok().filter(|_| own.complete_ms < unix_ms)?;
+        let running = rivals.iter().filter(|rival| rival.complete_ms >= unix_ms);
+        running
+            .map(|rival| rival.folder.incarnation)
+            .filter(|one| *one < own.folder.incarnation)
+            .filter(|one| bases.iter().any(|base| base.name.incarnation == *one))
+            .max()
     }
 
     fn until(&self) -> Until {
@@ -118,6 +161,7 @@ impl BucketArgs {
     /// Returns the snapshot of `--name`, or the last usable one that is not after the point.
     fn base<'a>(
         &self,
+        highest: Incarnation,
         source: &Source<'a>,
         catalog: &Catalog,
         problems: &mut Problems,
@@ -125,7 +169,7 @@ impl BucketArgs {
         let until = self.until();
         let candidates =
             catalog.named.map_or_else(|| catalog.bases(until), |named| Ok(vec![named]))?;
-        for stored in candidates.into_iter().rev() {
+        for stored in candidates.into_iter().rev().filter(|one| one.name.incarnation <= highest) {
             if !source.has_bundle(stored.name) {
                 problems.unreadable.push(stored.name);
                 if self.accept_loss && until == Until::End {

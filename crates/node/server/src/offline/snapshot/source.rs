@@ -24,8 +24,10 @@ use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_keyring::saved::{SavedFile, SnapshotInfo};
 use twinkeep_raft::codec::unframe;
+use twinkeep_raft::is_change;
 use twinkeep_raft::recovery::{Until, replay};
-use twinkeep_raft::types::Entry;
+use twinkeep_raft::types::{Entry, Payload};
+use twinkeep_state::apply;
 use twinkeep_storage::{Identity, StateDb};
 
 use super::Scratch;
@@ -59,6 +61,11 @@ pub(super) struct Base<'a> {
 pub(super) struct Replayed {
     pub(super) state: StateDb,
     pub(super) folder: Folder,
+    /// The snapshot that the replay started from.
+    pub(super) snapshot: Name,
+    /// The index and time of the last write in the objects that were read. Without one, those of
+    /// the snapshot, which may hold writes.
+    pub(super) last_write: (u64, UnixMs),
     /// The hash of the last log object that was replayed in full.
     pub(super) sha256: Option<[u8; 32]>,
     /// The last entry in the state.
@@ -207,7 +214,7 @@ impl<'a> Source<'a> {
         let state = base.state.copy_to(&self.new_folder()?.join("state"), identity)?;
         let (mut signed_ms, mut has_stopped) = (0, until == Until::Index(base.name.index));
         let (total, progress) = (objects.len() as u64, Progress::new("log objects replayed"));
-        let mut sha256 = None;
+        let (mut sha256, mut last_write) = (None, (base.name.index, base.saved_ms));
         for (done, object) in (1..).zip(objects) {
             let bytes = fs::read(spool.0.join(hex::encode(object.sha256)))
                 .with_context(|| format!("cannot read the copy of {}", object.path))?;
@@ -219,8 +226,15 @@ impl<'a> Source<'a> {
                     break;
                 }
             };
+            let write = entries.iter().rfind(|entry| is_change(entry)).cloned();
             has_stopped = replay(&state, entries, until, &trust, &CommandVerifier)
                 .with_context(|| format!("cannot replay {}", object.path))?;
+            if let Some(Entry { log_id, payload: Payload::Normal(batch) }) = write
+                && log_id.index > base.name.index
+            {
+                let at_ms = apply::signed_ms(&state.latest(), &batch.0, &trust, &CommandVerifier)?;
+                last_write = (log_id.index, at_ms.unwrap_or(object.header.complete_ms));
+            }
             if has_stopped {
                 break;
             }
@@ -237,6 +251,8 @@ impl<'a> Source<'a> {
         Ok(Replayed {
             state,
             folder: base.folder,
+            snapshot: base.name,
+            last_write,
             sha256,
             index,
             complete_ms,
