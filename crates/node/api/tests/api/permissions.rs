@@ -53,9 +53,13 @@ fn denied(method: &Method) -> String {
             .to_owned(),
         names => format!("grant a role with this permission: {names}"),
     };
+    let lost = match permission {
+        Permission::Decrypt => " (a restore loses the keys that are newer than its backup)",
+        _ => "",
+    };
     format!(
         "permission {permission} is missing on the requested resource, or the resource does not \
-         exist; an admin can {remedy}"
+         exist{lost}; an admin can {remedy}"
     )
 }
 

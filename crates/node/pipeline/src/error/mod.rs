@@ -43,6 +43,10 @@ fn roles_with(permission: Permission) -> String {
     }
 }
 
+/// A ciphertext proves to its caller that the key once existed. Every denial has this text, so it
+/// reveals nothing about the key.
+const LOST_KEY: &str = " (a restore loses the keys that are newer than its backup)";
+
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
@@ -51,8 +55,9 @@ pub enum CallError {
     Unauthenticated(#[from] Unauthenticated),
     /// The caller lacks the permission, or the resource does not exist. Both give the same message.
     #[error(
-        "permission {0} is missing on the requested resource, or the resource does not exist; an \
-         admin can {roles}",
+        "permission {0} is missing on the requested resource, or the resource does not \
+         exist{lost}; an admin can {roles}",
+        lost = if *.0 == Permission::Decrypt { LOST_KEY } else { "" },
         roles = roles_with(*.0)
     )]
     Denied(Permission),
