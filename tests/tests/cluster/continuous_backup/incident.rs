@@ -2,14 +2,15 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, Verified};
+use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, LOCAL_FOLDER, Verified};
 use twinkeep_tests::ceremony::Ceremony;
 use twinkeep_tests::{Cluster, Ran, eventually, unix_ms};
 
 use super::review::Review;
-use super::{now, start_restored};
+use super::{now, objects_with, start_restored};
 
 pub(super) const UNDO_TRUST: &str = "--undo-trust-changes";
+pub(super) const SEVERAL_HISTORIES: &str = "several histories";
 
 pub(super) struct Incident {
     pub(super) cluster: Cluster,
@@ -155,6 +156,26 @@ impl Incident {
         let verified = self.flush()?;
         self.cluster.kill(self.cluster.nodes())?;
         Ok(verified)
+    }
+
+    /// Keeps the data of the stopped node, as the old host of a move does.
+    pub(super) fn keep_old_host(&self) -> anyhow::Result<()> {
+        self.run("mv a1/data old-host").map(drop)
+    }
+
+    /// Starts the old host again, in place of the stopped new one.
+    pub(super) fn start_old_host(&self) -> anyhow::Result<()> {
+        self.run("rm -r a1/data; mv old-host a1/data")?;
+        start_restored(&self.cluster).map(drop)
+    }
+
+    /// As [`Incident::flush`], for the old host: `verify` reads only the highest incarnation.
+    pub(super) fn flush_old_host(&self) -> anyhow::Result<()> {
+        let applied: u64 = self.field("a1 cluster status", "applied_index")?.parse()?;
+        eventually(|| {
+            self.run(&format!("a1 key update-description $KEY {}; sleep 0.3", unix_ms()))?;
+            objects_with(&self.cluster, LOCAL_FOLDER, applied + 1).map(drop)
+        })
     }
 
     /// Returns a script that restores from the bucket, with all bundles.

@@ -2,7 +2,9 @@
 
 mod audit_trail;
 mod branches;
+mod cancelled_move;
 mod chain;
+mod clean_stop;
 mod completeness;
 mod damage;
 mod history;

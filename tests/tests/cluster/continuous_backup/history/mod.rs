@@ -16,6 +16,8 @@ use self::restores::{Point, Target};
 use super::incident::Incident;
 
 const WRITES_PER_INCARNATION: usize = 12;
+/// On each host, between a move and the next restore.
+const WRITES_AFTER_A_MOVE: usize = 5;
 const QUICK_SEED: u64 = 2;
 
 struct History {
@@ -40,7 +42,7 @@ impl History {
                 if write == saved_before {
                     self.save_file()?;
                 }
-                self.write()?;
+                self.write(true)?;
                 self.mark()?;
             }
             self.restore(*target)?;
@@ -70,6 +72,21 @@ async fn check_history(seed: u64, restores: &[Target]) -> anyhow::Result<()> {
 async fn two_restores_match_the_model() -> anyhow::Result<()> {
     // The operator goes back too far, and tries again.
     check_history(QUICK_SEED, &[Target::AfterWrites(0), Target::AfterWrites(7)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelled_move_matches_the_model() -> anyhow::Result<()> {
+    check_history(QUICK_SEED, &[Target::CancelledMove]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_restores_around_a_cancelled_move_match_the_model() -> anyhow::Result<()> {
+    let mut seed = seed();
+    for _ in 0..rounds(2) {
+        check_history(seed, &[Target::Any, Target::CancelledMove, Target::InBucket]).await?;
+        seed = seed.wrapping_add(1);
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

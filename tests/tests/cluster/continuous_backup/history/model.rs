@@ -158,7 +158,8 @@ impl Model {
                         review.find(&subject, field)?;
                     }
                 }
-                if record.is_withdrawn && is_usable {
+                // A JWT issuer of the same name that the restore removed is listed only once.
+                if record.is_withdrawn && is_usable && !review.has_applied(&subject) {
                     review.find(&subject, "")?;
                 }
             } else if is_usable || resource.kind == Kind::Key {

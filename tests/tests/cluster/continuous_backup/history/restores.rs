@@ -6,10 +6,10 @@ use anyhow::{Context as _, ensure};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
-use super::History;
 use super::model::{Kind, State, Step};
 use super::writes::{VERSIONS, certificate_sign_in};
-use crate::continuous_backup::incident::{UNDO_TRUST, all, check};
+use super::{History, WRITES_AFTER_A_MOVE};
+use crate::continuous_backup::incident::{SEVERAL_HISTORIES, UNDO_TRUST, all, check};
 use crate::continuous_backup::review::Review;
 
 /// Limits the choice of a point.
@@ -19,6 +19,8 @@ pub(super) enum Target {
     InBucket,
     /// In the first incarnation.
     AfterWrites(usize),
+    /// The end of either host, after the old host of a move has continued.
+    CancelledMove,
 }
 
 /// A state that can be restored.
@@ -53,11 +55,52 @@ impl History {
         Ok(())
     }
 
-    pub(super) fn restore(&mut self, target: Target) -> anyhow::Result<()> {
-        let snapshot = self.incident.stop()?.snapshot;
-        self.ends.push(self.point(format!("--name {snapshot}")));
-        self.model.ends.push(self.model.state.clone());
+    fn stop(&mut self) -> anyhow::Result<Point> {
+        let end = self.point(format!("--name {}", self.incident.stop()?.snapshot));
+        self.ends.push(end.clone());
+        self.model.ends.push(end.state.clone());
+        Ok(end)
+    }
 
+    /// Rotates nothing, because both hosts share the callers' files and the passphrase.
+    fn write_after_a_move(&mut self) -> anyhow::Result<()> {
+        (0..WRITES_AFTER_A_MOVE).try_for_each(|_| self.write(false).and_then(|()| self.mark()))
+    }
+
+    /// Moves to a new host, and then continues on the old one, which stopped at `old`.
+    fn cancel_move(&mut self, old: Point) -> anyhow::Result<()> {
+        let position = self.ends.len() - 1;
+        self.incident.keep_old_host()?;
+        self.restore_point(self.point(String::new()), false)?;
+        self.write_after_a_move()?;
+        let abandoned = self.stop()?;
+
+        self.log("continue on the old host");
+        self.incident.start_old_host()?;
+        self.model.state = old.state;
+        self.write_after_a_move()?;
+        self.incident.flush_old_host()?;
+        self.incident.cluster.kill(self.incident.cluster.nodes())?;
+        let continued = self.point(old.arguments);
+        self.ends[position] = continued.clone();
+        self.model.ends[position] = continued.state.clone();
+        // Again, because the abandoned host has compared only the earlier end.
+        self.model.ends.push(continued.state.clone());
+
+        let ran = self.incident.cluster.shell(&self.incident.restore_script(""))?;
+        ensure!(ran.code == 1, "a restore without a flag lost one host's writes: {ran:?}");
+        let both = [abandoned, continued];
+        let is_shown = |end: &Point| ran.err.contains(&end.arguments);
+        ensure!(ran.err.contains(SEVERAL_HISTORIES) && both.iter().all(is_shown), "{ran:?}");
+        let chosen = both.choose(&mut self.rng).context("no point")?.clone();
+        self.restore_point(chosen, false)
+    }
+
+    pub(super) fn restore(&mut self, target: Target) -> anyhow::Result<()> {
+        let end = self.stop()?;
+        if target == Target::CancelledMove {
+            return self.cancel_move(end);
+        }
         let is_file = target == Target::Any && self.rng.random_ratio(1, 3);
         let newest = [self.point(String::new())];
         let points: &[Point] = match (target, self.rng.random_range(0..8)) {
@@ -67,8 +110,12 @@ impl History {
             (_, 1) => &self.ends,
             _ => &self.points,
         };
-        let Point { arguments, step, state } =
-            points.choose(&mut self.rng).context("no point")?.clone();
+        let point = points.choose(&mut self.rng).context("no point")?.clone();
+        self.restore_point(point, is_file)
+    }
+
+    fn restore_point(&mut self, point: Point, is_file: bool) -> anyhow::Result<()> {
+        let Point { arguments, step, state } = point;
         let undoes_trust = !state.has_trust_of(&self.model.state);
         self.incident.run(&format!("cp callers-{}/*.{{pem,key}} callers", state.ca))?;
         self.model.state = state;

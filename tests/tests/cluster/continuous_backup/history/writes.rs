@@ -31,10 +31,10 @@ impl History {
         Ok(())
     }
 
-    pub(super) fn write(&mut self) -> anyhow::Result<()> {
+    pub(super) fn write(&mut self, may_rotate: bool) -> anyhow::Result<()> {
         self.model.step += 1;
         let credential = Kind::CREDENTIALS[self.rng.random_range(..Kind::CREDENTIALS.len())];
-        match self.rng.random_range(0..40) {
+        match self.rng.random_range(0..if may_rotate { 40 } else { 38 }) {
             0..2 => self.create(Kind::Key),
             2 => self.create(Kind::Secret),
             3..10 => self.create(credential),
