@@ -68,7 +68,13 @@ fn store_role(node: &mut Node, method: Method) {
 fn proofs_of_a_login_role_are_named_except_its_role_id() {
     let jwt = |subjects: &[&str]| {
         let claims = vec![("sub".to_owned(), subjects.iter().copied().map(Glob::new).collect())];
-        Method::Jwt(JwtRole { issuer: "k8s".parse().unwrap(), audiences: Vec::new(), claims })
+        Method::Jwt(JwtRole {
+            issuer: "k8s".parse().unwrap(),
+            audiences: Vec::new(),
+            claims,
+            expires_with_jwt: false,
+            max_age_s: 0,
+        })
     };
     let callers = |names: &[&str]| Method::Callers(names.iter().copied().map(caller).collect());
     let app = |role_id: &str| {

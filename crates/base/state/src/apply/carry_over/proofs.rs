@@ -55,9 +55,11 @@ fn accepted(method: &Method) -> Vec<String> {
         Method::AppRole(role) => {
             role.secret_cidrs.iter().map(|range| format!("secret ids from {range}")).collect()
         }
-        Method::Jwt(JwtRole { issuer, audiences, claims }) => {
+        Method::Jwt(JwtRole { issuer, audiences, claims, expires_with_jwt, max_age_s }) => {
             let mut all = vec![format!("issuer {issuer}")];
             all.extend(audiences.iter().map(|audience| format!("audience {audience}")));
+            all.extend(expires_with_jwt.then(|| "tokens that expire with the JWT".to_owned()));
+            all.extend((*max_age_s != 0).then(|| format!("a maximum age of {max_age_s} s")));
             for (claim, globs) in claims {
                 all.extend(globs.iter().map(|glob| format!("claim {claim}={}", glob.as_str())));
             }
