@@ -102,6 +102,7 @@ pub(crate) struct LocalClient<'a> {
     details: Vec<(&'static str, String)>,
     encrypt_mode: EncryptMode,
     tries_earlier_versions: bool,
+    ignores_unused_context: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
     plan: OnceLock<Arc<Plan>>,
@@ -117,6 +118,7 @@ impl<'a> LocalClient<'a> {
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
             tries_earlier_versions: false,
+            ignores_unused_context: false,
             report: None,
             request_audit: None,
             plan: OnceLock::new(),
@@ -141,6 +143,11 @@ impl<'a> LocalClient<'a> {
     /// Has Verify and VerifyMac try earlier key versions, for clients that do not name a version.
     pub(crate) fn with_earlier_versions(self) -> Self {
         Self { tries_earlier_versions: true, ..self }
+    }
+
+    /// Has a key that is not derived ignore a derivation context, as Vault does.
+    pub(crate) fn with_unused_context(self) -> Self {
+        Self { ignores_unused_context: true, ..self }
     }
 
     /// Selects a variant of Encrypt.
@@ -240,6 +247,7 @@ impl<'a> LocalClient<'a> {
             .with_details(self.details)
             .with_encrypt_mode(self.encrypt_mode)
             .with_earlier_versions(self.tries_earlier_versions)
+            .with_unused_context(self.ignores_unused_context)
             .with_request_audit(self.request_audit)
             .with_plan(self.plan.into_inner())
     }

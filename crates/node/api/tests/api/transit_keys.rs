@@ -253,7 +253,8 @@ async fn signatures_verify_offline_under_the_rotated_public_key() {
         admin(node, "RotateKey", json!({})).await;
         let signed = user(node, "Sign", with(&options, json!({"message": MESSAGE}))).await;
         for version in [1, 2] {
-            let body = json!({"keyVersion": version, "derivationContext": CONTEXT});
+            let context = &options["derivationContext"];
+            let body = json!({"keyVersion": version, "derivationContext": context});
             let der = bytes(&user(node, "GetPublicKey", body).await["publicKeyDer"]);
             let verdict = UnparsedPublicKey::new(verifier, der)
                 .verify(b"message", &bytes(&signed["signature"]));
@@ -267,19 +268,41 @@ async fn signatures_verify_offline_under_the_rotated_public_key() {
 }
 
 #[tokio::test]
-async fn only_a_derived_key_binds_data_keys_to_the_context() {
-    for (spec, derived) in [("AES_256", true), ("AES_256", false), ("RSA_2048", false)] {
-        let node = &start(spec, derived).await;
-        let key = user(node, "GenerateDataKey", json!({"derivationContext": CONTEXT})).await;
-        for (context, refusal) in
-            [(CONTEXT, None), ("eA==", Some("INVALID_CIPHERTEXT")), ("", Some("INVALID_FIELD"))]
-        {
-            let body = json!({"ciphertext": key["ciphertext"], "derivationContext": context});
-            let got = user(node, "Decrypt", body).await;
-            match refusal.filter(|_| derived) {
-                Some(reason) => assert_eq!(got["reason"], reason),
-                None => assert_eq!(bytes(&got["plaintext"]), bytes(&key["plaintext"])),
-            }
+async fn derived_key_binds_data_keys_to_the_context() {
+    let node = &start("AES_256", true).await;
+    let key = user(node, "GenerateDataKey", json!({"derivationContext": CONTEXT})).await;
+    let decrypt = async |context: &str| {
+        let body = json!({"ciphertext": key["ciphertext"], "derivationContext": context});
+        user(node, "Decrypt", body).await
+    };
+    assert_eq!(bytes(&decrypt(CONTEXT).await["plaintext"]), bytes(&key["plaintext"]));
+    assert_eq!(decrypt("eA==").await["reason"], "INVALID_CIPHERTEXT");
+    assert_eq!(decrypt("").await["reason"], "INVALID_FIELD");
+}
+
+/// The context used to be ignored, so one tenant's context decrypted another tenant's data.
+#[tokio::test]
+async fn key_that_is_not_derived_refuses_a_derivation_context() {
+    for setup in [json!({"alias": "alias/k"}), json!({"alias": "alias/k", "transit": {}})] {
+        let node = &Json::start().await;
+        node.ok("key-admin", "CreateKey", creation("AES_256", setup.clone())).await;
+        let signer = with(&setup, json!({"alias": "alias/signer"}));
+        node.ok("key-admin", "CreateKey", creation("ED25519", signer)).await;
+        let encrypted = user(node, "Encrypt", json!({"plaintext": MESSAGE})).await;
+        let signer = "main/alias/signer";
+        let moved = json!({"ciphertext": encrypted["ciphertext"], "destinationKeyId": KEY});
+        for (rpc, body, field) in [
+            ("Encrypt", json!({"keyId": KEY, "plaintext": MESSAGE}), "derivationContext"),
+            ("Decrypt", json!({"ciphertext": encrypted["ciphertext"]}), "derivationContext"),
+            ("GenerateDataKey", json!({"keyId": KEY}), "derivationContext"),
+            ("ReEncrypt", moved.clone(), "sourceDerivationContext"),
+            ("ReEncrypt", moved, "destinationDerivationContext"),
+            ("Sign", json!({"keyId": signer, "message": MESSAGE}), "derivationContext"),
+            ("GetPublicKey", json!({"keyId": signer}), "derivationContext"),
+        ] {
+            node.ok("key-user", rpc, body.clone()).await;
+            let body = with(&body, json!({field: CONTEXT}));
+            node.fails("key-user", rpc, body, "INVALID_FIELD", "not a derived key").await;
         }
     }
 }

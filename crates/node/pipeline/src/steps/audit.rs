@@ -69,6 +69,8 @@ pub struct PendingRecord {
     pub(super) encrypt_mode: EncryptMode,
     /// See [`RequestContext::with_earlier_versions`].
     pub tries_earlier_versions: bool,
+    /// See [`RequestContext::with_unused_context`].
+    pub ignores_unused_context: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     /// The other changes of the front end's action.
     pub(super) plan: Option<Arc<Plan>>,
@@ -150,6 +152,7 @@ impl PendingRecord {
             encrypt_mode,
             may_shed,
             tries_earlier_versions,
+            ignores_unused_context,
             request_audit,
             plan,
         } = context;
@@ -165,6 +168,7 @@ impl PendingRecord {
             deadline,
             encrypt_mode,
             tries_earlier_versions,
+            ignores_unused_context,
             request_audit,
             plan,
             shedding: Shedding::new(method, may_shed),
@@ -195,6 +199,7 @@ impl PendingRecord {
             deadline: self.deadline,
             encrypt_mode: self.encrypt_mode,
             tries_earlier_versions: self.tries_earlier_versions,
+            ignores_unused_context: self.ignores_unused_context,
             request_audit: None,
             plan: None,
             shedding: self.shedding,

@@ -59,6 +59,7 @@ pub struct RequestContext {
     pub(super) encrypt_mode: EncryptMode,
     pub(super) may_shed: bool,
     pub(super) tries_earlier_versions: bool,
+    pub(super) ignores_unused_context: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) plan: Option<Arc<Plan>>,
 }
@@ -82,6 +83,7 @@ impl RequestContext {
             encrypt_mode: EncryptMode::Plain,
             may_shed: false,
             tries_earlier_versions: false,
+            ignores_unused_context: false,
             request_audit: None,
             plan: None,
         }
@@ -103,6 +105,12 @@ impl RequestContext {
     #[must_use]
     pub fn with_earlier_versions(self, tries_earlier_versions: bool) -> Self {
         Self { tries_earlier_versions, ..self }
+    }
+
+    /// Says whether a key that is not derived ignores a derivation context instead of refusing it.
+    #[must_use]
+    pub fn with_unused_context(self, ignores_unused_context: bool) -> Self {
+        Self { ignores_unused_context, ..self }
     }
 
     /// Names the request that the call is part of.

@@ -107,7 +107,7 @@ impl Crypto {
         let len = length(length_bytes)?;
         let key = call.on_key_with(field::key("key_id", target.key_id)?, context, false)?;
         let ready = self.ready(&key, KeyRequest::for_encryption(target.version, 0)).await?;
-        let ready = ready.select(KeyUsage::EncryptDecrypt, target.derivation_context)?;
+        let ready = ready.select(&key, KeyUsage::EncryptDecrypt, target.derivation_context)?;
         let operands =
             Operands { crypto: self, key: &key, ready: &ready, context, randomness: None };
         let data_key = generate(operands, len).await?;

@@ -304,7 +304,8 @@ impl Crypto {
     ) -> Result<(Vec<u8>, PreparedKey<'_>), CallError> {
         let usage = KeyUsage::EncryptDecrypt;
         let key_request = KeyRequest::for_encryption(target.version, algorithm);
-        let ready = self.ready(key, key_request).await?.select(usage, target.derivation_context)?;
+        let ready =
+            self.ready(key, key_request).await?.select(key, usage, target.derivation_context)?;
         let operands = Operands { crypto: self, key, ready: &ready, context, randomness: None };
         let ciphertext = encrypt(operands, plaintext, is_text).await?;
         Ok((ciphertext, ready))
@@ -328,7 +329,7 @@ impl Crypto {
     ) -> Result<(Zeroizing<Vec<u8>>, PreparedKey<'_>), CallError> {
         let key_request = sealed.key_request(key.resource())?;
         let ready = self.ready(key, key_request).await?;
-        let ready = ready.select(key_request.usage, sealed.derivation_context)?;
+        let ready = ready.select(key, key_request.usage, sealed.derivation_context)?;
         let plaintext = open_sealed(key.resource(), &ready, &sealed, context).await?;
         Ok((plaintext, ready))
     }

@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
-use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord};
+use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 use twinkeep_crypto::{Call, KeyHandle, SoftwareBackend, transit};
 use twinkeep_pipeline::Authorized;
-use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CATCH_UPS_MAX, DURABLE_WAITS_MAX, Work, cost};
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::ports::{Backend, Backends, Ports};
@@ -146,6 +146,30 @@ fn backend_call(key: &AuthorizedKey<'_>) -> Call {
     Call::until(key.call().deadline()).of(key.call().share())
 }
 
+/// Refuses a derivation context that would select no subkey, and so separate nothing.
+fn check_derivation(
+    key: &AuthorizedKey<'_>,
+    version: &KeyVersionRecord,
+    derivation_context: &[u8],
+) -> Result<(), CallError> {
+    // Vault ignores such a context, so its callers send one for imported data, as `migrate` does.
+    let is_accepted = derivation_context.is_empty()
+        || key.call().audit_record().ignores_unused_context
+        || key
+            .resource()
+            .lifecycle
+            .transit
+            .is_some_and(|transit| transit.derived || version.origin == Some(Origin::External));
+    if is_accepted {
+        return Ok(());
+    }
+    let problem = format!(
+        "{} is not a derived key; omit this field, and bind data with an encryption context",
+        version.key
+    );
+    Err(Invalid::Text { field: "derivation_context", problem }.into())
+}
+
 /// The key under which a call encrypts, as on the wire.
 #[derive(Clone, Copy)]
 struct Target<'a> {
@@ -181,7 +205,13 @@ struct PreparedKey<'a> {
 
 impl PreparedKey<'_> {
     /// Selects the part of a transit key that encrypts or signs. Its handle is unusable until then.
-    fn select(mut self, usage: KeyUsage, derivation_context: &[u8]) -> Result<Self, CallError> {
+    fn select(
+        mut self,
+        key: &AuthorizedKey<'_>,
+        usage: KeyUsage,
+        derivation_context: &[u8],
+    ) -> Result<Self, CallError> {
+        check_derivation(key, &self.version, derivation_context)?;
         if let Some(transit) = &self.transit
             && usage != KeyUsage::GenerateVerifyMac
         {

@@ -9,7 +9,7 @@ use twinkeep_pipeline::parse::{checksum, field};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Crypto, KeyRequest, Version};
+use super::{Crypto, KeyRequest, Version, check_derivation};
 use crate::handlers::convert::algorithms;
 
 impl Handle<op::GetPublicKey> for Crypto {
@@ -34,12 +34,14 @@ impl Handle<op::GetPublicKey> for Crypto {
         let public_key = if key.lifecycle.transit.is_some_and(|transit| transit.derived) {
             let key_request =
                 KeyRequest { usage: key.usage, version: wanted, algorithm: 0, work: Work::Light };
-            let ready = self
-                .ready(&authorized, key_request)
-                .await?
-                .select(key.usage, &request.derivation_context)?;
+            let ready = self.ready(&authorized, key_request).await?.select(
+                &authorized,
+                key.usage,
+                &request.derivation_context,
+            )?;
             ready.backend.public_key(ready.call, ready.handle()).await?.as_der().to_vec()
         } else {
+            check_derivation(&authorized, &version, &request.derivation_context)?;
             public_key.clone()
         };
         let load = || KeyCertificate::load(&*call.records().control().view(), &key.id);

@@ -94,7 +94,7 @@ async fn run<O: SingleKey>(
     loop {
         let ready =
             crypto.ready(&key, KeyRequest { version: candidates.version, ..wanted }).await?;
-        let ready = ready.select(wanted.usage, O::key_name(request).derivation_context)?;
+        let ready = ready.select(&key, wanted.usage, O::key_name(request).derivation_context)?;
         let operands =
             Operands { crypto, key: &key, ready: &ready, context: &context, randomness: None };
         let mut response = O::compute(request, operands).await?;
@@ -123,7 +123,7 @@ fn run_now<O: SingleKey>(
     }
     let Some(ready) = crypto.ready_now(&key, wanted)? else { return Ok(None) };
     let name = O::key_name(request);
-    let mut ready = ready.select(wanted.usage, name.derivation_context)?;
+    let mut ready = ready.select(&key, wanted.usage, name.derivation_context)?;
 
     let cost = wanted.cost(key.resource());
     let mut total = cost as usize;
