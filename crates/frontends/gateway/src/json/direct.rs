@@ -85,7 +85,7 @@ impl<'de> Visitor<'de> for Object<'_> {
             let field = schema.take_field(name, &mut excluded).ok_or_else(unusual::<A::Error>)?;
             object.next_value_seed(Value { field, is_list: field.is_list, out })?;
         }
-        Ok(())
+        if schema.is_complete(excluded) { Ok(()) } else { Err(unusual()) }
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod direct;
 mod schema;
+mod strict;
 mod typed;
 mod write;
 
@@ -50,7 +51,7 @@ pub fn descriptor(method: Method) -> MethodDescriptor {
 /// A message that names the field and what it takes. It never repeats a value, which could be a
 /// secret.
 pub fn to_protobuf(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
-    direct::to_protobuf(schema, body).map_or_else(|| parse_any_form(&schema.descriptor, body), Ok)
+    direct::to_protobuf(schema, body).map_or_else(|| parse_any_form(schema, body), Ok)
 }
 
 /// Panics if the direct conversion accepts a body that the general parser refuses or reads
@@ -66,7 +67,7 @@ pub fn assert_parsers_agree(schema: &Schema, body: &[u8]) -> bool {
         let decoded = DynamicMessage::decode(schema.descriptor.clone(), &bytes[..]);
         decoded.expect("the request decodes").encode_to_vec()
     };
-    assert_eq!(parse_any_form(&schema.descriptor, body).map(canonical), Ok(canonical(direct)));
+    assert_eq!(parse_any_form(schema, body).map(canonical), Ok(canonical(direct)));
     true
 }
 
@@ -76,18 +77,19 @@ fn assert_typed_agrees<M: FromJson + prost::Message + PartialEq>(
     body: &[u8],
 ) -> bool {
     let Some(typed) = M::from_json(schema, body) else { return false };
-    let general = parse_any_form(&schema.descriptor, body).expect("the general parser accepts it");
+    let general = parse_any_form(schema, body).expect("the general parser accepts it");
     assert!(M::decode(&general[..]).is_ok_and(|general| general == typed));
     true
 }
 
-fn parse_any_form(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, String> {
+fn parse_any_form(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
+    let message = &schema.descriptor;
     if body.starts_with(&[0xff, 0xfe]) || body.starts_with(&[0xfe, 0xff]) {
         return Err("the body is UTF-16; send UTF-8".to_owned());
     }
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     if body.trim_ascii().is_empty() {
-        return Ok(Vec::new());
+        return strict::check(schema, &Value::Null, "").map(|()| Vec::new());
     }
     check_shape(body)?;
     // Syntax errors are explained below.
@@ -102,7 +104,10 @@ fn parse_any_form(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, S
         serde_path_to_error::Deserializer::new(&mut parser, &mut track),
     );
     match parsed.and_then(|parsed| parser.end().map(|()| parsed)) {
-        Ok(parsed) => Ok(parsed.encode_to_vec()),
+        Ok(parsed) => {
+            let document = serde_json::from_slice(body).unwrap_or_default();
+            strict::check(schema, &document, "").map(|()| parsed.encode_to_vec())
+        }
         Err(error) if error.classify() == Category::Data => {
             Err(explain(message, &track.path(), body))
         }

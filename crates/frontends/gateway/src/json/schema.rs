@@ -2,12 +2,16 @@
 
 use prost_reflect::{EnumDescriptor, FieldDescriptor, MessageDescriptor};
 
+use super::strict::DATA_FIELDS;
+
 /// A message type.
 #[derive(Debug)]
 pub struct Schema {
     pub(super) descriptor: MessageDescriptor,
     /// In the order of their numbers.
     pub(super) fields: Vec<Field>,
+    /// One bit for each field that a request must have, by position.
+    pub(super) required: u128,
 }
 
 #[derive(Debug)]
@@ -48,7 +52,14 @@ impl Schema {
         let all: Vec<_> = descriptor.fields().collect();
         assert!(all.len() <= 128, "{} has too many fields", descriptor.full_name());
         let fields = all.iter().map(|field| Field::of(field, &all)).collect();
-        Self { descriptor, fields }
+        let data = all.iter().enumerate().filter(|(_, one)| DATA_FIELDS.contains(&one.full_name()));
+        let required = data.map(|(position, _)| 1_u128 << position).sum();
+        Self { descriptor, fields, required }
+    }
+
+    /// Returns whether the fields that [`Self::take_field`] took include all required ones.
+    pub(super) const fn is_complete(&self, taken: u128) -> bool {
+        taken & self.required == self.required
     }
 
     /// Finds a field by either spelling, unless it or another field of its oneof was taken before.

@@ -28,6 +28,45 @@ fn both_spellings_of_a_field_and_a_byte_order_mark_are_accepted() {
     assert_eq!(parse(" \n").unwrap(), v1::EncryptBatchRequest::default());
 }
 
+#[test]
+fn data_that_is_missing_or_null_is_refused_and_empty_data_is_not() {
+    for (method, field) in [
+        (method::ENCRYPT, "plaintext"),
+        (method::SIGN, "message"),
+        (method::GENERATE_MAC, "message"),
+    ] {
+        let schema = Schema::of(descriptor(method).input());
+        for body in ["", r#"{"keyId":"a"}"#, format!(r#"{{"{field}":null}}"#).as_str()] {
+            assert!(!assert_parsers_agree(&schema, body.as_bytes()));
+            let error = to_protobuf(&schema, body.as_bytes()).unwrap_err();
+            assert!(error.starts_with(&format!("{field} is missing or null")), "{error}");
+        }
+        assert!(assert_parsers_agree(&schema, format!(r#"{{"{field}":""}}"#).as_bytes()));
+    }
+    let error = parse(r#"{"items":[{"plaintext":""},{"keyId":"a"}]}"#).unwrap_err();
+    assert!(error.starts_with("items[1].plaintext is missing"), "{error}");
+}
+
+#[test]
+fn base64_is_accepted_only_as_an_encoder_writes_it() {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+
+    let plaintext = |text: &str| {
+        let request = parse(&format!(r#"{{"items":[{{"plaintext":"{text}"}}]}}"#))?;
+        Ok::<_, String>(request.items[0].plaintext.to_vec())
+    };
+    for text in ["hunter2", "hunter2=", "hunter", "ab=="] {
+        let error = plaintext(text).unwrap_err();
+        assert!(error.starts_with("items[0].plaintext must be a base64 string"), "{error}");
+    }
+    for bytes in (0..=255).flat_map(|last| [vec![last], vec![255, last], vec![255, 255, last]]) {
+        for text in [STANDARD.encode(&bytes), URL_SAFE_NO_PAD.encode(&bytes)] {
+            assert_eq!(plaintext(&text).as_ref(), Ok(&bytes));
+        }
+    }
+}
+
 /// The keys of a map field would have to be compared exactly.
 #[test]
 fn no_two_keys_of_a_valid_request_have_the_same_identity() {
@@ -167,7 +206,9 @@ fn check_typed<R: twinkeep_api::Rpc<Response: ToJson + Default> + FromJson + Par
             .use_proto_field_name(random.random())
             .skip_default_fields(random.random());
         let json = library_json(&random_message(&input.descriptor, &mut random), &options);
-        assert!(assert_typed_agrees::<R>(&input, json.as_bytes()), "{json}");
+        let is_refused = to_protobuf(&input, json.as_bytes())
+            .is_err_and(|error| error.contains("is missing or null"));
+        assert_eq!(assert_typed_agrees::<R>(&input, json.as_bytes()), !is_refused, "{json}");
         let mut body = json.into_bytes();
         let at = random.random_range(0..body.len());
         body[at] = b"\"[]{},:-+0e. =\\\n"[random.random_range(0..16)];

@@ -117,7 +117,7 @@ impl<'de, M: FromJson> Visitor<'de> for Object<'_, M> {
                 .and_then(|field| message.slot(&field.name)?.read(field, &mut object))
                 .ok_or_else(unusual::<A::Error>)?;
         }
-        Ok(message)
+        if schema.is_complete(excluded) { Ok(message) } else { Err(unusual()) }
     }
 }
 

@@ -69,6 +69,7 @@ async fn json() {
     let batch = r#"{"items": [{"keyId": "alias/orders", "plaintext": "eA=="}]}"#;
     for (method, path, body, operation, outcome) in [
         ("POST", "Encrypt", "{canary", "Encrypt", INVALID),
+        ("POST", "Encrypt", r#"{"keyId": "alias/orders"}"#, "Encrypt", INVALID),
         ("POST", "canary", "{}", UNKNOWN, UNSUPPORTED),
         ("GET", "Encrypt", "", UNKNOWN, UNSUPPORTED),
         ("POST", "GetCallerIdentity", "{}", "GetCallerIdentity", "OK"),
@@ -78,7 +79,7 @@ async fn json() {
         app.expect(operation, outcome, &[&app.token_id]);
     }
     app.revoke().await;
-    app.https("POST", "Encrypt", r#"{"keyId": "alias/orders"}"#).await;
+    app.https("POST", "Encrypt", r#"{"keyId": "alias/orders", "plaintext": ""}"#).await;
     app.expect("Encrypt", REFUSED, &[&revoked(&app.token_id), &app.key]);
 }
 
@@ -95,9 +96,8 @@ async fn request_whose_body_never_arrives() {
 #[tokio::test]
 async fn call_that_is_abandoned_while_it_waits_for_state() {
     let app = Tenant::start().await;
-    assert!(
-        app.https("POST", "Encrypt", r#"{"minStateIndex": "999999"}"#).now_or_never().is_none()
-    );
+    let body = r#"{"minStateIndex": "999999", "plaintext": ""}"#;
+    assert!(app.https("POST", "Encrypt", body).now_or_never().is_none());
     app.expect("Encrypt", "UNANSWERED", &[&app.token_id]);
 }
 

@@ -39,6 +39,21 @@ pub(crate) fn base64(bytes: impl AsRef<[u8]>) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
+fn add_empty_data(rpc: &str, body: &mut Value) {
+    if let Some(single) = rpc.strip_suffix("Batch") {
+        let items = body.get_mut("items").and_then(Value::as_array_mut);
+        return items.into_iter().flatten().for_each(|item| add_empty_data(single, item));
+    }
+    let field = match rpc {
+        "Encrypt" => "plaintext",
+        "Sign" | "GenerateMac" => "message",
+        _ => return,
+    };
+    if let Some(fields) = body.as_object_mut() {
+        fields.entry(field).or_insert_with(|| "".into());
+    }
+}
+
 impl Json {
     pub(crate) async fn start() -> Self {
         let node = TestNode::start().await;
@@ -55,8 +70,10 @@ impl Json {
         Self { node, send, source: "10.1.2.3:4000".parse().unwrap(), endpoint: None }
     }
 
-    /// Returns the response or the error. `caller` is a name or `Bearer TOKEN`.
-    pub(crate) async fn call(&self, caller: &str, rpc: &str, body: Value) -> Value {
+    /// Returns the response or the error. `caller` is a name or `Bearer TOKEN`. A request without
+    /// the data to encrypt or sign gets empty data.
+    pub(crate) async fn call(&self, caller: &str, rpc: &str, mut body: Value) -> Value {
+        add_empty_data(rpc, &mut body);
         let request = http::Request::post(format!("/v1/{rpc}"))
             .header("content-type", "application/json")
             .header("x-twinkeep-timeout-ms", LONG_TIMEOUT.as_millis().to_string());
