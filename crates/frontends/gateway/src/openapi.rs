@@ -1,10 +1,40 @@
 //! The OpenAPI 3.1 document, generated from the protos.
 
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind};
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 use twinkeep_api::EncodedRpc;
 
 use crate::json::{self, PATH_PREFIX, TIMEOUT_HEADER};
+
+/// The files whose requests have their required fields marked.
+const MARKED_FILES: [&str; 4] = ["/key.proto", "/crypto.proto", "/data_key.proto", "/secret.proto"];
+/// A request's first field is required if it has one of these names, unless [`REQUIRED`] differs.
+const SUBJECTS: [&str; 4] = ["keyId", "name", "alias", "items"];
+const REQUIRED: &[(&str, &[&str])] = &[
+    ("CreateAlias", &["alias", "keyId"]),
+    ("CreateKey", &["spec"]),
+    ("Decapsulate", &["keyId", "ciphertext"]),
+    ("Decrypt", &["ciphertext"]),
+    ("DeriveSharedSecret", &["keyId", "publicKeyDer"]),
+    ("Encrypt", &["keyId", "plaintext"]),
+    ("ExportDataKey", &["ciphertext", "publicKeyDer"]),
+    ("ForgetAlias", &["alias", "keyId"]),
+    ("GenerateAndExportDataKey", &["keyId", "publicKeyDer"]),
+    ("GenerateDataKeyPair", &["keyId", "keyPairSpec"]),
+    ("GenerateDataKeyPairWithoutPlaintext", &["keyId", "keyPairSpec"]),
+    ("GenerateMac", &["keyId", "message"]),
+    ("GenerateRandom", &["lengthBytes"]),
+    ("PatchSecretValue", &["name", "patch"]),
+    ("ReEncrypt", &["ciphertext", "destinationKeyId"]),
+    ("SetDeletionProtection", &["keyId", "enabled"]),
+    ("Sign", &["keyId", "message"]),
+    ("TagKey", &["keyId", "tags"]),
+    ("UntagKey", &["keyId", "tagKeys"]),
+    ("UpdateAlias", &["alias", "keyId"]),
+    ("UpdateSecretVersionStage", &["name", "stage"]),
+    ("Verify", &["keyId", "message", "signature"]),
+    ("VerifyMac", &["keyId", "message", "mac"]),
+];
 
 /// Returns the document.
 #[must_use]
@@ -136,10 +166,24 @@ fn schema(kind: &Kind, schemas: &mut Map<String, Value>) -> Value {
                 schemas[message.name()] = json!({
                     "type": "object", "description": description, "properties": properties,
                 });
+                if let Some(required) = required_fields(message) {
+                    schemas[message.name()]["required"] = required;
+                }
             }
             reference(message.name())
         }
     }
+}
+
+fn required_fields(message: &MessageDescriptor) -> Option<Value> {
+    let file = message.parent_file();
+    let is_marked = MARKED_FILES.iter().any(|name| file.name().ends_with(name));
+    let rpc = message.name().strip_suffix("Request").filter(|_| is_marked)?;
+    if let Some((_, fields)) = REQUIRED.iter().find(|(name, _)| *name == rpc) {
+        return Some(json!(fields));
+    }
+    let first = message.get_field(1)?;
+    SUBJECTS.contains(&first.json_name()).then(|| json!([first.json_name()]))
 }
 
 fn property(field: &FieldDescriptor, schemas: &mut Map<String, Value>) -> Value {

@@ -240,6 +240,23 @@ fn types_page(mut types: BTreeMap<String, Kind>) -> String {
 }
 
 #[test]
+fn openapi_file_is_current_and_marks_required_fields() {
+    let document = document();
+    let schemas = &document["components"]["schemas"];
+    assert_eq!(schemas["EncryptRequest"]["required"], json!(["keyId", "plaintext"]));
+    assert_eq!(schemas["DecryptRequest"]["required"], json!(["ciphertext"]));
+    assert_eq!(schemas["GetSecretValueRequest"]["required"], json!(["name"]));
+    assert!(schemas["ListKeysRequest"]["required"].is_null());
+    for (name, schema) in schemas.as_object().unwrap() {
+        for field in schema["required"].as_array().into_iter().flatten() {
+            assert!(schema["properties"][field.as_str().unwrap()].is_object(), "{name}.{field}");
+        }
+    }
+    let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
+    check("deploy/clients/openapi.json", &text);
+}
+
+#[test]
 fn openapi_document_has_every_unary_rpc_and_no_dangling_reference() {
     fn walk(root: &Value, value: &Value) {
         if let Some(target) = value.get("$ref").and_then(Value::as_str) {
