@@ -90,6 +90,8 @@ impl Server {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(twinkeep_proto::FILE_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+                // Tools need `google.rpc.ErrorInfo` to print an error's reason.
+                .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
         };
         let v1 = builder().build_v1().expect("our own descriptors decode");
         let v1alpha = builder().build_v1alpha().expect("our own descriptors decode");

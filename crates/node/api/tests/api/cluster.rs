@@ -278,6 +278,29 @@ async fn reflection_lists_public_services_and_not_those_of_peers() {
 }
 
 #[tokio::test]
+async fn reflection_describes_the_details_of_an_error_with_their_imports() {
+    use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
+    use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
+
+    let node = TestNode::start().await;
+    let mut reflection = ServerReflectionClient::new(node.channel.clone());
+    for asked in [
+        MessageRequest::FileContainingSymbol("google.rpc.ErrorInfo".to_owned()),
+        MessageRequest::FileByFilename("google/protobuf/duration.proto".to_owned()),
+    ] {
+        let request = tonic_reflection::pb::v1::ServerReflectionRequest {
+            host: String::new(),
+            message_request: Some(asked),
+        };
+        let responses = reflection.server_reflection_info(tokio_stream::once(request)).await;
+        let response = responses.unwrap().into_inner().message().await.unwrap().unwrap();
+        let response = response.message_response.unwrap();
+        assert!(matches!(response, MessageResponse::FileDescriptorResponse(_)), "{response:?}");
+    }
+}
+
+#[tokio::test]
 async fn sealed_node_reports_its_key_services_as_not_serving() {
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_server::Health as _;
