@@ -13,6 +13,8 @@ RUN apt-get update -qq \
 RUN groupadd --gid 10001 twinkeep && useradd --uid 10001 --gid 10001 --home /var/lib/twinkeep twinkeep && install -d -m 0700 -o twinkeep /var/lib/twinkeep
 COPY twinkeepd twinkeep twinkeep-hsm-agent /usr/bin/
 USER 10001:10001
+# `twinkeep dev up` creates its directory here.
+WORKDIR /var/lib/twinkeep
 CMD ["twinkeepd", "run"]
 
 # What breaks a node, for deploy/testbed alone. Apart from the programs, which change more often.

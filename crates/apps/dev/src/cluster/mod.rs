@@ -6,6 +6,7 @@ mod console;
 mod demo;
 mod env_file;
 mod external;
+mod foreground;
 mod hsm;
 mod hung_disk;
 pub(crate) mod load;
@@ -18,8 +19,9 @@ mod vault;
 pub(crate) mod verify;
 mod view;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rustix::process::Signal;
@@ -41,14 +43,7 @@ pub struct Dev {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// Start the cluster, creating it if necessary.
-    Up {
-        #[command(flatten)]
-        settings: Settings,
-        /// Also write credentials for Alibaba Cloud, AWS and Vault clients to `alibaba/`, `aws/`
-        /// and `vault/` in the cluster's directory.
-        #[arg(long)]
-        sdk_credentials: bool,
-    },
+    Up(Box<Up>),
     /// Start the web console in the background, and print a sign-in link.
     Console,
     /// Stop the cluster and its console. Keys are kept.
@@ -92,6 +87,40 @@ enum Command {
     },
 }
 
+#[derive(Debug, clap::Args)]
+struct Up {
+    #[command(flatten)]
+    settings: Settings,
+    /// Also write credentials for Alibaba Cloud, AWS and Vault clients to `alibaba/`, `aws/`
+    /// and `vault/` in the cluster's directory.
+    #[arg(long)]
+    sdk_credentials: bool,
+    /// Keep running, and stop the cluster on Ctrl-C or SIGTERM.
+    #[arg(long)]
+    foreground: bool,
+    /// With --foreground: also serve gRPC on this address, such as 0.0.0.0:7100 in a container,
+    /// and write the context file `callers/listen.toml` for it.
+    #[arg(long, value_name = "IP:PORT", requires = "foreground")]
+    listen: Option<SocketAddr>,
+    /// With --foreground: also serve HTTPS on this address.
+    #[arg(long, value_name = "IP:PORT", requires = "foreground")]
+    listen_https: Option<SocketAddr>,
+}
+
+impl Up {
+    /// Starts the cluster, and returns how long that took.
+    async fn start(self, home: &Path) -> anyhow::Result<(Layout, Duration)> {
+        let started = Instant::now();
+        let layout = up::up(home, self.settings).await?;
+        if self.sdk_credentials {
+            alibaba::write_credentials(&layout).await?;
+            aws::write_credentials(&layout).await?;
+            vault::write_credentials(&layout).await?;
+        }
+        Ok((layout, started.elapsed()))
+    }
+}
+
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum DemoFault {
     ZoneLoss,
@@ -105,15 +134,10 @@ impl Dev {
         // the working directory.
         let home = &std::path::absolute(&self.home)?;
         let done = match self.command {
-            Command::Up { settings, sdk_credentials } => {
-                let started = Instant::now();
-                let layout = up::up(home, settings).await?;
-                if sdk_credentials {
-                    alibaba::write_credentials(&layout).await?;
-                    aws::write_credentials(&layout).await?;
-                    vault::write_credentials(&layout).await?;
-                }
-                return show(format, &Ready::of(&layout, started.elapsed()));
+            Command::Up(up) if up.foreground => return foreground::run(home, *up, format).await,
+            Command::Up(up) => {
+                let (layout, took) = (*up).start(home).await?;
+                return show(format, &Ready::of(&layout, took));
             }
             Command::Status => return show(format, &Processes::of(&Layout::open(home)?)),
             Command::Demo { fault: DemoFault::ZoneLoss } => return demo::demo(home, format).await,

@@ -36,6 +36,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     if let Some(mut layout) = Layout::load(home)?.filter(|layout| layout.path("ready").exists()) {
         layout.check_topology(&settings)?;
         layout.check_aws_region(&settings)?;
+        layout.check_dns_names(&settings)?;
         let adds_external = backend == Backend::External && !layout.has_external();
         if adds_external {
             layout.zone("b").context("--backend external needs two zones")?;

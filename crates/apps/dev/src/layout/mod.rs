@@ -95,6 +95,11 @@ pub(crate) struct Settings {
     #[arg(value_parser = |text: &str| text.parse::<Region>().map(|region| region.to_string()))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws_region: Option<String>,
+    /// A host name for the nodes' certificates besides `localhost`, such as a container's name.
+    /// Can be repeated. New clusters only.
+    #[arg(long = "dns-name", value_name = "NAME", value_parser = dns_name)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dns_names: Vec<String>,
     /// Cluster version, as in `init`. New clusters only.
     #[arg(long, hide = true, default_value_t = 0)]
     #[serde(default)]
@@ -126,6 +131,18 @@ pub(crate) enum Backend {
     External,
 }
 
+fn dns_name(text: &str) -> Result<String, &'static str> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label.trim_matches('-') == label
+    };
+    let is_address = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    (text.len() <= 253 && text.split('.').all(is_label) && !is_address)
+        .then(|| text.to_ascii_lowercase())
+        .ok_or("give a host name of letters, digits, `-` and `.`, not an address")
+}
+
 fn fail_back_after_ms() -> u32 {
     Settings::default().fail_back_after_ms
 }
@@ -142,6 +159,7 @@ impl Default for Settings {
             timing_profile: None,
             ca_lifetime_days: None,
             aws_region: None,
+            dns_names: Vec::new(),
             cluster_version: 0,
             fail_back_after_ms: 30_000,
             namespaces: None,
@@ -407,6 +425,22 @@ impl Layout {
         Ok(())
     }
 
+    /// Returns the names in the nodes' certificates besides `localhost`.
+    pub(crate) fn dns_names(&self) -> &[String] {
+        &self.settings.dns_names
+    }
+
+    /// Refuses a flag that asks for a name that an existing cluster's certificates lack.
+    pub(crate) fn check_dns_names(&self, asked: &Settings) -> anyhow::Result<()> {
+        match asked.dns_names.iter().find(|name| !self.dns_names().contains(name)) {
+            Some(name) => bail!(
+                "--dns-name: this cluster was created without the name {name}; omit the flag, or \
+                 create a cluster in another directory (--home)"
+            ),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the lifetime of the first CAs; 0 for the default.
     pub(crate) fn ca_lifetime_days(&self) -> u32 {
         self.settings.ca_lifetime_days.unwrap_or(0)
@@ -502,12 +536,14 @@ impl Layout {
         // Known once the cluster is initialized.
         let cluster = std::fs::read_to_string(self.path("cluster-id"))
             .map_or_else(|_| String::new(), |id| format!("cluster-id = \"{id}\"\n"));
+        let names = self.dns_names().iter().map(|name| format!(", \"{name}\""));
+        let names = names.collect::<Vec<_>>().concat();
         let mut text = format!(
             "[node]\ndata-dir = {data}\nrole = \"{role}\"\nzone = \"{zone}\"\nvpc = \
              \"vpc-dev\"\nvswitch = \"vsw-{zone}\"\ncidr = \
              \"{first}.{second}.{third}.0/24\"\nclient-address = \"{client}\"\npeer-address = \
              \"{peer}\"\n{cluster}\n[join]\npass-file = {pass}\n\n[api]\ndns-names = \
-             [\"localhost\"]\nreflection = true\n\n[audit]\nreserve-mib = \
+             [\"localhost\"{names}]\nreflection = true\n\n[audit]\nreserve-mib = \
              8\n\n[snapshot]\nevery-entries = {every}\nkept-entries = \
              {kept}\n\n[leadership]\nfail-back-after = \"{fail_back}ms\"\n",
             fail_back = self.settings.fail_back_after_ms,
