@@ -4,6 +4,8 @@ import subprocess
 import pytest
 from support import Cluster
 
+pytest_plugins = ["twinkeep.testing"]
+
 
 @pytest.fixture(autouse=True)
 def no_user_configuration(monkeypatch, tmp_path):

@@ -40,9 +40,9 @@ async def asgi(scope, _, send):
 
 if __name__ == "__main__":
     import multiprocessing
-    import sys
 
     # Each task gets a new child, so children are also forked while the zone is down.
     with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=1) as pool:
-        for _ in sys.stdin:
-            print(pool.apply(work), flush=True)
+        # A child closes sys.stdin, and would wait forever for the lock of a read in its parent.
+        while os.read(0, 1):
+            print(pool.apply_async(work).get(120), flush=True)
