@@ -42,6 +42,13 @@ const PUBLIC_FILES: &[&str] = &[
 const LOCAL_FILES: &[&str] = &["twinkeep/local/v1/local.proto"];
 /// Messages of the local service that carry secrets and may not be printed.
 const LOCAL_SECRETS: &[&str] = &["InitRequest", "Passphrase", "InitResponse"];
+/// Responses that report a forgery in a field, not as an error. Ignoring one is a warning.
+const VERDICTS: [(&str, &str); 4] = [
+    ("VerifyResponse", "an invalid signature is not an error; check `valid`"),
+    ("VerifyMacResponse", "an invalid MAC is not an error; check `valid`"),
+    ("VerifyBatchResponse", "an invalid signature is not an error; check each result"),
+    ("VerifyMacBatchResponse", "an invalid MAC is not an error; check each result"),
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={ROOT}/twinkeep/v1");
@@ -82,7 +89,11 @@ where
 }
 
 fn generate(compiler: &Compiler, skip_debug: Vec<String>) -> Result<(), Box<dyn Error>> {
-    let builder = tonic_prost_build::configure().bytes(".").skip_debug(skip_debug);
+    let mut builder = tonic_prost_build::configure().bytes(".").skip_debug(skip_debug);
+    for (name, advice) in VERDICTS {
+        let attribute = format!("#[must_use = {advice:?}]");
+        builder = builder.message_attribute(format!(".{PUBLIC}.{name}"), attribute);
+    }
     Ok(builder.compile_fds(compiler.file_descriptor_set())?)
 }
 

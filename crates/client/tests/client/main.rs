@@ -13,4 +13,5 @@ mod release_0_4_0;
 mod retries;
 mod routing;
 mod streams;
+mod verdicts;
 mod zone_loss;
