@@ -155,7 +155,7 @@ def check_jwt_roles_accept_the_same_claims(client):
         write(vault, "auth/kubernetes/role/web", **accounts)
 
         remedy = migrate(vault, client, "auth --dry-run", code=1)["auth/ci/jobs/role/any"].split("`")[1]
-        admin(remedy.removeprefix("twinkeep ").replace("NAME", "ci").replace("FILE", "jwks.json"))
+        admin(remedy.removeprefix("twinkeep ").replace("NAME", "ci") + " --jwks-file jwks.json")
         migrate(vault, client, "auth --jwt-issuer ci/jobs=ci --jwt-issuer kubernetes=ci")
         report = migrate(vault, client, "auth")
         assert len(paths(report, "UP_TO_DATE")) == 4
