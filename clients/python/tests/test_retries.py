@@ -279,6 +279,26 @@ def test_close_ends_calls_in_progress(scripted):
         assert "closed" in str(call.exception()) and call.exception().outcome_unknown
 
 
+def test_cancelling_a_call_of_a_lost_connection_spares_the_call_that_reuses_its_id(scripted):
+    released = threading.Event()
+    kms, node = scripted(lambda _: released.wait() and {"revision": 1})
+    with ThreadPoolExecutor() as threads:
+        call = threads.submit(kms.get_secret_value, "s", timeout=20)
+        eventually(lambda: node.requests)
+        channel = kms._pool.nodes[0].channel
+
+        class Lost:
+            """Ends while `cancel` waits for the lock."""
+
+            checks = iter([False])
+            is_done = property(lambda self: next(self.checks, True))
+            id = next(one.id for one in list(channel._connection.streams.values()) if not one.is_watch)
+
+        channel.cancel(Lost())
+        released.set()
+        assert call.result().revision == 1
+
+
 def test_cancelled_task_cancels_its_attempt(scripted):
     ended = threading.Event()
     kms, node = scripted(lambda context: silent(context) or ended.set() or {}, cls=twinkeep.AsyncClient)

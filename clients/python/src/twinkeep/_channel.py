@@ -58,6 +58,9 @@ class Channel:
         if stream.is_done or self._process.is_inherited:
             return
         with self._lock:
+            # If its connection has failed since, the stream's id may belong to another call.
+            if stream.is_done:
+                return
             with suppress(ValueError):
                 self._queued.remove(stream)
             self._send(stream)
