@@ -174,6 +174,24 @@ def test_message_stays_readable_after_its_alias_moves_but_a_key_id_is_pinned(kms
             other.decrypt(message)
 
 
+def test_allowed_keys_refuse_another_tenants_message_and_an_unlisted_new_key(kms):
+    old, new, other = (kms.create_key("AES_256").key.key_id for _ in "123")
+    kms.create_alias("alias/tenant", old)
+    message = twinkeep.DataKeys(kms, "alias/tenant", allowed_keys=[old]).encrypt(b"x")
+    kms.update_alias("alias/tenant", new)
+    with pytest.raises(errors.InvalidArgument, match=f"{new} is not in allowed_keys"):
+        twinkeep.DataKeys(kms, "alias/tenant", allowed_keys=[old]).encrypt(b"x")
+    keys = twinkeep.DataKeys(kms, "alias/tenant", allowed_keys=[old, new])
+    assert keys.decrypt(message) == b"x"
+    foreign = twinkeep.DataKeys(kms, other).encrypt(b"x")
+    for _ in range(2):  # A refused data key is not cached.
+        with pytest.raises(errors.InvalidArgument, match=f"{other} is not in allowed_keys"):
+            keys.decrypt(foreign)
+    for invalid in (old, [], ["alias/tenant"], 1):
+        with pytest.raises(errors.InvalidArgument, match="list of key ids"):
+            twinkeep.DataKeys(kms, "alias/tenant", allowed_keys=invalid)
+
+
 def test_asyncio_has_files_data_keys_and_secrets(kms, key):
     async def use():
         async with twinkeep.AsyncClient.from_context() as client:

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -30,6 +30,13 @@ class _Key:
     size: int = 0
 
 
+def _key_ids(allowed_keys: Iterable[str]) -> list[str]:
+    ids = list(allowed_keys) if isinstance(allowed_keys, Iterable) else []
+    if not ids or not all(isinstance(one, str) and one.startswith("key-") for one in ids):
+        raise InvalidArgument("allowed_keys must be a list of key ids, without aliases")
+    return ids
+
+
 class _Base:
     def __init__(
         self,
@@ -41,6 +48,7 @@ class _Base:
         max_messages: int = 1 << 20,
         max_bytes: int = 1 << 36,
         max_keys: int = 1000,
+        allowed_keys: Iterable[str] | None = None,
     ) -> None:
         """Checks the settings. The first message gets a data key.
 
@@ -52,6 +60,8 @@ class _Base:
             max_messages: Messages that one data key encrypts.
             max_bytes: Bytes that one data key encrypts. Its first message may be longer.
             max_keys: Data keys that are kept for decryption.
+            allowed_keys: Ids of the only keys to use. Without them, an alias decrypts a message under any
+                key that the caller may decrypt with.
         """
         limits = {
             "max_age": max_age,
@@ -63,6 +73,7 @@ class _Base:
             check_limit(name, value)
         if not isinstance(key_id, str) or not key_id:
             raise InvalidArgument("key_id must be a key's id or alias")
+        self._allowed_keys = None if allowed_keys is None else _key_ids(allowed_keys)
         client._prepare(GENERATE_DATA_KEY, Kind.CRYPTO, {"encryption_context": encryption_context}, None)
         self._client, self._key_id = client, key_id
         self._bound = {"encryption_context": dict(encryption_context or {})}
@@ -115,7 +126,10 @@ class _Base:
         return self._keep(_Key(check_unwrapped_key(response.plaintext), wrapped, expires))
 
     def _call(self, method: str, **values: Any) -> Any:
-        return self._client._call_blocking(method, Kind.CRYPTO, values | self._bound, None)
+        response = self._client._call_blocking(method, Kind.CRYPTO, values | self._bound, None)
+        if self._allowed_keys is not None and response.key_id not in self._allowed_keys:
+            raise InvalidArgument(f"the key {response.key_id} is not in allowed_keys")
+        return response
 
     def _keep(self, key: _Key) -> _Key:
         cache, now = self._caches.get(), time.monotonic()
