@@ -2,10 +2,11 @@
 
 use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use rustix::process::geteuid;
 use twinkeep_files::input;
 
 use crate::ui::exit::Usage;
@@ -28,6 +29,7 @@ pub(super) fn read_secret(path: Option<&Path>) -> anyhow::Result<String> {
 /// Tests a file's directory before the call, because a credential cannot be fetched again.
 pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
     ensure!(!path.is_dir(), "cannot write {}: it is a directory", shown(path));
+    check_not_planted(path)?;
     if !is_stream(path) {
         tempfile::tempfile_in(folder(path))
             .and_then(|new| keep_access(path, &new))
@@ -42,7 +44,42 @@ pub(super) fn write_secret(path: &Path, secret: &str) -> anyhow::Result<()> {
 
 /// Creates a file that only its owner can read, or replaces one so that its readers stay the same.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    check_not_planted(path)?;
     replace_with(path, bytes, 0o600, |new| keep_access(path, new))
+}
+
+/// Returns the file to replace for a certificate, which is often reached through a symbolic link.
+pub(super) fn link_target(path: &Path) -> anyhow::Result<PathBuf> {
+    let found = path.symlink_metadata().with_context(|| format!("cannot read {}", shown(path)))?;
+    if !found.is_symlink() {
+        return Ok(path.to_owned());
+    }
+    // That user could make root overwrite any file.
+    ensure!(
+        !geteuid().is_root() || found.uid() == 0,
+        "{} is another user's symbolic link; give the file's own path, or run as that user",
+        shown(path)
+    );
+    path.canonicalize().with_context(|| format!("cannot read {}", shown(path)))
+}
+
+/// Refuses a path that another user may have prepared, to get the credential or to damage a disk.
+fn check_not_planted(path: &Path) -> anyhow::Result<()> {
+    // Anyone can create a file or a pipe in a directory such as /tmp, and wait for a credential.
+    let is_shared = folder(path).metadata().is_ok_and(|found| found.mode() & 0o002 != 0);
+    let is_foreign = path.symlink_metadata().is_ok_and(|found| found.uid() != geteuid().as_raw());
+    ensure!(
+        !(is_shared && is_foreign),
+        "cannot write {}: it belongs to another user, and everyone can write to its directory; \
+         choose another directory",
+        shown(path)
+    );
+    ensure!(
+        !path.metadata().is_ok_and(|found| found.file_type().is_block_device()),
+        "cannot write {}: it is a block device, or a link to one",
+        shown(path)
+    );
+    Ok(())
 }
 
 fn folder(path: &Path) -> &Path {
@@ -53,14 +90,8 @@ fn folder(path: &Path) -> &Path {
 fn keep_access(path: &Path, new: &File) -> io::Result<()> {
     let Some(old) = path.metadata().ok().filter(|old| old.is_file()) else { return Ok(()) };
     let own = new.metadata()?;
-    // Anyone can create a file in a directory such as /tmp, and wait for a credential in it.
-    let is_shared = folder(path).metadata()?.mode() & 0o002 != 0;
-    if is_shared && path.symlink_metadata()?.uid() != own.uid() {
-        return Err(io::Error::other(
-            "it belongs to another user, and everyone can write to its directory; choose another \
-             directory",
-        ));
-    }
+    // Checked again, because the file may have appeared since.
+    check_not_planted(path).map_err(io::Error::other)?;
     if (old.uid(), old.gid()) != (own.uid(), own.gid()) {
         fchown(new, Some(old.uid()), Some(old.gid())).map_err(|error| {
             let remedy = "run the command as root, or delete the file first";
@@ -75,7 +106,7 @@ fn keep_access(path: &Path, new: &File) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::chown;
+    use std::os::unix::fs::{chown, lchown, symlink};
 
     use super::*;
 
@@ -102,5 +133,23 @@ mod tests {
 
         set_mode(folder.path(), 0o1777).unwrap();
         assert_eq!(check_writable(&path).is_err(), is_given);
+    }
+
+    #[test]
+    fn another_users_link_is_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, link, stream] = ["file", "link", "stream"].map(|name| folder.path().join(name));
+        fs::write(&file, "").unwrap();
+        symlink(&file, &link).unwrap();
+        symlink("/dev/null", &stream).unwrap();
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o1777)).unwrap();
+        assert_eq!(link_target(&link).unwrap(), file.canonicalize().unwrap());
+        write_secret(&stream, "token").unwrap();
+
+        // Only root can give a link away.
+        let is_given = [&link, &stream].iter().all(|path| lchown(path, Some(4201), None).is_ok());
+        assert_eq!(link_target(&link).is_err(), is_given);
+        assert_eq!(check_writable(&stream).is_err(), is_given);
+        assert_eq!(write_secret(&stream, "token").is_err(), is_given);
     }
 }

@@ -212,7 +212,15 @@ async fn renew(
         None => pem::read_private_key(&input::pem(&key_file, input::SECRET_BYTES_MAX)?)
             .with_context(|| format!("cannot read {}", shown(&key_file)))?,
     };
-    out.iter().try_for_each(|folder| private_folder(folder))?;
+    // Before the call, so that no certificate is issued that cannot be saved.
+    let target = match &out {
+        Some(folder) => private_folder(folder).map(|()| folder.clone())?,
+        None => {
+            let target = credential_file::link_target(&certificate)?;
+            check_writable(&target)?;
+            target
+        }
+    };
     let csr_pem = pem::certificate_request(&key.certificate_request()?);
     let response = client
         .renew_certificate(v1::RenewCertificateRequest {
@@ -235,7 +243,7 @@ async fn renew(
             vec![certificate, key_file]
         }
         None => {
-            credential_file::write(&certificate.canonicalize()?, chain.as_bytes())?;
+            credential_file::write(&target, chain.as_bytes())?;
             vec![certificate]
         }
     };
