@@ -12,6 +12,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives import hashes
@@ -293,6 +294,45 @@ def test_failed_renewal_is_logged_changes_no_file_and_is_repeated(pki, monkeypat
         eventually(lambda: path.read_text() == old + "\n")
     eventually(lambda: os.listdir("files") == ["app.pem"])
     node.server.stop(0)
+
+
+def renewal_of(pki, path, warning=""):
+    """Renews once, with a node that returns the same certificate."""
+    chain = (pki / "node.pem").read_text() + "\n"
+    response = SimpleNamespace(certificate_chain_pem=chain, warning=warning)
+    _renewal.Renewal(path, pki / "node.key")._renew(lambda *_: response)
+
+
+def test_renewal_that_extends_nothing_is_logged(pki, caplog):
+    renewal_of(pki, Path(shutil.copy(pki / "node.pem", "app.pem")), "it expires no later")
+    assert [r.levelname for r in caplog.records if "it expires no later" in r.message] == ["WARNING"]
+
+
+def test_root_does_not_renew_through_another_users_link(pki):
+    target, link = Path(shutil.copy(pki / "node.pem", "other.pem")), Path("app.pem")
+    link.symlink_to(target)
+    try:
+        os.lchown(link, 1234, 1234)
+    except OSError:
+        pytest.skip("only root can give a link away")
+    with pytest.raises(errors.ConfigError, match="another user's symbolic link"):
+        renewal_of(pki, link)
+    assert target.read_text() == (pki / "node.pem").read_text()
+
+
+def test_renewal_sets_no_mode_through_a_replaced_draft(pki, monkeypatch):
+    path, private = Path(shutil.copy(pki / "node.pem", "app.pem")), Path("private")
+    path.chmod(0o666)
+    private.touch(0o600)
+
+    def replace_draft(*_):
+        (draft,) = Path().glob(".app.pem.*")
+        draft.unlink()
+        draft.symlink_to(private)
+
+    monkeypatch.setattr(os, "fchown", replace_draft)
+    renewal_of(pki, path)
+    assert private.stat().st_mode & 0o777 == 0o600
 
 
 def test_file_with_certificate_and_key_is_not_renewed(pki):

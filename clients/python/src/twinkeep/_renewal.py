@@ -55,15 +55,15 @@ class Renewal:
         return time.time() >= start + (end - start) * share
 
     def _renew(self, send: Send) -> None:
-        path = Path(os.path.realpath(self._certificate))
-        old, pid = path.stat(), os.getpid()
+        (path, old), pid = self._target(), os.getpid()
         # The new file comes first: a caller may have only so many certificates, even if none was saved.
         descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
         try:
             with open(descriptor, "w", encoding="utf-8") as file:
                 if hasattr(os, "fchown"):
                     os.fchown(descriptor, old.st_uid, old.st_gid)
-                os.chmod(name, stat.S_IMODE(old.st_mode))
+                # Not by name, because another user of the directory could put a link there.
+                os.chmod(descriptor if os.chmod in os.supports_fd else name, stat.S_IMODE(old.st_mode))
                 response = send("CredentialService.RenewCertificate", {"csr_pem": self._csr()}, (), TIMEOUT_S)
                 self._check(response.certificate_chain_pem)
                 file.write(response.certificate_chain_pem)
@@ -75,6 +75,21 @@ class Renewal:
             if os.getpid() == pid:
                 Path(name).unlink(missing_ok=True)
         log.info("renewed the certificate %s", self._certificate)
+        if response.warning:
+            log.warning("the certificate %s was not extended: %s", self._certificate, response.warning)
+
+    def _target(self) -> tuple[Path, os.stat_result]:
+        """Returns the file to replace, and its status."""
+        named = self._certificate.lstat()
+        if not stat.S_ISLNK(named.st_mode):
+            return self._certificate, named
+        # That user could make root overwrite any certificate.
+        if named.st_uid != 0 and os.geteuid() == 0:
+            raise ConfigError(
+                "it is another user's symbolic link; give the file's own path, or run as that user"
+            )
+        path = Path(os.path.realpath(self._certificate))
+        return path, path.stat()
 
     def _check(self, chain: str) -> None:
         """Keeps a response that could not be used from replacing a certificate that works."""

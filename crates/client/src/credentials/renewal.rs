@@ -87,22 +87,31 @@ impl Renewal {
         let file = replacement(&self.chain).map_err(cannot_write)?;
         let csr_pem = pem::certificate_request(&request);
         let request = v1::RenewCertificateRequest { csr_pem, ..Default::default() };
-        let chain = client.renew_certificate(request).await?.certificate_chain_pem;
+        let response = client.renew_certificate(request).await?;
+        let chain = response.certificate_chain_pem;
         Credential::from_pem(chain.as_bytes(), &key, now_unix())?;
         let written = tokio::task::spawn_blocking(move || file.commit(chain.as_bytes())).await?;
         written.map_err(cannot_write)?;
         client.shared.reload();
-        Ok(())
+        // The certificate still expires as planned, for example together with its CA.
+        if response.warning.is_empty() { Ok(()) } else { Err(response.warning.into()) }
     }
 }
 
 /// Creates the successor of a file, with its owner, group and mode.
 fn replacement(path: &Path) -> io::Result<Replacement> {
-    let path = path.canonicalize()?;
-    let old = path.metadata()?;
+    let named = path.symlink_metadata()?;
+    let path = if named.is_symlink() { path.canonicalize()? } else { path.to_owned() };
+    let old = if named.is_symlink() { path.metadata()? } else { named.clone() };
     // Other processes may renew the same file.
     let name = format!(".certificate-{:016x}.new", RandomState::new().hash_one(0));
     let new = Replacement::create(&path, &path.with_file_name(name), 0o600)?;
+    // That user could make root overwrite any file.
+    if named.is_symlink() && named.uid() != 0 && new.file().metadata()?.uid() == 0 {
+        return Err(io::Error::other(
+            "it is another user's symbolic link; give the file's own path, or run as that user",
+        ));
+    }
     if let Err(error) = fchown(new.file(), Some(old.uid()), Some(old.gid())) {
         // Only root can give a file away. Giving up would let the certificate expire for everyone.
         let keeps_group = fchown(new.file(), None, Some(old.gid())).is_ok();
@@ -110,4 +119,27 @@ fn replacement(path: &Path) -> io::Result<Replacement> {
     }
     new.file().set_permissions(old.permissions())?;
     Ok(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{lchown, symlink};
+
+    use super::*;
+
+    #[test]
+    fn root_does_not_follow_another_users_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let [file, link] = ["file", "link"].map(|name| dir.path().join(name));
+        fs::write(&file, "old").unwrap();
+        symlink(&file, &link).unwrap();
+        replacement(&link).unwrap().commit(b"new").unwrap();
+        assert_eq!(fs::read(&file).unwrap(), b"new");
+
+        // Only root can give a link away.
+        let is_given = lchown(&link, Some(4201), None).is_ok();
+        assert_eq!(replacement(&link).is_err(), is_given);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no draft is left");
+    }
 }
