@@ -96,6 +96,42 @@ fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
 }
 
 #[test]
+fn later_run_neither_changes_nor_skips_a_restore() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    until_backed_up(&shell, "twinkeep")?;
+    shell.succeeds(&format!("{KILL}; rm -r .config; mv saved/recovery/shares/share-2.txt ."))?;
+    let restore = format!("{SETUP} --volume my-new --restore saved --backup $PWD/backup");
+    shell.exits(&format!("{restore} --accept-loss"), 7, &["Waiting for shares"])?;
+
+    // Without that flag, the command asks for a state that the node may not have.
+    shell.exits(&format!("{restore} --share share-2.txt"), 2, &["already restored"])?;
+    // A container that is replaced too early must not run the node without its backup.
+    let container = "CREDENTIALS_DIRECTORY=$PWD timeout 60 twinkeep setup --volume my-new \
+                     --foreground";
+    shell.exits(container, 1, &["restore of this host is not complete"])?;
+
+    let phrases = ["is ready", "The audit log is not in the backup"];
+    shell.exits(&format!("{restore} --accept-loss --share share-2.txt"), 0, &phrases)?;
+    shell.exits(&restore, 2, &["already restored"])?;
+    let container = format!("{container} --restore saved --backup $PWD/backup");
+    shell.exits(&container, 2, &["already restored from"]).map(drop)
+}
+
+#[test]
+fn warnings_do_not_displace_the_result_of_a_restore() -> anyhow::Result<()> {
+    let steps = include_str!("../../../../crates/apps/cli/src/commands/cluster/bootstrap/host.sh");
+    let log = "echo 'the backup is complete until then'; seq -f 'warning: name %g' 300";
+    let script = format!("({log}) >log\n{steps}\ndir=$HOME; restore_report");
+    let phrases = ["complete until then", "last 100 of 300 warnings", "name 300"];
+    Workstation::new()?.exits(&script, 0, &phrases).map(drop)
+}
+
+#[test]
 fn slow_lost_disk_is_restored_from_only_the_recovery_directory() -> anyhow::Result<()> {
     if !in_private_network(&[])? {
         return Ok(());

@@ -190,8 +190,13 @@ restore() {
         --admin-out "$dir/new" "$@" >"$dir/log" 2>&1 || fail "$(restore_report)"
 }
 
-# Prints the restore's output without its progress.
-restore_report() { sed '/^restore: /d' "$dir/log" | tail -n 200; }
+# Prints the restore's output without its progress. Names in the bucket can cause any number of warnings, which must not displace the result.
+restore_report() {
+    warnings=$(grep -c '^warning: ' "$dir/log") || true
+    [ "$warnings" -le 100 ] || echo "warning: only the last 100 of $warnings warnings follow; twinkeep backup restore --dry-run prints all"
+    sed -n '/^warning: /p' "$dir/log" | tail -n 100
+    sed -e '/^restore: /d' -e '/^warning: /d' "$dir/log" | tail -n 200
+}
 
 restored() {
     open_restore

@@ -68,6 +68,15 @@ fn until_option(text: &str) -> Result<String, &'static str> {
         .ok_or("give a log index, or a time with its zone, such as 2030-01-31T09:00:00Z")
 }
 
+fn already_restored(record: &str) -> Usage {
+    Usage(format!(
+        "the node was already restored from {}; repeat the location and the options of that run. \
+         To restore something else, first stop the restored nodes and move their data directories \
+         away",
+        record.replace('\n', " ")
+    ))
+}
+
 /// Recovery bundles, starting with the newest, and enough operator keys to decrypt each.
 pub(in super::super) struct Keys {
     pub(in super::super) bundles: Vec<Bundle>,
@@ -95,18 +104,18 @@ impl RestoreFlags {
         [vec![url.to_string()], self.selection()].concat().join("\n")
     }
 
-    /// Refuses a location or option that comes too late, and would otherwise seem to be applied.
+    /// Refuses a location or options other than those that the node was restored with. They would
+    /// seem to be applied, and so would leaving out an option such as `--until`.
     pub(super) fn check_unchanged(&self, out: &OutputDir, url: &BucketUrl) -> anyhow::Result<()> {
         let used = out.read(OutputDir::RESTORE_OPTIONS)?.unwrap_or_default();
-        ensure!(
-            self.record(url).lines().all(|given| used.lines().any(|line| line == given)),
-            Usage(format!(
-                "the node was already restored from {}; repeat those options. To restore \
-                 something else, first stop the restored nodes and move their data directories \
-                 away",
-                used.replace('\n', " ")
-            ))
-        );
+        ensure!(self.record(url) == used, already_restored(&used));
+        Ok(())
+    }
+
+    /// As [`Self::check_unchanged`], for any location. `used` is the saved [`Self::record`].
+    pub(in super::super) fn check_selection(&self, used: &str) -> anyhow::Result<()> {
+        let is_same = used.lines().skip(1).eq(self.selection());
+        ensure!(is_same, already_restored(used));
         Ok(())
     }
 

@@ -13,8 +13,10 @@ use super::super::report::Report;
 use crate::context::shell_word;
 use crate::ui::output::{Show, plain, shown};
 
-const CHECKLIST: [&str; 5] = [
+const CHECKLIST: [&str; 6] = [
     "Keep the old nodes off permanently. Point DNS and clients at the new addresses.",
+    "The audit log is not in the backup. Before you wipe an old node, copy `audit` from its data \
+     directory to your archive.",
     "If the addresses changed, move each instance that is enabled in a VPC with `twinkeep instance \
      enable --move`.",
     "Reconnect each hardware instance with `twinkeep instance hsm reconnect`, and test the keys of \

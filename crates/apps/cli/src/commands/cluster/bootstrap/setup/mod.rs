@@ -125,6 +125,12 @@ impl Setup {
             }
             return Ok(ExitCode::SUCCESS);
         }
+        // The node would start without a backup, and without the check for old nodes.
+        ensure!(
+            !layout.setup.join(OUTPUT).join(OutputDir::RESTORING).exists(),
+            "the restore of this host is not complete; repeat the command with --restore, or \
+             cancel the restore as in docs/operations/restore.md"
+        );
         let is_complete = layout.setup.join(COMPLETE).exists();
         if is_complete && self.foreground && layout.has_node() && restored.is_none() {
             eprintln!("the node is already set up; starting it with its saved settings");

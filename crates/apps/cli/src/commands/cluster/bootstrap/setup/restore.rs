@@ -56,6 +56,8 @@ impl Setup {
         // A container keeps its command, but not the mounts with the keys and the bucket's secret.
         if self.foreground && layout.has_node() && has(OutputDir::RESTORE_OPTIONS) && !is_restoring
         {
+            let used = input::text(layout.setup.join(OUTPUT).join(OutputDir::RESTORE_OPTIONS))?;
+            self.restore_flags.check_selection(&used)?;
             eprintln!("the node is already restored; starting it with its saved settings");
             return Err(layout.exec_node());
         }
