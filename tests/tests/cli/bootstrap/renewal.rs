@@ -26,6 +26,8 @@ fn host() -> anyhow::Result<Option<Workstation>> {
         twinkeep_tests::program("twinkeep")?.display()
     );
     shell.script("bin/twinkeep", &script)?;
+    // libfaketime leaves files there when a process is killed.
+    shell.succeeds("mount -t tmpfs none /dev/shm")?;
     set_day(&shell, 0)?;
     shell.succeeds("umask 077; printf %064d 7 >twinkeep-unseal")?;
     Ok(Some(shell))
@@ -115,4 +117,19 @@ fn operators_replace_expired_or_revoked_certificates_with_lasting_ones() -> anyh
     shell.succeeds("twinkeep access issue-certificate admin --out 'my kms/setup/new-admin'")?;
     shell.exits(SETUP, 0, &["ops has a new key", "is ready"])?;
     shell.succeeds(&format!("cmp {ADMIN} before")).map(drop)
+}
+
+/// The pause after a renewal must not delay the next one until the certificate has expired.
+#[test]
+fn node_renews_again_if_the_clock_advances_just_after_a_renewal() -> anyhow::Result<()> {
+    let Some(shell) = host()? else { return Ok(()) };
+    let _nodes = Nodes(&shell);
+    shell.succeeds(&format!("{SETUP} --address 127.0.1.1"))?;
+    for day in [50, 100] {
+        set_day(&shell, day)?;
+        let seconds = (day + 89) * 86_400;
+        let check = format!("openssl x509 -in my*/data/endpoint.pem -checkend {seconds}");
+        eventually(|| shell.succeeds(&check))?;
+    }
+    Ok(())
 }

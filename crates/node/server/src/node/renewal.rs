@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_files::input;
@@ -117,7 +117,7 @@ impl Renewal {
     async fn until_due(
         &self,
         credential: &Credential,
-        last_attempt: &mut Option<Instant>,
+        last_attempt: &mut Option<u64>,
         is_outdated: impl Fn() -> bool,
     ) {
         loop {
@@ -129,9 +129,11 @@ impl Renewal {
             } else {
                 RETRY_INVALID
             };
-            let may_try = last_attempt.is_none_or(|at| at.elapsed() >= pause);
+            // On the wall clock, which also advances while the host is suspended.
+            let now_unix = self.now_unix();
+            let may_try = last_attempt.is_none_or(|at| now_unix.abs_diff(at) >= pause.as_secs());
             if may_try && (self.is_due(credential) || is_outdated()) && !self.is_clock_wrong() {
-                *last_attempt = Some(Instant::now());
+                *last_attempt = Some(now_unix);
                 return;
             }
         }
