@@ -16,5 +16,6 @@ mod pitfalls;
 mod python_client;
 mod slow_databases;
 mod slow_demo;
+mod slow_year;
 mod terraform;
 mod tutorial;
