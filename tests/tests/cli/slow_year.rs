@@ -16,6 +16,11 @@ fn doctor_names_each_static_credential_a_week_before_it_expires() -> anyhow::Res
     run("static_credentials.py")
 }
 
+#[test]
+fn agent_replaces_a_revoked_token_in_a_sink_that_only_other_programs_use() -> anyhow::Result<()> {
+    run("revoked_sink.py")
+}
+
 fn run(scenario: &str) -> anyhow::Result<()> {
     let Some(faketime) = faketime().filter(|_| rustix::process::geteuid().is_root()) else {
         println!("skipped: needs root and libfaketime");

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use serde::Deserialize;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use twinkeep_client::Client;
@@ -26,6 +26,8 @@ use crate::module::Module;
 pub(crate) const SINKS_MAX: usize = 256;
 /// How often a file is compared with an unchanged token, so that a lost file is written again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the cluster is asked whether it still accepts a sink's token.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -120,6 +122,17 @@ impl Sinks {
 }
 
 impl Sink {
+    /// A refused call makes the client sign in again. Otherwise only the file's readers would see
+    /// that a restore or a revocation has ended the token.
+    async fn probe(&self) {
+        let client = self.client.any_state().with_deadline(PROBE_INTERVAL);
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            // The client logs a failed login.
+            drop(client.get_caller_identity(Default::default()).await);
+        }
+    }
+
     async fn keep_current(&self) {
         let (path, mut last_error) = (&self.config.path, String::new());
         loop {
@@ -152,7 +165,8 @@ impl Sink {
 impl Module for Sinks {
     fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let sinks: Vec<_> = self.0.iter().map(Sink::keep_current).collect();
+            let sinks: Vec<_> =
+                self.0.iter().map(|sink| join(sink.keep_current(), sink.probe())).collect();
             stop.run_until_cancelled(join_all(sinks)).await;
             Ok(())
         })
