@@ -54,6 +54,9 @@ pub enum DataKeyError {
     /// The message was damaged, or is bound to another context.
     #[error(transparent)]
     Invalid(#[from] InvalidMessage),
+    /// The KMS key with this id is not in [`DataKeyOptions::allowed_keys`].
+    #[error("the key {0} is not in allowed_keys")]
+    KeyNotAllowed(String),
 }
 
 impl DataKeyError {
@@ -62,7 +65,11 @@ impl DataKeyError {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Call(error) => error.is_retryable(),
-            Self::NoKey | Self::Seal(_) | Self::NoMessage(_) | Self::Invalid(_) => false,
+            Self::NoKey
+            | Self::Seal(_)
+            | Self::NoMessage(_)
+            | Self::Invalid(_)
+            | Self::KeyNotAllowed(_) => false,
         }
     }
 }
@@ -142,7 +149,8 @@ impl DataKeys {
     /// Decrypts a message from [`Self::seal`]. The plaintext is wiped on drop.
     ///
     /// If the cache was created with a key id, the message must be encrypted under that key. With
-    /// an alias, which can move, it may be under any key that the caller can decrypt with.
+    /// an alias, which can move, it may be under any key that the caller can decrypt with, unless
+    /// [`DataKeyOptions::allowed_keys`] lists the keys.
     ///
     /// # Errors
     /// [`DataKeyError`] if the data key cannot be unwrapped, the message is damaged, or the context
@@ -205,11 +213,15 @@ impl DataKeys {
                 encryption_context: self.0.options.encryption_context.clone(),
                 ..Default::default()
             };
+            let options = self.0.options.clone();
             let pending_fetch = async move {
                 let started = Instant::now();
                 let fetched = match client.generate_data_key(request).await {
                     Ok(response) => {
-                        DataKey::from_response(response, started, reserved).map(Arc::new)
+                        // The key is built first, so that a refused key is wiped too.
+                        let allowed = options.check_key(&response.key_id);
+                        let key = DataKey::from_response(response, started, reserved);
+                        allowed.and(key).map(Arc::new)
                     }
                     Err(error) => Err(error.into()),
                 };
@@ -244,7 +256,7 @@ impl DataKeys {
     }
 
     fn unwrap(&self, wrapped: &[u8]) -> SharedFetch<Arc<DataKey>> {
-        let client = self.0.client.clone();
+        let (client, options) = (self.0.client.clone(), self.0.options.clone());
         let wrapped = Bytes::copy_from_slice(wrapped);
         // An alias may have moved since, and the wrapped key names its own KMS key.
         let is_alias = self.0.key_id.contains(AliasName::PREFIX);
@@ -257,7 +269,8 @@ impl DataKeys {
         let pending_fetch = async move {
             let started = Instant::now();
             let response = client.decrypt(request).await?;
-            DataKey::from_parts(response.plaintext, Wrapped::new(&wrapped), started).map(Arc::new)
+            let key = DataKey::from_parts(response.plaintext, Wrapped::new(&wrapped), started);
+            options.check_key(&response.key_id).and(key).map(Arc::new)
         };
         let pending_fetch = pending_fetch.boxed().shared();
         tokio::spawn(pending_fetch.clone());

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use twinkeep_proto::v1;
 
+use super::DataKeyError;
+
 /// Limits on how long and how much [`DataKeys`](super::DataKeys) uses a data key.
 ///
 /// The next data key is fetched in the background when the current one reaches 80% of any limit.
@@ -14,6 +16,7 @@ pub struct DataKeyOptions {
     pub(super) bytes_max: u64,
     pub(super) opened_max: usize,
     pub(super) encryption_context: Vec<v1::ContextPair>,
+    allowed_keys: Option<Vec<String>>,
 }
 
 impl Default for DataKeyOptions {
@@ -24,6 +27,7 @@ impl Default for DataKeyOptions {
             bytes_max: 1 << 36,
             opened_max: 1000,
             encryption_context: Vec::new(),
+            allowed_keys: None,
         }
     }
 }
@@ -75,6 +79,25 @@ impl DataKeyOptions {
         let pair = |(key, value): (K, V)| v1::ContextPair { key: key.into(), value: value.into() };
         self.encryption_context = pairs.into_iter().map(pair).collect();
         self
+    }
+
+    /// Encrypts and decrypts only under the keys with these ids, such as the current and earlier
+    /// keys of an alias. By default, a cache that was created with an alias decrypts a message
+    /// under any key that the caller can decrypt with.
+    #[must_use]
+    pub fn allowed_keys(mut self, ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.allowed_keys = Some(ids.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Checks the id of the key that the service used.
+    pub(super) fn check_key(&self, id: &str) -> Result<(), DataKeyError> {
+        match &self.allowed_keys {
+            Some(ids) if !ids.iter().any(|allowed| allowed == id) => {
+                Err(DataKeyError::KeyNotAllowed(id.to_owned()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the interval between sweeps for expired data keys.

@@ -165,3 +165,22 @@ async fn junk_is_refused_without_a_call() {
     }
     assert!(node.seen().is_empty());
 }
+
+#[tokio::test]
+async fn alias_with_allowed_keys_refuses_every_other_key() {
+    let cluster = Cluster::new();
+    let node = cluster.node();
+    let allowing = |id: &str| {
+        cluster.client(&[&node]).data_keys("alias/k", DataKeyOptions::default().allowed_keys([id]))
+    };
+    let sealed = allowing(KEY).seal(b"a message", &Context::NONE).await.unwrap();
+    assert_eq!(*allowing(KEY).open(&sealed, &Context::NONE).await.unwrap(), b"a message");
+
+    let other = allowing("key-ffffffffffffffffffffffffffffffff");
+    for error in [
+        other.seal(b"a message", &Context::NONE).await.unwrap_err(),
+        other.open(&sealed, &Context::NONE).await.unwrap_err(),
+    ] {
+        assert!(matches!(&error, DataKeyError::KeyNotAllowed(id) if id == KEY), "{error:?}");
+    }
+}
