@@ -280,6 +280,28 @@ async fn derived_key_binds_data_keys_to_the_context() {
     assert_eq!(decrypt("").await["reason"], "INVALID_FIELD");
 }
 
+/// `twinkeep re-encrypt --derivation-context` sends its context for both keys.
+#[tokio::test]
+async fn one_context_moves_data_between_a_derived_key_and_an_ordinary_key() {
+    let node = &start("AES_256", true).await;
+    let ordinary = "main/alias/ordinary";
+    node.ok("key-admin", "CreateKey", creation("AES_256", json!({"alias": "alias/ordinary"})))
+        .await;
+    let body = json!({"keyId": ordinary, "plaintext": MESSAGE});
+    let mut ciphertext = node.ok("key-user", "Encrypt", body).await["ciphertext"].clone();
+    for (key, context) in [(KEY, CONTEXT), (ordinary, "")] {
+        let body = json!({
+            "ciphertext": ciphertext,
+            "destinationKeyId": key,
+            "sourceDerivationContext": CONTEXT,
+            "destinationDerivationContext": CONTEXT,
+        });
+        ciphertext = node.ok("key-user", "ReEncrypt", body).await["ciphertext"].clone();
+        let body = json!({"keyId": key, "ciphertext": ciphertext, "derivationContext": context});
+        assert_eq!(node.ok("key-user", "Decrypt", body).await["plaintext"], MESSAGE);
+    }
+}
+
 /// The context used to be ignored, so one tenant's context decrypted another tenant's data.
 #[tokio::test]
 async fn key_that_is_not_derived_refuses_a_derivation_context() {

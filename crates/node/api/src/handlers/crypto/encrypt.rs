@@ -198,6 +198,24 @@ impl SingleKey for op::Decrypt {
     }
 }
 
+/// Returns the derivation contexts of the source and the destination. The CLI sends one context for
+/// both keys. If only one of them is derived, the context is meant for that key.
+fn derivation_contexts<'a>(
+    request: &'a v1::ReEncryptRequest,
+    from: &AuthorizedKey<'_>,
+    to: &AuthorizedKey<'_>,
+) -> (&'a [u8], &'a [u8]) {
+    let is_derived =
+        |key: &AuthorizedKey<'_>| key.resource().lifecycle.transit.is_some_and(|it| it.derived);
+    let source = &request.source_derivation_context[..];
+    let destination = &request.destination_derivation_context[..];
+    match (source == destination, is_derived(from), is_derived(to)) {
+        (true, true, false) => (source, &[]),
+        (true, false, true) => (&[], destination),
+        _ => (source, destination),
+    }
+}
+
 impl Handle<op::ReEncrypt> for Crypto {
     async fn handle(
         &self,
@@ -244,11 +262,13 @@ impl Handle<op::ReEncrypt> for Crypto {
             sealed.ciphertext,
             &request.source_aad,
         )?;
+        let (source_derivation, destination_derivation) = derivation_contexts(request, &from, &to);
+        let sealed = Sealed { derivation_context: source_derivation, ..sealed };
         let (plaintext, source) = self.open_with(&from, sealed, &context).await?;
         let target = Target::new(
             &request.destination_key_id,
             request.destination_key_version,
-            &request.destination_derivation_context,
+            destination_derivation,
         );
         sizes::check_encryption(
             &to,
