@@ -29,10 +29,16 @@ async fn every_unary_rpc_and_role_has_the_same_decision_and_reason() {
         // this message.
         let names_key =
             descriptor(*method).input().get_field(1).is_some_and(|field| field.name() == "key_id");
+        // Protobuf does not send empty data, but JSON must.
+        let data = match method.name {
+            "Encrypt" => r#","plaintext":"""#,
+            "Sign" | "GenerateMac" => r#","message":"""#,
+            _ => "",
+        };
         let (message, json) = match names_key {
             true => (
                 v1::DescribeKeyRequest { key_id: key_id.clone(), ..Default::default() },
-                format!(r#"{{"keyId":"{key_id}"}}"#),
+                format!(r#"{{"keyId":"{key_id}"{data}}}"#),
             ),
             false => Default::default(),
         };
