@@ -348,8 +348,8 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
     let sealed = cluster.succeeds(&format!(
         "echo text | twinkeep crypto encrypt --key {key} -o text.ct >&2; base64 -w0 text.ct"
     ))?;
-    let (encrypt, decrypt) =
-        (format!(r#"{{"keyId": "{key}"}}"#), format!(r#"{{"ciphertext": "{sealed}"}}"#));
+    let encrypt = format!(r#"{{"keyId": "{key}", "plaintext": ""}}"#);
+    let decrypt = format!(r#"{{"ciphertext": "{sealed}"}}"#);
     for (fault, expected) in [
         ("ValidationException", R::ExternalProxyRejected),
         ("InvalidStateException", R::ExternalKeyDisabled),
