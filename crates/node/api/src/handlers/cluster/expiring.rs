@@ -245,14 +245,13 @@ impl Scan<'_> {
     async fn token_records(&mut self) -> Result<(), Fault> {
         let records = &self.caches.records;
         let (version, instances) = (records.cluster_version()?, records.instances()?);
-        let mut all = instances.unreleased().clone();
-        all.insert(InstanceId::CLUSTER);
-        for instance in all {
-            for (room, kind) in [(TokenRoom::Renewed, "renewed"), (TokenRoom::Revoked, "revoked")] {
-                let (counted, [per_caller, per_instance]) =
-                    (room.counted_in(version), room.limits());
+        for (room, kind) in [(TokenRoom::Renewed, "renewed"), (TokenRoom::Revoked, "revoked")] {
+            let (counted, [per_caller, per_instance]) = (room.counted_in(version), room.limits());
+            for instance in self.instances_with_records(counted)? {
                 let total = counted.total(&*records.control().view(), instance)?;
-                if !is_high(total, per_caller) {
+                let is_in_use =
+                    instance == InstanceId::CLUSTER || instances.unreleased().contains(&instance);
+                if !is_in_use || !is_high(total, per_caller) {
                     continue;
                 }
                 let usage = |caller: &[u8], used, limit| v1::TokenRecordUsage {
@@ -275,6 +274,25 @@ impl Scan<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Reads one row of each instance that has token records, and none of the other instances.
+    fn instances_with_records(&mut self, room: TokenRoom) -> Result<Vec<InstanceId>, Fault> {
+        const ID_LEN: usize = 16;
+        let mut prefix = room.prefix(InstanceId::CLUSTER);
+        prefix.truncate(prefix.len() - ID_LEN);
+        let (view, mut from, mut found) =
+            (self.caches.records.control().view(), Vec::new(), Vec::new());
+        while self.rows_left > 0 {
+            let rows = view.scan(Table::Cluster, &prefix, &from, 1)?;
+            let id = rows.first().and_then(|(row, _)| row.get(prefix.len()..)?.first_chunk());
+            let Some(instance) = id.copied().map(InstanceId::from_bytes) else { break };
+            // No caller's name has this byte.
+            from = [room.prefix(instance), vec![0xff]].concat();
+            self.rows_left -= 1;
+            found.push(instance);
+        }
+        Ok(found)
     }
 
     fn note_usage(&mut self, usage: v1::TokenRecordUsage) {
