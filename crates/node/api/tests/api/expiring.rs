@@ -53,6 +53,12 @@ fn report(agent: &str, left_days: u64) -> Value {
     json!({"agentReport": {"agent": agent, "certificates": [pin]}})
 }
 
+/// Advances the clock. An audit record that was still queued would then look like a stalled disk.
+fn pass(node: &Json, time: Duration) {
+    node.recorded();
+    node.clock.advance(time);
+}
+
 #[tokio::test]
 async fn only_a_long_lived_certificate_without_a_successor_is_listed() {
     let node = Json::start().await;
@@ -94,9 +100,9 @@ async fn tokens_and_secret_ids_are_listed_until_they_have_a_successor() {
     node.ok("admin", "PutLoginRole", put).await;
     let used = create_token(&node, "key-user", 30).await;
     node.ok("admin", "CreateSecretId", json!({"role": role, "ttlS": 30 * 86_400})).await;
-    node.clock.advance(Duration::from_hours(19 * 24));
+    pass(&node, Duration::from_hours(19 * 24));
     assert_eq!(listed(&node, &admin).await, [""; 0]);
-    node.clock.advance(Duration::from_hours(3 * 24));
+    pass(&node, Duration::from_hours(3 * 24));
     assert_eq!(listed(&node, &admin).await, ["secret-id approle/web", "token key-user"]);
 
     node.ok(&admin, "CreateSecretId", json!({"role": role})).await;
@@ -105,7 +111,7 @@ async fn tokens_and_secret_ids_are_listed_until_they_have_a_successor() {
     // The successor has not reached the agent.
     node.ok(&used, "GetCallerIdentity", json!({"agentReport": {"agent": "host"}})).await;
     assert_eq!(listed(&node, &admin).await, ["agent-token key-user"]);
-    node.clock.advance(Duration::from_mins(4));
+    pass(&node, Duration::from_mins(4));
     assert_eq!(listed(&node, &admin).await, [""; 0]);
 }
 

@@ -502,9 +502,10 @@ async fn no_call_of_another_tenant_changes_responses_or_audit_records() {
 #[tokio::test]
 async fn other_tenant_redirects_names_before_cluster_version_15() {
     let disturbed = run(ClusterVersion::ACCESS_POINTS, Some(&mut Eve::new(0))).await;
-    // Which of the two happens depends on the order of eve's calls, and so on the number of RPCs.
+    // Which of these happens depends on the order of eve's calls, and so on the number of RPCs.
     let is_redirected = |line: &String| {
         line.contains("AMBIGUOUS_NAME")
+            || line.starts_with("bob CreateKey") && line.contains("instance_id is missing")
             || line.starts_with("shop GetSecretValue") && line.contains(r#""createdBy":"eve""#)
     };
     assert!(disturbed.iter().any(is_redirected), "{disturbed:#?}");
