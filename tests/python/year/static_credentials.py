@@ -1,10 +1,12 @@
 """Tokens and certificates that nobody renews. `doctor` must name each one a week before it expires."""
 
+import re
+
 import kmip_client
 from host import CLUSTER, DAY, Host, new_host
 from polling import eventually
 
-# By a word that the finding must contain: the lifetime in days.
+# In days.
 LIFETIMES = {
     "billing": 30,
     "web-server": 90,
@@ -14,6 +16,17 @@ LIFETIMES = {
     "storage": 300,
     "reports": 365,
     "secret-files": 397,
+}
+# What doctor must say about each of them.
+PATTERNS = {
+    "approle/batch": "secret id .*approle/batch",
+    "kmip-client": "agent.toml array.*`pin [0-9a-f]",
+    "kmip-server": "kmip.tls-certificate",
+    **{name: f"certificate .* of the caller {name} has no successor" for name in ("billing", "reports")},
+    **{
+        name: f"token .* of the caller {name} has no successor|caller {name} uses .*token"
+        for name in ("web-server", "storage", "secret-files")
+    },
 }
 AGENT = f"""{CLUSTER}
 token-file = "secret-files.token"
@@ -57,9 +70,9 @@ def prepare(host: Host) -> None:
     assert len(kmip_client.get(kmip_client.create())) == 32
 
 
-def is_named(host: Host, name: str) -> bool:
-    codes = "credential-expires", "agent-credential-expires"
-    return any(finding["code"] in codes and name in finding["text"] for finding in host.warnings())
+def named(host: Host) -> set[str]:
+    texts = "\n".join(finding["text"] for finding in host.warnings())
+    return {name for name, pattern in PATTERNS.items() if re.search(pattern, texts)}
 
 
 def main() -> None:
@@ -70,10 +83,9 @@ def main() -> None:
         for day in sorted({*due, *range(20, 401, 20)}):
             host.move_clock(day * DAY)
             if name := due.get(day):
-                eventually(lambda name=name: is_named(host, name), interval=1)
-            texts = " ".join(finding["text"] for finding in host.warnings())
-            early = [name for name, days in LIFETIMES.items() if days - day > 30 and name in texts]
-            assert not early, f"day {day}: {texts}"
+                eventually(lambda name=name: name in named(host), interval=1)
+            early = [name for name in named(host) if LIFETIMES[name] - day > 30]
+            assert not early, f"day {day}: {early}"
         host.run("twinkeep key list")
 
 
