@@ -116,6 +116,14 @@ async fn tokens_and_secret_ids_are_listed_until_they_have_a_successor() {
 }
 
 #[tokio::test]
+async fn agent_whose_token_has_no_access_is_listed() {
+    let node = Json::start().await;
+    let token = create_token(&node, "kmip-agent", 1).await;
+    node.ok(&token, "GetCallerIdentity", report("host", 1)).await;
+    assert_eq!(listed(&node, "auditor").await, ["agent-certificate kmip-agent"]);
+}
+
+#[tokio::test]
 async fn tenant_can_neither_displace_nor_replace_the_report_of_another() {
     let node = Json::start().await;
     node.bind("mallory", &[on_instance(Role::Admin, OTHER)]);

@@ -34,7 +34,10 @@ impl Credentials {
         }
         let (proof, binding) = (call.credential().0, call.binding());
         let attached = &binding.attached;
-        if binding.grants.is_empty() && attached.policies.is_empty() && attached.shared.is_empty() {
+        let has_no_access =
+            binding.grants.is_empty() && attached.policies.is_empty() && attached.shared.is_empty();
+        // An admin created each stored token, and a KMIP agent's own caller needs no access.
+        if has_no_access && !matches!(proof, Proof::Token(_)) {
             return Ok(());
         }
         let (confined, token) = match proof {
