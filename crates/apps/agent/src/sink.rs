@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join, join_all};
+use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -79,7 +80,7 @@ impl Config {
             return Ok(false);
         }
         if let Some(dir) = self.path.parent() {
-            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+            create_directories(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         let file = AtomicFile::create(&self.path, 0o600)?;
         file.set_access(owner, group, mode).context(
@@ -88,6 +89,19 @@ impl Config {
         )?;
         file.commit(contents).await.map(|()| true)
     }
+}
+
+/// Creates the missing directories so that the file's readers can enter them, whatever the umask.
+fn create_directories(dir: &Path) -> std::io::Result<()> {
+    let is_missing = |one: &&Path| !one.as_os_str().is_empty() && !one.exists();
+    let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
+    fs::create_dir_all(dir)?;
+    missing.into_iter().try_for_each(|one| {
+        // Through a descriptor, so that root follows no link that has replaced the directory.
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let opened = rustix::fs::open(one, flags, Mode::empty())?;
+        Ok(rustix::fs::fchmod(opened, Mode::from_raw_mode(0o755))?)
+    })
 }
 
 /// Reads a number, or looks a name up in a file with lines of `NAME:x:ID:…`.
@@ -199,7 +213,11 @@ mod tests {
         let (owner, group) = (Some(uid.to_string()), Some(gid.to_string()));
         let path = dir.path().join("new/token");
         let sink = Config { login: String::new(), path: path.clone(), owner, group, mode: None };
-        assert!(sink.update("one").await.unwrap() && !sink.update("one").await.unwrap());
+        let umask = rustix::process::umask(Mode::from_raw_mode(0o077));
+        let is_written = sink.update("one").await;
+        rustix::process::umask(umask);
+        assert!(is_written.unwrap() && !sink.update("one").await.unwrap());
+        assert_eq!(dir.path().join("new").metadata().unwrap().mode() & 0o777, 0o755);
         let found = path.metadata().unwrap();
         assert_eq!((found.uid(), found.gid(), found.mode() & 0o777), (uid, gid, 0o640));
         fs::write(&path, "").unwrap();
