@@ -22,7 +22,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.sort_by_key(|one| one.expires_unix_ms);
     let mut found: Vec<_> = all.into_iter().map(|one| expiring(one, facts.now_unix)).collect();
     if freshest.expiring_omitted > 0 {
-        let text = format!("{} more credentials expire soon", freshest.expiring_omitted);
+        let text = format!("at least {} more credentials expire soon", freshest.expiring_omitted);
         found.push(warning("credential-expires", text, see("replace the listed ones first")));
     }
     found.extend(freshest.token_records.iter().map(token_records));
@@ -54,8 +54,8 @@ fn expiring(entry: &v1::ExpiringCredential, now_unix: u64) -> Finding {
         "certificate" => stored(
             "the certificate",
             &caller,
-            "its holder can run `twinkeep access renew-certificate`, or an admin `twinkeep access \
-             issue-certificate`",
+            "an admin can run `twinkeep access issue-certificate`, or the holder of a renewable \
+             one `twinkeep access renew-certificate`",
         ),
         "token" => stored("the token", &caller, "replace it with `twinkeep access create-token`"),
         "secret-id" => stored(

@@ -33,8 +33,8 @@ use crate::state::records::Records;
 
 /// One error for every cause, so that a stranger learns nothing about roles.
 pub const INVALID_SECRET_ID: Unauthenticated = Unauthenticated::Signature(
-    "invalid role or secret ID: one is unknown on this mount, or the secret id has expired or is \
-     used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
+    "invalid role or secret ID: one is unknown on this mount, or the secret id was revoked, has \
+     expired or is used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
 );
 const INVALID_JWT: Unauthenticated = Unauthenticated::Signature(
     "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and \

@@ -131,7 +131,8 @@ pub(super) fn check_context(context: &Context, out: &Path) -> anyhow::Result<()>
     };
     ensure!(
         File::read_if_there(&path)?.contexts.get(CONTEXT).is_none_or(is_ours),
-        "{} already has a context `{CONTEXT}`; rename it, or choose another file with --config",
+        "{} already has a context `{CONTEXT}`; run `twinkeep context remove {CONTEXT}`, or choose \
+         another file with --config",
         shown(&path)
     );
     Ok(())
