@@ -28,13 +28,15 @@ fn host() -> anyhow::Result<Option<Workstation>> {
     shell.script("bin/twinkeep", &script)?;
     // libfaketime leaves files there when a process is killed.
     shell.succeeds("mount -t tmpfs none /dev/shm")?;
-    set_day(&shell, 0)?;
-    shell.succeeds("umask 077; printf %064d 7 >twinkeep-unseal")?;
+    shell.succeeds("echo +0 >clock; umask 077; printf %064d 7 >twinkeep-unseal")?;
     Ok(Some(shell))
 }
 
+/// Each process caches the clock file for a second, so a renewal can reach a node that is still on
+/// the earlier day. The second step brings the next hourly check, which sees a single clock.
 fn set_day(shell: &Workstation, day: u64) -> anyhow::Result<()> {
-    shell.succeeds(&format!("echo +{day}d >clock.new; mv clock.new clock")).map(drop)
+    let set = |hours| format!("echo +{hours}h >clock.new; mv clock.new clock");
+    shell.succeeds(&format!("{}; sleep 3; {}", set(day * 24), set(day * 24 + 2))).map(drop)
 }
 
 /// Waits until both certificates are valid on a day.
