@@ -133,6 +133,7 @@ async fn rolling_upgrade_continues_while_a_disk_hangs() -> anyhow::Result<()> {
     disk.block(false);
     cluster.until_caught_up().await?;
     let client = cluster.client_at("app", first)?;
+    client.require_state_index(app.state_index());
     for ciphertext in ciphertexts {
         decrypt(&client, ciphertext).await?;
     }
