@@ -1,6 +1,8 @@
 //! Chooses the node's address and the range of its zone.
 
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, TcpListener, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use if_addrs::IfAddr;
@@ -60,8 +62,7 @@ impl Address {
             ))
         );
         for port in PORTS {
-            TcpListener::bind((ip, port))
-                .with_context(|| format!("the node needs port {port} of {ip}"))?;
+            until_free(ip, port).with_context(|| format!("the node needs port {port} of {ip}"))?;
         }
         if ip.is_loopback() {
             eprintln!("warning: no other host can reach {ip}, as a caller or as a node");
@@ -99,6 +100,20 @@ fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_private(),
         IpAddr::V6(ip) => ip.is_unique_local(),
+    }
+}
+
+/// A node that was just stopped unlocks its data directory before it closes its last port.
+fn until_free(ip: IpAddr, port: u16) -> io::Result<()> {
+    const EXIT_MAX: Duration = Duration::from_secs(5);
+    let began = Instant::now();
+    loop {
+        match TcpListener::bind((ip, port)) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && began.elapsed() < EXIT_MAX => {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            bound => return bound.map(drop),
+        }
     }
 }
 
