@@ -85,11 +85,10 @@ impl ExpiryReport {
 
     async fn send(&self, Held { name, client, certificates }: Held) {
         let agent = shortened(format!("{} {name}", self.agent).trim_end());
-        let agent_report = Some(v1::AgentReport { agent, certificates });
-        let request = v1::GetCallerIdentityRequest { agent_report, ..Default::default() };
+        let request = v1::ReportAgentRequest { agent, certificates, ..Default::default() };
         let client = client.any_state().with_deadline(CALL_TIMEOUT);
         // The module that uses this credential reports such a failure itself.
-        if let Err(error) = client.get_caller_identity(request).await {
+        if let Err(error) = client.report_agent(request).await {
             tracing::debug!(%error, "cannot report the expiry of credentials");
         }
     }

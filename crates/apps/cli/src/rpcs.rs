@@ -182,6 +182,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("DeleteJwtIssuer", Command("access delete-jwt-issuer")),
     ("ListJwtIssuers", Command("access list-jwt-issuers")),
     ("GetCallerIdentity", Command("access whoami")),
+    ("ReportAgent", Exempt("a running agent sends it")),
     ("PutAccessPoint", Command("access-point create")),
     ("DeleteAccessPoint", Command("access-point delete")),
     ("ListAccessPoints", Command("access-point list")),

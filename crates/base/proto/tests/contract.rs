@@ -123,8 +123,9 @@ fn outside_batches_no_two_calls_share_a_permission() {
     let shares =
         |name: &str| ["ReEncryptSecret", "ForgetAlias", "ListAccessChanges"].contains(&name);
     // ValidatePolicy is the ExplainAccess of a draft (ADR 82), and ListResourceAccess of all
-    // callers.
-    let single = single.filter(|one| !["ValidatePolicy", "ListResourceAccess"].contains(&one.name));
+    // callers. ReportAgent, like GetCallerIdentity, is open to every caller.
+    let reads = ["ValidatePolicy", "ListResourceAccess", "ReportAgent"];
+    let single = single.filter(|one| !reads.contains(&one.name));
     for method in single.filter(|method| !shares(method.name)) {
         assert_eq!(seen.insert(method.permission as i32, method.name), None, "{}", method.name);
     }

@@ -31,6 +31,7 @@ const READS: &[&str] = &[
     "ListApprovalRules",
     "ListApprovals",
     "GetCallerIdentity",
+    "ReportAgent",
     "DescribeExternal",
     "ListAccessKeys",
     "ListAccessPoints",

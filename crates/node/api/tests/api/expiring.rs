@@ -50,7 +50,7 @@ fn report(agent: &str, left_days: u64) -> Value {
         "notBeforeUnixMs": START_MS - 90 * DAY_MS,
         "notAfterUnixMs": START_MS + left_days * DAY_MS,
     });
-    json!({"agentReport": {"agent": agent, "certificates": [pin]}})
+    json!({"agent": agent, "certificates": [pin]})
 }
 
 /// Advances the clock. An audit record that was still queued would then look like a stalled disk.
@@ -109,7 +109,7 @@ async fn tokens_and_secret_ids_are_listed_until_they_have_a_successor() {
     node.ok(&admin, "CreateToken", json!({"caller": "key-user", "lifetimeS": 30 * 86_400})).await;
     assert_eq!(listed(&node, &admin).await, [""; 0]);
     // The successor has not reached the agent.
-    node.ok(&used, "GetCallerIdentity", json!({"agentReport": {"agent": "host"}})).await;
+    node.ok(&used, "ReportAgent", json!({"agent": "host"})).await;
     assert_eq!(listed(&node, &admin).await, ["agent-token key-user"]);
     pass(&node, Duration::from_mins(4));
     assert_eq!(listed(&node, &admin).await, [""; 0]);
@@ -119,7 +119,7 @@ async fn tokens_and_secret_ids_are_listed_until_they_have_a_successor() {
 async fn agent_whose_token_has_no_access_is_listed() {
     let node = Json::start().await;
     let token = create_token(&node, "kmip-agent", 1).await;
-    node.ok(&token, "GetCallerIdentity", report("host", 1)).await;
+    node.ok(&token, "ReportAgent", report("host", 1)).await;
     assert_eq!(listed(&node, "auditor").await, ["agent-certificate kmip-agent"]);
 }
 
@@ -127,28 +127,27 @@ async fn agent_whose_token_has_no_access_is_listed() {
 async fn tenant_can_neither_displace_nor_replace_the_report_of_another() {
     let node = Json::start().await;
     node.bind("mallory", &[on_instance(Role::Admin, OTHER)]);
-    node.ok("key-user", "GetCallerIdentity", report("host", 9)).await;
-    node.ok("stranger", "GetCallerIdentity", report("host", 1)).await;
+    node.ok("key-user", "ReportAgent", report("host", 9)).await;
+    node.ok("stranger", "ReportAgent", report("host", 1)).await;
     assert_eq!(listed(&node, "auditor").await, ["agent-certificate key-user"]);
 
     let namesake = token_in_other(&node, "mallory", "key-user").await;
-    node.ok(&namesake, "GetCallerIdentity", report("host", 100)).await;
+    node.ok(&namesake, "ReportAgent", report("host", 100)).await;
     for number in 0..20 {
         let name = format!("flood-{number}");
         node.bind(&name, &[on_instance(Role::KeyUser, OTHER)]);
         let flooder = create_token(&node, &name, 1).await;
         for agent in 0..16 {
-            node.ok(&flooder, "GetCallerIdentity", report(&agent.to_string(), 1)).await;
+            node.ok(&flooder, "ReportAgent", report(&agent.to_string(), 1)).await;
         }
     }
     let all = listed(&node, "auditor").await;
     assert_eq!((all.len(), all[50].as_str()), (51, "agent-certificate key-user"));
 
-    node.ok("key-user", "GetCallerIdentity", report("host", 100)).await;
+    node.ok("key-user", "ReportAgent", report("host", 100)).await;
     assert_eq!(listed(&node, "auditor").await.len(), 50);
     for bad in [String::new(), "a\nb".to_owned(), "a".repeat(129)] {
-        node.fails("key-user", "GetCallerIdentity", report(&bad, 1), "INVALID_FIELD", "agent")
-            .await;
+        node.fails("key-user", "ReportAgent", report(&bad, 1), "INVALID_FIELD", "agent").await;
     }
 }
 

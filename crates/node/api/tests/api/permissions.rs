@@ -84,7 +84,7 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
             .await
             .map_err(|status| (status.code(), status.message().to_owned()));
         match method.name {
-            "GetCallerIdentity" | "ListApprovals" => stranger.unwrap(),
+            "GetCallerIdentity" | "ListApprovals" | "ReportAgent" => stranger.unwrap(),
             "ApproveChange" | "RejectChange" => {
                 assert!(stranger.unwrap_err().1.contains("approval_id"))
             }

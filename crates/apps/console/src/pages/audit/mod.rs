@@ -65,6 +65,7 @@ pub(super) fn is_routine(record: &v1::AuditRecord) -> bool {
         "List",
         "GetStatus",
         "GetCallerIdentity",
+        "ReportAgent",
         "Diagnose",
         "WatchTopology",
         "ValidatePolicy",

@@ -4,7 +4,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::state::expiring::listed_from_ms;
-use twinkeep_pipeline::{AdmittedCall, Proof};
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1;
 
 use super::Credentials;
@@ -13,24 +13,19 @@ use crate::handlers::cluster::expiring::expiring_entry;
 const CERTIFICATES_MAX: usize = 4;
 const NAME_BYTES_MAX: usize = 128;
 
-impl Credentials {
-    /// The caller, the instance and the token come from the call's credential, so a report cannot
-    /// speak for anyone else.
-    pub(super) fn take_report(
+/// The caller, the instance and the token come from the call's credential, so a report cannot speak
+/// for anyone else.
+impl Handle<op::ReportAgent> for Credentials {
+    async fn handle(
         &self,
         call: &AdmittedCall,
-        report: &v1::AgentReport,
-    ) -> Result<(), CallError> {
+        report: &v1::ReportAgentRequest,
+    ) -> Result<v1::ReportAgentResponse, CallError> {
         let count = report.certificates.len();
-        check(
-            "agent_report.certificates",
-            count,
-            CERTIFICATES_MAX,
-            "give those that expire first",
-        )?;
-        check_name("agent_report.agent", &report.agent)?;
+        check("certificates", count, CERTIFICATES_MAX, "give those that expire first")?;
+        check_name("agent", &report.agent)?;
         for certificate in &report.certificates {
-            check_name("agent_report.certificates.name", &certificate.name)?;
+            check_name("certificates.name", &certificate.name)?;
         }
         let (proof, binding) = (call.credential().0, call.binding());
         let attached = &binding.attached;
@@ -38,7 +33,7 @@ impl Credentials {
             binding.grants.is_empty() && attached.policies.is_empty() && attached.shared.is_empty();
         // An admin created each stored token, and a KMIP agent's own caller needs no access.
         if has_no_access && !matches!(proof, Proof::Token(_)) {
-            return Ok(());
+            return Ok(v1::ReportAgentResponse::default());
         }
         let (confined, token) = match proof {
             Proof::ShortLived(token) => (token.claims.instance(), None),
@@ -63,7 +58,7 @@ impl Credentials {
             certificates.chain(token).collect(),
             self.ports.clock.elapsed(),
         );
-        Ok(())
+        Ok(v1::ReportAgentResponse::default())
     }
 }
 

@@ -146,9 +146,8 @@ impl Handle<op::GetCallerIdentity> for Credentials {
     async fn handle(
         &self,
         call: &AdmittedCall,
-        request: &v1::GetCallerIdentityRequest,
+        _request: &v1::GetCallerIdentityRequest,
     ) -> Result<v1::GetCallerIdentityResponse, CallError> {
-        request.agent_report.iter().try_for_each(|report| self.take_report(call, report))?;
         let ((proof, expires_ms), binding) = (call.credential(), call.binding());
         let (credential_type, credential_id) = match proof {
             Proof::Certificate(serial, ..) => (CredentialType::Certificate, serial.to_string()),

@@ -156,3 +156,6 @@ request!(ListJwtIssuersRequest, |_m, _a| ());
 response!(ListJwtIssuersResponse);
 request!(GetCallerIdentityRequest, |_m, _a| ());
 response!(GetCallerIdentityResponse);
+
+request!(ReportAgentRequest, |_m, _a| ());
+response!(ReportAgentResponse);
