@@ -105,6 +105,15 @@ impl ClusterVersion {
     /// Adds certificates and login tokens that cannot be renewed, leases of KV version 1 mounts,
     /// and separate limits for renewed and revoked tokens.
     pub const FINAL_LIFETIMES: Self = Self(26);
+    /// Matches the ARNs of key policies within their account, and lets two instances use one caller
+    /// name.
+    pub const ACCOUNT_NAMES: Self = Self(26);
+    /// Applies the `deny` of a Vault policy to lists and to every spelling of a path.
+    pub const VAULT_DENIES: Self = Self(26);
+    /// Adds the delegation of secret ids, and closes the ways in which a login outlives its source.
+    pub const LOGIN_DELEGATION: Self = Self(26);
+    /// Adds the reason of an approval request, and exempts changes that only remove access.
+    pub const APPROVAL_REVIEWS: Self = Self(26);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
