@@ -765,3 +765,32 @@ fn method_constants() {
         UPDATE_SECRET_ROTATION_POLICY ROTATE_SECRET GET_RANDOM_PASSWORD
     }
 }
+
+macro_rules! copied_messages {
+    ($($name:ident)*) => {
+        $(is_copy::<v1::$name>();)*
+    };
+}
+
+fn is_copy<T: Copy>() {}
+
+// A message loses `Copy` when it gains a string, bytes or repeated field.
+fn messages_that_are_copied() {
+    copied_messages! {
+        AuditRetention CancelCall CancelRootResponse ConfirmKeyDeletionsRequest
+        ConfirmKeyDeletionsResponse CreateChildTokenRequest CreateEndpointServiceResponse
+        CreateVpcResponse CreateVswitchResponse DeleteApprovalRuleResponse
+        DeleteDatabaseConnectionResponse DeleteEndpointServiceResponse DeleteVpcResponse
+        DescribeCasRequest DescribeNetworkRequest DescribeRootRequest DestroyHsmOrphanResponse
+        DiagnoseRequest DisableAuditDeliveryResponse DisableSnapshotScheduleResponse FailClosed
+        GenerateRandomRequest GetCallerIdentityRequest GetSnapshotScheduleRequest GetStatusRequest
+        ImportedSecretVersion InstanceHealth InstanceSpecification InstanceUsage
+        ListApprovalRulesRequest ListJwtIssuersRequest ListMembersRequest LogEnd PeerMachine
+        RaiseClusterVersionRequest RaiseClusterVersionResponse RateLimits RejectChangeResponse
+        RemoveNodeRequest RenewOwnTokenRequest RevokeOwnTokenRequest RewrapProgress RotateCaRequest
+        SaveSnapshotRequest SealRequest SealResponse SecretSettings SetAuditRetentionResponse
+        SetClusterClockRequest SetClusterClockResponse SetHsmSealRequest SetRateLimitsResponse
+        SetRegionResponse TailAuditRequest Transit UnsealResponse UpdateEndpointServiceResponse
+        WatchTopologyRequest WhenStale
+    }
+}
