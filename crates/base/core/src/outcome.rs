@@ -131,8 +131,8 @@ pub enum Refusal {
     #[error("instance {0} does not exist")]
     #[n(8)]
     NoInstance(#[n(0)] InstanceId),
-    /// The id or the name is taken.
-    #[error("an instance with the id {id} or the name {name} exists")]
+    /// The id or the name is taken. Ids are random, so the message names only the name.
+    #[error("an instance named {name} already exists; choose another name")]
     #[n(9)]
     InstanceExists {
         #[n(0)]
