@@ -159,3 +159,4 @@ operations-issuer-saved = The issuer was saved.
 operations-issuer-delete = Delete issuer
 operations-issuer-delete-summary = Its tokens stop working, and the sessions that use them end.
 operations-issuer-deleted = The issuer was deleted.
+operations-issuer-deleted-partly = The issuer was deleted, but another issuer has the same `iss` and may accept its JWTs.

@@ -157,3 +157,4 @@ operations-issuer-saved = 颁发者已保存。
 operations-issuer-delete = 删除颁发者
 operations-issuer-delete-summary = 其令牌将失效，使用这些令牌的会话也将结束。
 operations-issuer-deleted = 颁发者已删除。
+operations-issuer-deleted-partly = 颁发者已删除，但另一个颁发者具有相同的 `iss`，可能仍会接受其 JWT。

@@ -108,8 +108,9 @@ impl Handle<op::GrantRoles> for Access {
             edit: BindingEdit::Grant(grants),
             token: self.changes.token(call, request)?,
         };
-        let (binding, reached) = self.set(call, &change).await?;
-        let (binding, durability) = (Some(binding), convert::durability(reached));
+        let Changed { binding, reached, .. } = self.set(call, &change).await?;
+        let (binding, durability) =
+            (Some(convert::binding(&binding)), convert::durability(reached));
         Ok(v1::GrantRolesResponse { binding, durability, state_index: reached.index })
     }
 }
@@ -125,24 +126,63 @@ impl Handle<op::RevokeRoles> for Access {
         let change = Change {
             caller: field::parse("caller", &request.caller)?,
             expected_revision: request.expected_revision,
-            edit: BindingEdit::Revoke(grants),
+            edit: BindingEdit::Revoke(grants.clone()),
             token: self.changes.token(call, request)?,
         };
         if change.caller == *call.caller() && revokes_admin {
             call.on_cluster()?;
             return Err(CallError::OwnAdmin);
         }
-        let (binding, reached) = self.set(call, &change).await?;
+        let Changed { binding, before, reached } = self.set(call, &change).await?;
         let Effect { effective_everywhere, pending_in } =
             self.changes.everywhere_for_all_keys(call, reached).await?;
         Ok(v1::RevokeRolesResponse {
-            binding: Some(binding),
+            binding: Some(convert::binding(&binding)),
+            warnings: revocation_warnings(call, &grants, before.as_deref(), &binding)?,
             effective_everywhere,
             pending_in,
             durability: convert::durability(reached),
             state_index: reached.index,
         })
     }
+}
+
+/// Names the revoked grants that the caller did not have, and the remaining ones that overlap them.
+fn revocation_warnings(
+    call: &AdmittedCall,
+    revoked: &[Grant],
+    before: Option<&[Grant]>,
+    after: &Binding,
+) -> Result<Vec<String>, CallError> {
+    let described = |grant: &Grant| {
+        let role = grant.role.as_str().to_uppercase().replace('-', "_");
+        match grant.scope {
+            Scope::Cluster => format!("{role} on the cluster"),
+            Scope::Instance(id) => format!("{role} on {id}"),
+            Scope::Key(id) => format!("{role} on {id}"),
+        }
+    };
+    let covers = |outer: Scope, inner: Scope| -> Result<bool, CallError> {
+        Ok(match (outer, inner) {
+            (Scope::Instance(instance), Scope::Key(id)) => {
+                call.records().key(id)?.is_some_and(|key| key.instance == instance)
+            }
+            _ => outer == Scope::Cluster,
+        })
+    };
+    let caller = &after.caller;
+    let missing = revoked.iter().filter(|one| before.is_some_and(|held| !held.contains(one)));
+    let mut warnings: Vec<_> =
+        missing.map(|one| format!("{caller} did not have {}", described(one))).collect();
+    for kept in &after.grants {
+        for Grant { scope, .. } in revoked.iter().filter(|one| one.role == kept.role) {
+            if covers(kept.scope, *scope)? || covers(*scope, kept.scope)? {
+                warnings.push(format!("{caller} still has {}", described(kept)));
+                break;
+            }
+        }
+    }
+    Ok(warnings)
 }
 
 impl Handle<op::SetDefaultInstances> for Access {
@@ -167,11 +207,11 @@ impl Handle<op::SetDefaultInstances> for Access {
             edit: BindingEdit::SetDefaults(instances),
             token: self.changes.token(call, request)?,
         };
-        let (binding, reached) = self.set(call, &change).await?;
+        let Changed { binding, reached, .. } = self.set(call, &change).await?;
         let Effect { effective_everywhere, pending_in } =
             self.changes.everywhere_for_all_keys(call, reached).await?;
         Ok(v1::SetDefaultInstancesResponse {
-            binding: Some(binding),
+            binding: Some(convert::binding(&binding)),
             effective_everywhere,
             pending_in,
             durability: convert::durability(reached),
@@ -190,6 +230,15 @@ struct Change {
     token: Option<Token>,
 }
 
+/// The outcome of a [`Change`].
+struct Changed {
+    /// The parts of the binding that the requesting caller may see.
+    binding: Binding,
+    /// The grants before the change; `None` if an earlier attempt had already applied it.
+    before: Option<Vec<Grant>>,
+    reached: Reached,
+}
+
 /// Tells whether the caller may list bindings. Others get revisions that count only the changes in
 /// their own instances.
 fn sees_whole_revision(call: &AdmittedCall) -> bool {
@@ -198,11 +247,7 @@ fn sees_whole_revision(call: &AdmittedCall) -> bool {
 
 impl Access {
     /// Authorizes and applies a change.
-    async fn set(
-        &self,
-        call: &AdmittedCall,
-        change: &Change,
-    ) -> Result<(v1::RoleBinding, Reached), CallError> {
+    async fn set(&self, call: &AdmittedCall, change: &Change) -> Result<Changed, CallError> {
         if let BindingEdit::Grant(grants) | BindingEdit::Revoke(grants) = &change.edit {
             grants.iter().try_for_each(|grant| self.reach(call, grant.scope))?;
             call.audit_record().describe_change(|fields| fields.resolved_grants(grants));
@@ -210,13 +255,14 @@ impl Access {
         let explicit = field::revision(change.expected_revision);
         let mut guard = None;
         loop {
-            let (command, expected) = self.command(call, change)?;
+            let held = Binding::load(&*self.changes.control().view(), &change.caller)?;
+            let (command, expected) = self.command(call, change, held.as_ref())?;
             if explicit.is_some() && explicit != expected {
                 // Possibly changed by this same request. Otherwise, grants computed from this
                 // revision must not overwrite those of the other.
                 let earlier = self.changes.earlier(call, change.token.as_ref()).await?;
                 let mismatch = Refusal::RevisionMismatch { expected: explicit, found: expected };
-                return self.set_by(call, earlier.ok_or(mismatch)?);
+                return self.set_by(call, held, earlier.ok_or(mismatch)?);
             }
             match self.changes.propose(call, change.token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
@@ -225,7 +271,7 @@ impl Access {
                     call.audit_record().retried();
                     self.changes.caught_up(call, reached).await?;
                 }
-                done => return self.set_by(call, done),
+                done => return self.set_by(call, held, done),
             }
         }
     }
@@ -235,12 +281,14 @@ impl Access {
         &self,
         call: &AdmittedCall,
         Change { caller, edit, expected_revision, .. }: &Change,
+        held: Option<&Binding>,
     ) -> Result<(Command, Option<Revision>), CallError> {
         let view = self.changes.control().view();
-        let (caller, held) = (caller.clone(), Binding::load(&*view, caller)?);
-        let mut expected = held.as_ref().map(|held| held.revision);
+        let caller = caller.clone();
+        let mut expected = held.map(|held| held.revision);
         if !tenancy::is_enabled(&*view)? {
-            let grants = edit.grants_after(held.map(|held| held.grants).unwrap_or_default());
+            let grants =
+                edit.grants_after(held.map(|held| held.grants.clone()).unwrap_or_default());
             return Ok((Command::SetBinding { caller, grants, expected }, expected));
         }
         let scoped = *expected_revision == 0 || !sees_whole_revision(call);
@@ -254,11 +302,16 @@ impl Access {
     fn set_by(
         &self,
         call: &AdmittedCall,
+        held: Option<Binding>,
         done: Done,
-    ) -> Result<(v1::RoleBinding, Reached), CallError> {
+    ) -> Result<Changed, CallError> {
         let (applied, reached) = done.applied()?;
         let Applied::Binding(binding) = applied else { return Err(unexpected_outcome(applied)) };
-        Ok((self.shown(call, *binding), reached))
+        let before = match held {
+            Some(held) => (held.revision < binding.revision).then_some(held.grants),
+            None => Some(Vec::new()),
+        };
+        Ok(Changed { binding: self.shown(call, *binding), before, reached })
     }
 
     /// Authorises a change of grants in a scope: an admin of one instance gives and takes roles
@@ -272,7 +325,7 @@ impl Access {
     }
 
     /// Returns the parts of a changed binding that the requesting caller may see.
-    fn shown(&self, call: &AdmittedCall, mut binding: Binding) -> v1::RoleBinding {
+    fn shown(&self, call: &AdmittedCall, mut binding: Binding) -> Binding {
         if !call.sees(Resource::Cluster) {
             binding.grants.retain(|grant| match grant.scope {
                 Scope::Cluster => false,
@@ -289,7 +342,7 @@ impl Access {
             let scoped = binding.revision_in(binding.attached.revisions.keys());
             binding.revision = scoped.unwrap_or(binding.revision);
         }
-        convert::binding(&binding)
+        binding
     }
 }
 

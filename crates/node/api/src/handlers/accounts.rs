@@ -6,6 +6,7 @@
 use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::arn::{Account, KeyUuid};
 use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::lifecycle::Fingerprint;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin, Record as _};
 use twinkeep_pipeline::parse::reference::KeyRef;
@@ -88,6 +89,16 @@ impl Directory<'_> {
     pub fn is_imported(&self, key_id: &str) -> Option<bool> {
         let key = self.caches.records.key(key_id.parse().ok()?).ok()??;
         Some(self.caches.records.primary(&key).ok()?.origin == Some(Origin::External))
+    }
+
+    /// Tells whether a key has never had material.
+    #[must_use]
+    pub fn awaits_first_import(&self, key_id: &str) -> Option<bool> {
+        let key = self.caches.records.key(key_id.parse().ok()?).ok()??;
+        Some(
+            key.lifecycle.material_deleted
+                && Fingerprint::load(&*self.ports.control.view(), &key.id).ok()?.is_none(),
+        )
     }
 
     /// Finds a key by its id or alias. An unqualified alias is looked up in `home`.

@@ -181,6 +181,9 @@ impl Command {
                         ..Default::default()
                     })
                     .await?;
+                for warning in &response.warnings {
+                    eprintln!("twinkeep: warning: {warning}");
+                }
                 show(format, outcome!(response, Deleted { deleted: name }))
             }
         }

@@ -251,6 +251,10 @@ impl Revoke {
                 self.caller
             );
         }
+        // Only the node can tell an instance's admin that the caller never had the role.
+        if before.is_none() && left.is_empty() {
+            response.warnings.iter().for_each(|text| eprintln!("twinkeep: warning: {text}"));
+        }
         self.check(before.as_ref(), &grants, &left)
     }
 

@@ -193,12 +193,11 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
     let action = async {
         let request = v1::DeleteJwtIssuerRequest { name, ..Default::default() };
         let deleted = r.client.delete_jwt_issuer(request).await?;
-        revoked(
-            LIST,
-            t!("operations-issuer-deleted"),
-            deleted.effective_everywhere,
-            &deleted.pending_in,
-        )
+        let message = match deleted.warnings.is_empty() {
+            true => t!("operations-issuer-deleted"),
+            false => t!("operations-issuer-deleted-partly"),
+        };
+        revoked(LIST, message, deleted.effective_everywhere, &deleted.pending_in)
     };
     form.run(r, action).await
 }

@@ -172,8 +172,12 @@ impl Handle<op::RevokeCertificate> for Credentials {
             self.propose(call, CredentialChange::Revoke { id, details, whole_chain }).await?;
         let Effect { effective_everywhere, pending_in } =
             self.changes.everywhere_for_all_keys(call, reached).await?;
+        let is_unknown = certificates.first().is_some_and(|named| named.caller.is_empty());
+        let warning = "no certificate with this serial number is on record; unless it is from \
+                       `twinkeep init` or from before cluster version 13, check the number";
         Ok(v1::RevokeCertificateResponse {
             certificates,
+            warnings: Vec::from_iter(is_unknown.then(|| warning.to_owned())),
             effective_everywhere,
             pending_in,
             durability: durability(reached),

@@ -283,9 +283,19 @@ impl Handle<op::DeleteJwtIssuer> for Credentials {
     ) -> Result<v1::DeleteJwtIssuerResponse, CallError> {
         let (name, token) =
             (field::parse("name", &request.name)?, self.changes.token(call, request)?);
+        let before = call.records().jwt_issuers()?;
         let (Propagation { effective_everywhere, pending_in, .. }, reached) =
             self.set_issuer(call, token, &name, None).await?;
+        let deleted = before.as_ref().and_then(|all| all.issuers.get(&name));
+        let after = call.records().jwt_issuers()?;
+        let warnings = after
+            .iter()
+            .flat_map(|all| &all.issuers)
+            .filter(|(_, (kept, _))| deleted.is_some_and(|(old, _)| old.issuer == kept.issuer))
+            .map(|(kept, _)| format!("issuer {kept} has the same `iss`, and may accept its JWTs"))
+            .collect();
         Ok(v1::DeleteJwtIssuerResponse {
+            warnings,
             effective_everywhere,
             pending_in,
             durability: durability(reached),

@@ -70,7 +70,12 @@ fn updated(
     }
     properties.tags.extend(field::tags(&request.tags)?);
     let own = instance.settings.placement.as_ref().map(|placement| &placement.vpc);
+    let more = field::list::<VpcName>("associate_vpcs", &request.associate_vpcs, VPCS_MAX)?;
     for vpc in field::list::<VpcName>("dissociate_vpcs", &request.dissociate_vpcs, VPCS_MAX)? {
+        if more.contains(&vpc) {
+            let problem = format!("{vpc} is also in associate_vpcs; name it in only one of them");
+            return Err(Invalid::Text { field: "dissociate_vpcs", problem }.into());
+        }
         if Some(&vpc) == own {
             let problem = format!("the instance is enabled in {vpc}, which stays associated");
             return Err(Invalid::Text { field: "dissociate_vpcs", problem }.into());
@@ -81,7 +86,6 @@ fn updated(
             return Err(CallError::NotFound { what: "VPC", id: vpc.to_string() });
         }
     }
-    let more = field::list::<VpcName>("associate_vpcs", &request.associate_vpcs, VPCS_MAX)?;
     properties.more_vpcs.extend(more.into_iter().filter(|vpc| Some(vpc) != own));
     properties.protected = request.deletion_protection.unwrap_or(properties.protected);
     update_mounts(&mut properties, request)?;

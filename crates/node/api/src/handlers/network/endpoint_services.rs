@@ -99,16 +99,14 @@ impl Handle<op::UpdateEndpointService> for Networks {
         call: &AdmittedCall,
         request: &v1::UpdateEndpointServiceRequest,
     ) -> Result<v1::UpdateEndpointServiceResponse, CallError> {
-        let edit = ServiceEdit::Update {
-            allow: instances(call, "allow_instances", "resolved-allow", &request.allow_instances)?,
-            disallow: instances(
-                call,
-                "disallow_instances",
-                "resolved-disallow",
-                &request.disallow_instances,
-            )?,
-            auto_accept: request.auto_accept,
-        };
+        let allow = instances(call, "allow_instances", "resolved-allow", &request.allow_instances)?;
+        let field = "disallow_instances";
+        let disallow = instances(call, field, "resolved-disallow", &request.disallow_instances)?;
+        if let Some(id) = disallow.iter().find(|id| allow.contains(id)) {
+            let problem = format!("{id} is also in allow_instances; name it in only one of them");
+            return Err(Invalid::Text { field, problem }.into());
+        }
+        let edit = ServiceEdit::Update { allow, disallow, auto_accept: request.auto_accept };
         let reached = self
             .edit(call, request, NetworkEdit::Service(field::parse("name", &request.name)?, edit))
             .await?;

@@ -1,6 +1,5 @@
 //! RotateSecret, and the status of a rotation. The leader's scheduler does the work.
 
-use std::future::ready;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -8,7 +7,7 @@ use twinkeep_core::clock::Utc;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     Phase, Precondition, RotationEdit, RotationRefusal, RotationRequest, RotationTask, Secret,
-    SecretEdit, SecretRotation, VersionId,
+    SecretEdit, SecretRefusal, SecretRotation, VersionId,
 };
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
@@ -37,8 +36,13 @@ impl Handle<op::RotateSecret> for Secrets {
             version: version.clone(),
             is_forced: request.force,
         });
-        let write = Write::Edit(named, Precondition::default(), SecretEdit::Rotation(edit));
-        let (mut secret, mut reached) = self.write(call, request, ready(Ok(write))).await?;
+        let write = async {
+            if let Some(id) = &version {
+                check_not_written(named.authorize(call)?.resource(), id)?;
+            }
+            Ok(Write::Edit(named.clone(), Precondition::default(), SecretEdit::Rotation(edit)))
+        };
+        let (mut secret, mut reached) = self.write(call, request, write).await?;
         let mut completed = version
             .filter(|id| secret.version(id).is_ok_and(|found| Some(found) != secret.pending()));
         if completed.is_none() && !request.no_wait {
@@ -56,6 +60,15 @@ impl Handle<op::RotateSecret> for Secrets {
             state_index: reached.index,
         })
     }
+}
+
+/// Refuses the id of a version that no rotation created, which would pass for a repeated request.
+fn check_not_written(secret: &Secret, id: &VersionId) -> Result<(), SecretRefusal> {
+    let is_written = secret.version(id).is_ok_and(|found| found.created_by.as_str() != "cluster");
+    if is_written && secret.rotation.is_some() {
+        return Err(SecretRefusal::VersionExists(secret.name.clone(), id.clone()));
+    }
+    Ok(())
 }
 
 impl Secrets {

@@ -1,10 +1,10 @@
 //! DeleteSecretVersions, UndeleteSecretVersions, DestroySecretVersions.
 
-use std::future::ready;
+use std::collections::BTreeSet;
 
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
-    Precondition, Secret, SecretEdit, Selection, VERSIONS_MAX, VersionState,
+    Precondition, Secret, SecretEdit, SecretRefusal, Selection, VERSIONS_MAX, VersionState,
 };
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -32,6 +32,29 @@ fn selection(ids: &[String], numbers: &[u64], current: bool) -> Result<Selection
     })
 }
 
+/// Refuses to undelete a destroyed version by its id. Numbers are skipped instead, as in Vault.
+fn check_not_destroyed(secret: &Secret, selection: &Selection) -> Result<(), SecretRefusal> {
+    match secret.versions.iter().find(|one| !one.has_value() && selection.ids.contains(&one.id)) {
+        Some(one) => Err(SecretRefusal::VersionDestroyed(secret.name.clone(), one.id.clone())),
+        None => Ok(()),
+    }
+}
+
+/// Names the numbers that an undeletion skipped, and a version that was destroyed concurrently.
+fn not_undeleted(secret: &Secret, selection: &Selection) -> Vec<String> {
+    let mut skipped = BTreeSet::from_iter(selection.numbers.iter().copied());
+    for (number, version) in secret.numbered() {
+        if version.has_value() {
+            skipped.remove(&number);
+        } else if selection.ids.contains(&version.id) {
+            skipped.insert(number);
+        }
+    }
+    let numbers = skipped.iter().map(u64::to_string).reduce(|all, one| format!("{all}, {one}"));
+    let warning = |all| format!("destroyed or unknown versions were not undeleted: {all}");
+    Vec::from_iter(numbers.map(warning))
+}
+
 impl Secrets {
     async fn set_state(
         &self,
@@ -42,9 +65,13 @@ impl Secrets {
         state: VersionState,
     ) -> Result<(Box<Secret>, Reached, Propagation), CallError> {
         self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        let write =
-            Write::Edit(named, Precondition::default(), SecretEdit::SetState(selection, state));
-        let (secret, reached) = self.write(call, request, ready(Ok(write))).await?;
+        let write = async move {
+            if state == VersionState::Active {
+                check_not_destroyed(named.authorize(call)?.resource(), &selection)?;
+            }
+            Ok(Write::Edit(named, Precondition::default(), SecretEdit::SetState(selection, state)))
+        };
+        let (secret, reached) = self.write(call, request, write).await?;
         let propagation = match state {
             VersionState::Active => self.propagate(call, &secret, reached, false).await?,
             _ => self.changes.propagate(call, reached, Wait::Barrier, GRACE_MAX).await?,
@@ -54,7 +81,8 @@ impl Secrets {
 }
 
 macro_rules! handle {
-    ($op:ident, $request:ident, $response:ident, $state:ident $(, $current:ident)?) => {
+    ($op:ident, $request:ident, $response:ident, $state:ident $(, $current:ident)?
+     $(; $warnings:ident)?) => {
         impl Handle<op::$op> for Secrets {
             async fn handle(
                 &self,
@@ -74,6 +102,7 @@ macro_rules! handle {
                 let versions = secret.selected(&selection);
                 Ok(v1::$response {
                     versions: versions.map(|one| self.shown_version(&secret, one)).collect(),
+                    $($warnings: not_undeleted(&secret, &selection),)?
                     secret: Some(shown(&secret)),
                     pending_node_ids: propagation.pending_node_ids,
                     effective_everywhere: propagation.effective_everywhere,
@@ -97,7 +126,8 @@ handle!(
     UndeleteSecretVersions,
     UndeleteSecretVersionsRequest,
     UndeleteSecretVersionsResponse,
-    Active
+    Active;
+    warnings
 );
 handle!(
     DestroySecretVersions,

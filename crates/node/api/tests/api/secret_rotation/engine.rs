@@ -339,3 +339,14 @@ async fn panic_in_a_driver_fails_only_that_attempt() {
     assert_eq!(rotate(&node, json!({})).await["versionId"], "v2");
     assert!(logs_in(&node, "ACSCurrent").await);
 }
+
+#[tokio::test]
+async fn id_of_a_version_that_a_caller_wrote_does_not_pass_for_a_rotation() {
+    let node = start_rotating(json!({})).await;
+    let request = db(json!({"versionId": "v1", "force": true}));
+    node.fails("app", "RotateSecret", request, "ALREADY_EXISTS", "choose another id").await;
+    for _ in 0..2 {
+        assert_eq!(rotate(&node, json!({"versionId": "next"})).await["completed"], true);
+    }
+    assert_eq!(rotation(&node).completed, 1);
+}
