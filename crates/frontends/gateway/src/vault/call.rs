@@ -6,13 +6,14 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::StatusCode;
+use serde_json::Value;
 use twinkeep_api::{EncodedRpc, Namespace, Rpc};
 use twinkeep_core::mount::MountPath;
 use twinkeep_pipeline::limits::DEADLINE_MAX;
 use twinkeep_proto::v1::{ErrorReason, method};
 
 use super::error::Error;
-use super::params::Params;
+use super::params::{Params, is_default};
 use super::reply::{Outcome, Reply};
 use super::target::Verb;
 use crate::client::{ActionCalls, Kind, LocalClient, Retries, decode, rpc_of};
@@ -145,7 +146,9 @@ impl<'a> Call<'a> {
         } else {
             (self.route.run)(self).await?
         };
-        let warning = self.params.unknown(self.route.params);
+        // Clients send every setting with its default, and expect the usual 204 then.
+        let matters = |value: &Value| !reply.is_empty() || !is_default(value);
+        let warning = self.params.unknown(self.route.params, matters);
         let reply = warning.into_iter().fold(reply, Reply::with_warning);
         Ok(reply.into_response(self.calls.request(), mount_type))
     }

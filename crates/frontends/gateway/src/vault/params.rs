@@ -115,10 +115,11 @@ impl<'a> Params<'a> {
                 "" => Some(0),
                 // No real duration is this long, and the parser's sums stay far from overflow.
                 long if long.len() > 20 => None,
-                text => text
-                    .parse()
-                    .ok()
-                    .or_else(|| Some(humantime::parse_duration(text).ok()?.as_secs())),
+                text => text.parse().ok().or_else(|| {
+                    // Less than a second must not become 0, which means no limit.
+                    let duration = humantime::parse_duration(text).ok()?;
+                    Some(duration.as_secs().max((!duration.is_zero()).into()))
+                }),
             }
         })
     }
@@ -150,20 +151,32 @@ impl<'a> Params<'a> {
         }
     }
 
-    /// Returns Vault's warning about parameters that are not among the `known` ones.
-    pub(super) fn unknown(self, known: &str) -> Option<String> {
+    /// Returns Vault's warning about parameters that are not among the `known` ones, and whose
+    /// value `matters`.
+    pub(super) fn unknown(self, known: &str, matters: impl Fn(&Value) -> bool) -> Option<String> {
         let is_name = |name: &str| {
             name.len() <= 32 && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
         };
         let unknown = self
             .0
-            .keys()
+            .iter()
+            .filter_map(|(name, value)| matters(value).then_some(name))
             .filter(|name| !known.split(' ').any(|known| known == *name || known == "*"));
         let shown: Vec<_> =
             unknown.take(16).map(|name| if is_name(name) { name.as_str() } else { "?" }).collect();
         (!shown.is_empty()).then(|| {
             format!("Endpoint ignored these unrecognized parameters: [{}]", shown.join(" "))
         })
+    }
+}
+
+/// Tells whether a value is one that clients send for a setting that the user did not give.
+pub(super) fn is_default(value: &Value) -> bool {
+    match value {
+        Value::String(text) => matches!(text.as_str(), "" | "0" | "0s" | "system" | "hidden"),
+        Value::Array(items) => items.iter().all(|item| item == ""),
+        Value::Object(members) => members.is_empty(),
+        other => other.is_null() || *other == false || *other == 0,
     }
 }
 

@@ -64,8 +64,25 @@ impl Reply {
         Self { lease_s, ..self }
     }
 
-    /// Adds a warning. A response without content drops it.
+    /// Acknowledges a deletion, with a warning if a node may not enforce it yet.
+    pub(super) fn deleted(is_effective_everywhere: bool) -> Self {
+        if is_effective_everywhere {
+            return Self::empty();
+        }
+        Self::empty().with_warning(
+            "deleted, but an unreachable node may still serve it; see `twinkeep cluster status`",
+        )
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.body.is_empty()
+    }
+
+    /// Adds a warning. A response without content becomes a 200 without data.
     pub(super) fn with_warning(mut self, warning: impl Into<String>) -> Self {
+        if self.is_empty() {
+            self = Self::data(&());
+        }
         self.warnings.push(warning.into());
         self
     }
@@ -89,7 +106,7 @@ impl Reply {
         request: Option<RequestId>,
         mount_type: &str,
     ) -> Response {
-        if self.body.is_empty() {
+        if self.is_empty() {
             return self.status.into_response();
         }
         // Vault names the engine only with this status.

@@ -10,7 +10,7 @@ use twinkeep_proto::v1;
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
-use super::params::Params;
+use super::params::{Params, is_default};
 use super::reply::{Outcome, Reply};
 
 const LEASE: &str = "default_lease_ttl";
@@ -157,19 +157,17 @@ async fn mount(call: &Call<'_>) -> Outcome {
         call.client.operations().cluster_version() >= Some(ClusterVersion::VAULT_MIGRATION);
     let description = call.params.text("description")?.filter(|text| is_stored && !text.is_empty());
     // The other engines return no leases.
-    let config = call.params.object("config")?.filter(|_| engine == MountEngine::Kv1);
-    let lease_s = config.map_or(Ok(None), lease_s)?;
-    put(call, engine, description.map(String::from), lease_s, Vec::new()).await
+    let (config, has_lease) = (call.params.object("config")?, engine == MountEngine::Kv1);
+    let lease_s = config.filter(|_| has_lease).map_or(Ok(None), lease_s)?;
+    let reply = put(call, engine, description.map(String::from), lease_s, Vec::new()).await?;
+    let known = if has_lease { LEASE } else { "" };
+    let ignored = config.and_then(|config| config.unknown(known, |value| !is_default(value)));
+    Ok(ignored.into_iter().fold(reply, Reply::with_warning))
 }
 
 /// Sets a mount's description or lease, or upgrades it to KV version 2.
 async fn tune(call: &Call<'_>) -> Outcome {
     // Clients send every setting, with its default.
-    let is_default = |value: &Value| match value {
-        Value::String(text) => matches!(text.as_str(), "" | "0" | "0s" | "system" | "hidden"),
-        Value::Array(items) => items.iter().all(|item| item == ""),
-        other => other.is_null() || *other == false || *other == 0,
-    };
     let is_known = |name: &str| matches!(name, "description" | "options" | LEASE);
     if !call.params.0.iter().all(|(name, value)| is_known(name) || is_default(value)) {
         return Err(Error::invalid(
@@ -213,6 +211,7 @@ async fn put(
 
 async fn unmount(call: &Call<'_>) -> Outcome {
     let remove_mounts = vec![call.arg(0).to_owned()];
-    rpc!(call, UpdateInstanceRequest { instance_id: call.instance_id(), remove_mounts })?;
-    Ok(Reply::empty())
+    let done =
+        rpc!(call, UpdateInstanceRequest { instance_id: call.instance_id(), remove_mounts })?;
+    Ok(Reply::deleted(done.effective_everywhere))
 }

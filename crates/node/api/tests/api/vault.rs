@@ -329,7 +329,7 @@ async fn a_login_returns_the_jwt_before_cluster_version_24() {
         ann.send("PUT", "auth/token/renew-self", json!({})).await.1["auth"]["renewable"],
         true
     );
-    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 204);
+    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 200);
     let bearer =
         request("PUT", "transit/random").header("authorization", format!("Bearer {valid}"));
     assert_eq!(Vault::new(&node, "").finish(bearer, json!({})).await.0, 200);

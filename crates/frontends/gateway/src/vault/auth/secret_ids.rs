@@ -132,7 +132,9 @@ pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
 pub(super) async fn destroy(call: &Call<'_>) -> Outcome {
     let (role, (accessor, secret_id)) = (Some(roles::name(call)?), selected(call)?);
     match rpc!(call, RevokeSecretIdRequest { role, accessor, secret_id }) {
-        Err(error) if error.is(ErrorReason::NotFound) => missing(call).await,
+        Err(error) if error.is(ErrorReason::NotFound) => Ok(missing(call)
+            .await?
+            .with_warning("the role has no such secret id, so nothing was destroyed")),
         result => Ok(revoked(result?.effective_everywhere)),
     }
 }

@@ -118,7 +118,10 @@ pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
     if call.client.operations().cluster_version() < Some(ClusterVersion::LOGINS) {
         let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
         if identity.credential_type() == v1::CredentialType::Jwt {
-            return Ok(Reply::empty());
+            return Ok(Reply::empty().with_warning(
+                "the JWT was not revoked, and is valid until it expires; logins return revocable \
+                 tokens after `twinkeep cluster raise-version`",
+            ));
         }
     }
     Ok(revoked(call.rpc(v1::RevokeOwnTokenRequest::default()).await?.effective_everywhere))

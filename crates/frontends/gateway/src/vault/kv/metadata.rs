@@ -131,5 +131,7 @@ pub(super) async fn patch(call: &Call<'_>) -> Outcome {
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let (instance_id, name) = target(call)?;
     // Vault's clients cannot see that a secret holds the only copy of a database's password.
-    done(rpc!(call, DeleteSecretRequest { instance_id, name, force: true, keep_if_rotating: true }))
+    let deleted =
+        rpc!(call, DeleteSecretRequest { instance_id, name, force: true, keep_if_rotating: true });
+    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
 }

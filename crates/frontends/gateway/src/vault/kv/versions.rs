@@ -1,12 +1,12 @@
 //! Deletes, undeletes and destroys versions.
 
 use serde_json::Value;
-use twinkeep_proto::v1;
+use twinkeep_proto::v1::{self, ErrorReason};
 
 use super::{done, integer, target};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
-use crate::vault::reply::Outcome;
+use crate::vault::reply::{Outcome, Reply};
 
 /// Reads `versions`: a list, one number, or numbers with commas between them.
 fn numbers(call: &Call<'_>) -> Result<Vec<u64>, Error> {
@@ -25,20 +25,29 @@ fn numbers(call: &Call<'_>) -> Result<Vec<u64>, Error> {
 
 pub(super) async fn delete_current(call: &Call<'_>) -> Outcome {
     let (instance_id, name) = target(call)?;
-    done(rpc!(call, DeleteSecretVersionsRequest { instance_id, name, current: true }))
+    let deleted = rpc!(call, DeleteSecretVersionsRequest { instance_id, name, current: true });
+    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
-    done(rpc!(call, DeleteSecretVersionsRequest { instance_id, name, numbers }))
+    let deleted = rpc!(call, DeleteSecretVersionsRequest { instance_id, name, numbers });
+    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
 }
 
 pub(super) async fn undelete(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
-    done(rpc!(call, UndeleteSecretVersionsRequest { instance_id, name, numbers }))
+    let warnings = match rpc!(call, UndeleteSecretVersionsRequest { instance_id, name, numbers }) {
+        Err(error) if error.is(ErrorReason::NotFound) => {
+            vec!["the secret does not exist, so nothing was undeleted".to_owned()]
+        }
+        undeleted => undeleted?.warnings,
+    };
+    Ok(warnings.into_iter().fold(Reply::empty(), Reply::with_warning))
 }
 
 pub(super) async fn destroy(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
-    done(rpc!(call, DestroySecretVersionsRequest { instance_id, name, numbers }))
+    let deleted = rpc!(call, DestroySecretVersionsRequest { instance_id, name, numbers });
+    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
 }

@@ -205,13 +205,14 @@ pub(super) async fn rotate(call: &Call<'_>) -> Outcome {
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let key = Key::of(call, 0)?;
     let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
+    let mut is_effective = true;
     if now.state() != v1::KeyState::PendingDeletion {
         call.client.plan(&[], &[("delete_alias", Some(key.alias.to_string()))]);
         let scheduled = rpc!(
             key,
             ScheduleKeyDeletionRequest { key_id: now.key_id, pending_window_days: DELETION_DAYS }
         );
-        scheduled.map_err(|mut error| {
+        let scheduled = scheduled.map_err(|mut error| {
             if error.is(ErrorReason::DeletionProtected) {
                 error.message = "deletion is not allowed for this key; set deletion_allowed in \
                                  its config"
@@ -219,13 +220,14 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
             }
             error
         })?;
+        is_effective = scheduled.effective_everywhere;
     }
-    rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
+    let freed = rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
         message: format!(
             "the key is scheduled for deletion, but its name is not free: {}",
             error.message
         ),
         ..error
     })?;
-    Ok(Reply::empty())
+    Ok(Reply::deleted(is_effective && freed.effective_everywhere))
 }
