@@ -118,3 +118,13 @@ def check_pending_deletion_does_not_list_deleted_material_as_imported():
     KMS.ScheduleKeyDeletion(KeyId=key)
     [entry] = KMS.ListKeyRotations(KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
     has(entry, KeyMaterialState="CURRENT", ImportState=None, ExpirationModel=None)
+
+
+def check_current_material_id_outlives_the_material():
+    key, unused = new_key(Origin="EXTERNAL"), new_key(Origin="EXTERNAL")
+    has(metadata(key), CurrentKeyMaterialId=None)
+    material = KMS.ImportKeyMaterial(**import_request(key, os.urandom(32)))["KeyMaterialId"]
+    KMS.DeleteImportedKeyMaterial(KeyId=key)
+    has(metadata(key), KeyState="PendingImport", CurrentKeyMaterialId=material)
+    KMS.ScheduleKeyDeletion(KeyId=unused)
+    has(metadata(unused), CurrentKeyMaterialId=None)

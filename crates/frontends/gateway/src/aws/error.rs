@@ -16,6 +16,14 @@ pub(super) const JSON: &str = "application/x-amz-json-1.1";
 /// The response of an action. Members that are null are not sent.
 pub(super) type Reply = Result<Value, Error>;
 
+/// Adds a member to the response of a revocation that an unreachable node may not enforce yet.
+pub(super) fn revoked(mut reply: Value, is_effective_everywhere: bool) -> Value {
+    if !is_effective_everywhere {
+        reply["EffectiveEverywhere"] = false.into();
+    }
+    reply
+}
+
 /// An HTTP status and the `__type` of the response. SDKs retry throttling and statuses from 500.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Code(pub(super) u16, pub(super) &'static str);

@@ -205,7 +205,7 @@ impl Params {
             check_length("Tags: TagValue", &tag.value, TAG_VALUE_CHARS)?;
         }
         if tags.len() > KEY_TAGS_MAX {
-            return Err(Code::LIMIT.with(format!("Tags: a key has at most {KEY_TAGS_MAX}")));
+            return Err(Code::TAG.with(format!("Tags: a key has at most {KEY_TAGS_MAX}")));
         }
         let valid: Result<Tags, InvalidTag> =
             tags.iter().map(|tag| Ok((tag.key.parse()?, tag.value.parse()?))).collect();

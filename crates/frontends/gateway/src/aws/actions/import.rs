@@ -7,7 +7,7 @@ use twinkeep_proto::v1::{self, KeySpec, Origin};
 use super::import_token::{ImportToken, WRAPPINGS};
 use super::metadata::{has_rotations, imported_materials, load, origin, refuse_pending_deletion};
 use super::values::{CIPHERTEXT_BYTES_MAX, Names, PAIR_SPECS, base64, material_id, name_of, time};
-use super::{Code, Error, Params, Reply, Session, invalid};
+use super::{Code, Error, Params, Reply, Session, invalid, revoked};
 
 const RSA_SPECS: Names<KeySpec> = PAIR_SPECS.split_at(3).0;
 
@@ -120,6 +120,7 @@ pub(super) async fn delete_material(session: &Session<'_>, params: &Params) -> R
     // Naming a version needs cluster version 25, as does a second material.
     let key_version_id =
         if key.imported_materials.is_empty() { String::new() } else { version.clone() };
-    rpc!(session, DeleteKeyMaterialRequest { key_id: key.key_id.clone(), key_version_id })?;
-    Ok(reply(&key, &version))
+    let out =
+        rpc!(session, DeleteKeyMaterialRequest { key_id: key.key_id.clone(), key_version_id })?;
+    Ok(revoked(reply(&key, &version), out.effective_everywhere))
 }

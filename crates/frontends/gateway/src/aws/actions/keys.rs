@@ -7,7 +7,7 @@ use twinkeep_proto::v1;
 
 use super::metadata::{key_metadata, load, refuse_pending_deletion, uuid};
 use super::values::{SPECS, USAGES, page, paging, time};
-use super::{Code, Error, Params, Reply, Session, invalid, policies};
+use super::{Code, Error, Params, Reply, Session, invalid, policies, revoked};
 use crate::aws::params::{NO_KEY_STORES, NO_REGIONS};
 
 pub(super) async fn create(session: &Session<'_>, params: &Params) -> Reply {
@@ -16,7 +16,7 @@ pub(super) async fn create(session: &Session<'_>, params: &Params) -> Reply {
     session.signer.client.plan(&tags, &[(Plan::POLICY, policy.map(str::to_owned))]);
     let key = session.rpc(request).await?.key.unwrap_or_default();
     let Err(mut error) = complete(session, &key.key_id, tags, policy).await else {
-        return Ok(key_metadata(&key));
+        return Ok(key_metadata(session, &key));
     };
     // After a transient error, the SDK's retry gets the same key and completes it.
     let is_final = error.code.0 < 500 && error.code != Code::THROTTLED;
@@ -76,13 +76,13 @@ async fn complete(
         rpc!(session, TagKeyRequest { key_id: key_id.to_owned(), tags })?;
     }
     match policy {
-        Some(document) => policies::set(session, key_id.to_owned(), document).await,
+        Some(document) => policies::set(session, key_id.to_owned(), document).await.map(drop),
         None => Ok(()),
     }
 }
 
 pub(super) async fn describe(session: &Session<'_>, _: &Params) -> Reply {
-    Ok(key_metadata(&load(session, session.key_or_alias("KeyId")?).await?.0))
+    Ok(key_metadata(session, &load(session, session.key_or_alias("KeyId")?).await?.0))
 }
 
 pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
@@ -101,8 +101,8 @@ pub(super) async fn enable(session: &Session<'_>, _: &Params) -> Reply {
 }
 
 pub(super) async fn disable(session: &Session<'_>, _: &Params) -> Reply {
-    rpc!(session, DisableKeyRequest { key_id: session.key("KeyId")? })?;
-    Ok(json!({}))
+    let out = rpc!(session, DisableKeyRequest { key_id: session.key("KeyId")? })?;
+    Ok(revoked(json!({}), out.effective_everywhere))
 }
 
 pub(super) async fn update_description(session: &Session<'_>, params: &Params) -> Reply {
@@ -116,15 +116,15 @@ pub(super) async fn update_description(session: &Session<'_>, params: &Params) -
 pub(super) async fn schedule_deletion(session: &Session<'_>, params: &Params) -> Reply {
     let pending_window_days = params.number("PendingWindowInDays", 7..=30)?.unwrap_or(30);
     let key_id = session.key("KeyId")?;
-    let key = rpc!(session, ScheduleKeyDeletionRequest { key_id, pending_window_days })?
-        .key
-        .unwrap_or_default();
-    Ok(json!({
+    let out = rpc!(session, ScheduleKeyDeletionRequest { key_id, pending_window_days })?;
+    let key = out.key.unwrap_or_default();
+    let reply = json!({
         "KeyId": key.aws_arn,
         "DeletionDate": time(key.deletion_unix_ms),
         "KeyState": "PendingDeletion",
         "PendingWindowInDays": pending_window_days,
-    }))
+    });
+    Ok(revoked(reply, out.effective_everywhere))
 }
 
 pub(super) async fn cancel_deletion(session: &Session<'_>, _: &Params) -> Reply {

@@ -69,9 +69,13 @@ pub(super) fn imported_materials(key: &v1::Key) -> Vec<v1::ImportedMaterial> {
     only.chain(key.imported_materials.iter().cloned()).collect()
 }
 
-fn current_material(key: &v1::Key) -> Option<String> {
+/// As at AWS, the id exists from the first import on, also while its material is deleted.
+fn current_material(session: &Session<'_>, key: &v1::Key) -> Option<String> {
     let version = key.primary_version.as_ref().filter(|_| has_rotations(key))?;
-    Some(material_id(&version.version_id))
+    // This node may not have applied the creation of a new key yet.
+    let is_empty = session.operations().directory().awaits_first_import(&key.key_id);
+    let is_empty = is_empty.unwrap_or(key.state() == KeyState::PendingImport);
+    (!is_empty).then(|| material_id(&version.version_id))
 }
 
 pub(super) fn expiration_model(expires_unix_ms: u64) -> &'static str {
@@ -101,7 +105,7 @@ pub(super) fn with_capabilities(
     reply
 }
 
-pub(super) fn key_metadata(key: &v1::Key) -> Value {
+pub(super) fn key_metadata(session: &Session<'_>, key: &v1::Key) -> Value {
     let state = match key.state() {
         KeyState::Enabled => "Enabled",
         KeyState::Disabled => "Disabled",
@@ -127,7 +131,7 @@ pub(super) fn key_metadata(key: &v1::Key) -> Value {
         "KeyManager": "CUSTOMER",
         "MultiRegion": false,
         "XksKeyConfiguration": external,
-        "CurrentKeyMaterialId": current_material(key).filter(|_| state != "PendingImport"),
+        "CurrentKeyMaterialId": current_material(session, key),
     });
     json!({"KeyMetadata": with_capabilities(metadata, key.spec(), key.usage(), &key.algorithms)})
 }

@@ -16,6 +16,6 @@ pub(super) mod table;
 mod tags;
 mod values;
 
-use super::error::{Code, Error, Reply};
+use super::error::{Code, Error, Reply, revoked};
 use super::params::{Params, invalid, missing};
 use super::session::Session;

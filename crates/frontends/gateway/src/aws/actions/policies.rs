@@ -9,7 +9,7 @@ use twinkeep_proto::v1;
 
 use super::metadata::{account, load};
 use super::values::page_of;
-use super::{Code, Error, Params, Reply, Session};
+use super::{Code, Error, Params, Reply, Session, revoked};
 use crate::aws::key_name::NO_KEY;
 use crate::aws::params::check_length;
 
@@ -63,15 +63,15 @@ pub(super) async fn set(
     session: &Session<'_>,
     key_id: String,
     document: &str,
-) -> Result<(), Error> {
+) -> Result<v1::PutPolicyResponse, Error> {
     let target = Some(v1::PolicyTarget { key_id, ..Default::default() });
-    rpc!(session, PutPolicyRequest { target, document: document.to_owned() }).map(drop)
+    rpc!(session, PutPolicyRequest { target, document: document.to_owned() })
 }
 
 pub(super) async fn put(session: &Session<'_>, params: &Params) -> Reply {
     check_name(params)?;
-    set(session, session.key("KeyId")?, document(params)?).await?;
-    Ok(json!({}))
+    let out = set(session, session.key("KeyId")?, document(params)?).await?;
+    Ok(revoked(json!({}), out.effective_everywhere))
 }
 
 pub(super) async fn get(session: &Session<'_>, params: &Params) -> Reply {
