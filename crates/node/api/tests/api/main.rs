@@ -70,6 +70,7 @@ mod permissions;
 mod policies;
 mod policy_model;
 mod policy_validation;
+mod promises;
 mod rate_limits;
 mod reasons;
 mod recheck;
