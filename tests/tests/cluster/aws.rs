@@ -193,7 +193,7 @@ async fn slow_cosign_creates_a_key_and_signs() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_opentofu_encrypts_its_state() -> anyhow::Result<()> {
-    let Some(clients) = Clients::start(&["bin/tofu"]).await? else { return Ok(()) };
+    let Some(clients) = Clients::start_in("eu-west-1", &["bin/tofu"]).await? else { return Ok(()) };
     clients.recipe("OpenTofu state encryption")?;
     ensure!(!clients.run("cat terraform.tfstate")?.contains(PLAINTEXT));
     let read = "TF_VAR_key_arn=$KEY_ARN tofu output -raw plan";
