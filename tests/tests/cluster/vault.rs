@@ -98,3 +98,13 @@ async fn slow_migrated_policies_decide_as_in_vault() -> anyhow::Result<()> {
 async fn slow_migration_copies_login_roles_and_follows_their_changes() -> anyhow::Result<()> {
     run("roles", &["bin/vault"]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_migration_never_widens_access_of_openbao() -> anyhow::Result<()> {
+    run("openbao", &["bin/vault"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_vault_cli_upgrades_a_mount_and_reads_capabilities() -> anyhow::Result<()> {
+    run("commands", &["bin/vault"]).await
+}

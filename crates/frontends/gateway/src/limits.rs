@@ -41,5 +41,7 @@ pub const VAULT_BATCH_ITEMS_MAX: usize = 10_000;
 pub const VAULT_BATCH_WAIT_MAX: Duration = Duration::from_secs(25);
 /// Most pages of 1,000 aliases that are read for a list of transit keys.
 pub const VAULT_ALIAS_PAGES_MAX: usize = 200;
+/// Most paths of one request to `sys/capabilities-self`.
+pub const VAULT_CAPABILITY_PATHS_MAX: usize = 64;
 /// Largest body of an XKS request.
 pub const XKS_BODY_BYTES_MAX: usize = 32 << 10;

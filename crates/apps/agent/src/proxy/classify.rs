@@ -25,6 +25,8 @@ const READ_ACTIONS: &str = "GetClientKey GetDefaultKmsInstance GetKeyLastUsage G
                             GetSecretPolicy OpenKmsService";
 /// A renewal is safe to repeat. A node responds 428 to a login that would use a counted secret id.
 const AUTH_READS: [&str; 5] = ["/login", "/lookup", "/lookup-self", "/renew-self", "/token/create"];
+/// The starts of the Vault paths under `sys/` whose POST changes nothing.
+const SYS_READS: [&str; 2] = ["/v1/sys/capabilities-self", "/v1/sys/tools/hash"];
 const STS_MARKS: [(&str, &str); 2] =
     [("Version", "2011-06-15"), ("Action", "AssumeRoleWithWebIdentity")];
 const TRANSIT_OPERATIONS: [&str; 8] =
@@ -157,6 +159,9 @@ fn vault(head: &Parts, body: &[u8]) -> Option<Class> {
         "GET" | "HEAD" | "LIST" => Some(Class::Read),
         "POST" | "PUT" if path.starts_with("/v1/auth/") => {
             AUTH_READS.iter().any(|end| path.ends_with(end)).then_some(Class::Read)
+        }
+        "POST" | "PUT" if SYS_READS.iter().any(|start| path.starts_with(start)) => {
+            Some(Class::Read)
         }
         "POST" | "PUT" if has(&TRANSIT_OPERATIONS) => {
             let is_batch = memchr::memmem::find(body, b"\"batch_input\"").is_some();

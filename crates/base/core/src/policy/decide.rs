@@ -121,6 +121,8 @@ pub struct Request<'a> {
     pub favors: Option<Effect>,
     /// The request to the Vault API that it is a part of.
     pub vault: Option<&'a VaultRequest>,
+    /// Whether Vault's path rules are evaluated as from cluster version 26.
+    pub has_vault_denies: bool,
 }
 
 /// What a policy is attached to.
@@ -183,6 +185,7 @@ impl<'a> Request<'a> {
             destination: None,
             favors: None,
             vault: None,
+            has_vault_denies: true,
         }
     }
 
@@ -432,7 +435,7 @@ impl Binding {
             match (statement.effect, matched, matches) {
                 (Effect::Allow, true, true) => {
                     let mut gained =
-                        statement.vault_acls().flat_map(|acl| acl.gained(before, after));
+                        statement.vault_acls().flat_map(|acl| acl.gained(before, after, version));
                     gained.any(|one| permissions.contains(one) && !self.allows(one, resource))
                         && !is_exempt(resource)
                 }

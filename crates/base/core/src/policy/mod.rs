@@ -11,6 +11,7 @@ mod labels;
 mod location;
 mod possible;
 mod vault;
+mod vault_review;
 
 pub use self::change::{PolicyChange, PolicyRefusal};
 pub use self::decide::{Decision, Holder, Matched, Request, Subject};
@@ -18,8 +19,9 @@ pub use self::labels::labels_decide_access;
 pub use self::labels::{index_all_labels, index_labels};
 pub use self::location::{PolicyLocation, Target, Usage};
 pub use self::vault::{VaultRequest, VaultRoute};
+pub use self::vault_review::{TooManyWildcards, overlap, touches};
 pub use crate::access::Class;
 pub use crate::pattern::{Glob, ResourceKind, ResourcePattern};
 pub use crate::record::policy::{Condition, Effect, Policy, Statement, Test, Values};
-pub use crate::record::vault_acl::{Capability, VaultAcl, grants};
+pub use crate::record::vault_acl::{Capability, VaultAcl, deciding_rule, grants};
 pub use crate::record::{Attachments, CallerPolicy};

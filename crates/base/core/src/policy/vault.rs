@@ -3,13 +3,15 @@
 //! A call that serves a Vault request is decided by that request's path. Any other call is decided
 //! by the Vault path that has the same effect, and is denied if there is none.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Capability, Effect, Request, Statement, Subject, VaultAcl};
 use crate::access::Permission;
-use crate::mount::MountEngine;
+use crate::mount::{MountEngine, MountPath};
 use crate::record::Binding;
 use crate::secret::Secret;
+use crate::version::ClusterVersion;
 
 /// The request to the Vault API that a call is a part of.
 #[derive(Debug)]
@@ -17,18 +19,39 @@ pub struct VaultRequest {
     verb: Capability,
     path: String,
     has_created_key: AtomicBool,
+    /// Whether a write needs `create` if its key or secret does not exist.
+    may_create: bool,
 }
 
 impl VaultRequest {
     /// Describes a request. The verb of every POST and PUT is [`Capability::Update`].
     #[must_use]
     pub const fn new(verb: Capability, path: String) -> Self {
-        Self { verb, path, has_created_key: AtomicBool::new(false) }
+        Self { verb, path, has_created_key: AtomicBool::new(false), may_create: true }
+    }
+
+    /// Describes a request that needs this capability, whether or not its key or secret exists.
+    #[must_use]
+    pub const fn needing(verb: Capability, path: String) -> Self {
+        Self { verb, path, has_created_key: AtomicBool::new(false), may_create: false }
     }
 
     /// Notes that `encrypt` has created its key, so that `create` covers the rest of the request.
     pub fn note_created_key(&self) {
         self.has_created_key.store(true, Ordering::Relaxed);
+    }
+}
+
+impl fmt::Display for VaultRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let method = match self.verb {
+            Capability::Create | Capability::Update => "POST",
+            Capability::Read => "GET",
+            Capability::Patch => "PATCH",
+            Capability::Delete => "DELETE",
+            Capability::List => "LIST",
+        };
+        write!(f, "{method} {}", self.path)
     }
 }
 
@@ -107,8 +130,8 @@ const KV_1: &[VaultRoute] = routes! {
     List "{}" [] [ListSecrets];
 };
 
-const HASHES: &str =
-    "none sha1 sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512";
+pub(super) const HASHES: &str =
+    "sha2-256 sha2-384 sha2-512 sha2-224 sha3-256 sha3-384 sha3-512 sha3-224 sha1 none";
 
 impl VaultRoute {
     /// Returns the routes of an engine that a policy can allow.
@@ -125,6 +148,63 @@ impl VaultRoute {
     pub fn actions(&self) -> impl Iterator<Item = Permission> {
         self.everywhere.iter().chain(self.in_request).copied()
     }
+
+    /// Returns the paths of this route that reach a key or secret. A list's path is its folder.
+    #[must_use]
+    pub fn paths(&self, mount: &MountPath, name: &str) -> Vec<String> {
+        let path = |name| format!("{mount}/{}", self.path.replace("{}", name));
+        if self.capability == Capability::List {
+            let folder = name.rsplit_once('/').unwrap_or_default().0;
+            return vec![path(folder).trim_end_matches('/').to_owned()];
+        }
+        let path = path(name);
+        match path.strip_suffix('+').filter(|_| self.path.ends_with('+')) {
+            Some(start) => HASHES.split(' ').map(|hash| format!("{start}{hash}")).collect(),
+            None => vec![path],
+        }
+    }
+
+    /// Returns the key's or secret's name in a path within the mount, if the path is on this route.
+    /// For a list, that is its folder without the final `/`.
+    #[must_use]
+    pub fn name_in<'a>(&self, engine: MountEngine, path: &'a str) -> Option<&'a str> {
+        let Some((start, end)) = self.path.split_once("{}") else {
+            let rest = path.strip_prefix(self.path.trim_end_matches('*'))?;
+            return (rest.is_empty() || rest.starts_with('/')).then_some("");
+        };
+        let is_list = self.capability == Capability::List;
+        if is_list && path.trim_end_matches('/') == start.trim_end_matches('/') {
+            return Some("");
+        }
+        let rest = path.strip_prefix(start)?;
+        let name = match end {
+            "/+" => rest.rsplit_once('/').filter(|(_, hash)| !hash.is_empty())?.0,
+            _ if is_list => rest.trim_end_matches('/'),
+            _ => rest.strip_suffix(end)?,
+        };
+        let is_nested = engine == MountEngine::Transit && (is_list || name.contains('/'));
+        (!name.is_empty() && !is_nested).then_some(name)
+    }
+}
+
+impl<'a> Subject<'a> {
+    /// Returns its names in a mount of the Vault API.
+    #[must_use]
+    pub fn names_in(self, mount: &MountPath, engine: MountEngine) -> Vec<&'a str> {
+        match (self, engine == MountEngine::Transit) {
+            (Self::Key(key), true) => {
+                let (prefix, aliases) = (mount.alias_prefix(), key.lifecycle.aliases.keys());
+                let names = aliases.filter_map(|alias| alias.as_str().strip_prefix(&prefix));
+                names.filter(|name| mount.alias(name).is_ok()).collect()
+            }
+            (Self::Secret(Secret { name, .. }) | Self::NewSecret(_, name, _), false) => {
+                let path = name.as_str().strip_prefix(&mount.secret_prefix());
+                let is_same = |path: &&str| mount.secret_name(path).is_ok_and(|same| same == *name);
+                path.filter(is_same).into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 impl VaultAcl {
@@ -137,24 +217,36 @@ impl VaultAcl {
         if let Some(request) = call.vault.filter(decides) {
             // With a raw AES key, ReEncrypt reveals the plaintext.
             return (call.permission != Permission::ReEncrypt || call.subject.is_transit())
-                && self.allows_request(request, call.subject);
+                && self.allows_request(request, call.subject, call.has_vault_denies);
         }
         let assumes_request = call.favors == Some(Effect::Allow);
         VaultRoute::of(self.engine).iter().any(|route| {
             (route.everywhere.contains(&call.permission)
                 || assumes_request && route.in_request.contains(&call.permission))
-                && self.opens(route, call.subject)
+                && self.opens(route, call.subject, call.has_vault_denies)
         })
     }
 
     /// Returns the actions of the routes that a new name would open.
-    pub(super) fn gained(&self, before: Subject<'_>, after: Subject<'_>) -> Vec<Permission> {
+    pub(super) fn gained(
+        &self,
+        before: Subject<'_>,
+        after: Subject<'_>,
+        version: ClusterVersion,
+    ) -> Vec<Permission> {
+        let opens =
+            |route, subject| self.opens(route, subject, version >= ClusterVersion::VAULT_DENIES);
         let routes = VaultRoute::of(self.engine).iter();
-        let opened = routes.filter(|route| self.opens(route, after) && !self.opens(route, before));
+        let opened = routes.filter(|route| opens(route, after) && !opens(route, before));
         opened.flat_map(VaultRoute::actions).collect()
     }
 
-    fn allows_request(&self, request: &VaultRequest, subject: Subject<'_>) -> bool {
+    fn allows_request(
+        &self,
+        request: &VaultRequest,
+        subject: Subject<'_>,
+        has_denies: bool,
+    ) -> bool {
         let Some(rest) = self.mount.strip_from(&request.path) else { return false };
         // The gateway serves `decrypt/NAME/` too, which a rule on `decrypt/NAME` would miss.
         if self.engine == MountEngine::Transit && rest.ends_with('/') {
@@ -165,41 +257,19 @@ impl VaultAcl {
                 && rest.starts_with(route.path.trim_end_matches("{}"))
         };
         let creates = request.verb == Capability::Update
+            && request.may_create
             && (is_new(subject) || request.has_created_key.load(Ordering::Relaxed))
             && VaultRoute::of(self.engine).iter().any(can_create);
-        self.grants(if creates { Capability::Create } else { request.verb }, &request.path)
+        let needed = if creates { Capability::Create } else { request.verb };
+        self.grants(needed, &request.path, has_denies)
     }
 
     /// Tells whether the rules allow a route for one of the subject's names.
-    fn opens(&self, route: &VaultRoute, subject: Subject<'_>) -> bool {
-        let grants = |name: &str| {
-            let path = |name| format!("{}/{}", self.mount, route.path.replace("{}", name));
-            match route.capability {
-                Capability::Create if !is_new(subject) => false,
-                Capability::List => {
-                    let folder = name.rsplit_once('/').unwrap_or_default().0;
-                    self.grants(Capability::List, path(folder).trim_end_matches('/'))
-                }
-                needed if route.path.ends_with('+') => HASHES
-                    .split(' ')
-                    .any(|hash| self.grants(needed, &path(name).replace('+', hash))),
-                needed => self.grants(needed, &path(name)),
-            }
-        };
-        match (subject, self.engine == MountEngine::Transit) {
-            (Subject::Key(key), true) => {
-                let (prefix, aliases) = (self.mount.alias_prefix(), key.lifecycle.aliases.keys());
-                let mut names = aliases.filter_map(|alias| alias.as_str().strip_prefix(&prefix));
-                names.any(|name| self.mount.alias(name).is_ok() && grants(name))
-            }
-            (Subject::Secret(Secret { name, .. }) | Subject::NewSecret(_, name, _), false) => {
-                let path = name.as_str().strip_prefix(&self.mount.secret_prefix());
-                path.is_some_and(|path| {
-                    self.mount.secret_name(path).is_ok_and(|same| same == *name) && grants(path)
-                })
-            }
-            _ => false,
-        }
+    fn opens(&self, route: &VaultRoute, subject: Subject<'_>, has_denies: bool) -> bool {
+        let names = subject.names_in(&self.mount, self.engine).into_iter();
+        let mut paths = names.flat_map(|name| route.paths(&self.mount, name));
+        (route.capability != Capability::Create || is_new(subject))
+            && paths.any(|path| self.grants(route.capability, &path, has_denies))
     }
 }
 
@@ -211,10 +281,17 @@ impl Binding {
     /// Tells whether the caller has only Vault's path rules, and they refuse a call that has no key
     /// or secret to be refused on.
     #[must_use]
-    pub fn refuses_vault_request(&self, permission: Permission, request: &VaultRequest) -> bool {
+    pub fn refuses_vault_request(
+        &self,
+        permission: Permission,
+        request: &VaultRequest,
+        has_denies: bool,
+    ) -> bool {
         let refuses = |statement: &Statement| {
             statement.effect == Effect::Deny
-                || statement.vault_acls().any(|acl| !acl.allows_request(request, Subject::Cluster))
+                || statement
+                    .vault_acls()
+                    .any(|acl| !acl.allows_request(request, Subject::Cluster, has_denies))
         };
         matches!(permission, Permission::ListSecrets | Permission::GenerateRandom)
             && self.grants.is_empty()

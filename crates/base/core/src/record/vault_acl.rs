@@ -1,6 +1,7 @@
 //! The path rules of Vault ACL policies, as the condition of a statement. Needs cluster version 24.
 //!
-//! The priorities follow Vault's documentation. The treatment of lists was observed in Vault 2.0.1.
+//! The priorities follow Vault's documentation. Cluster version 26 extends a restriction to a
+//! folder's list and to the paths with a hash algorithm (ADR 114).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,30 +51,84 @@ impl VaultAcl {
         })
     }
 
-    pub(crate) fn grants(&self, capability: Capability, path: &str) -> bool {
-        grants(&self.rules, capability, path)
+    /// Tells whether the rules give a capability on a path. A list's path has no final `/`.
+    /// `has_denies` selects the rules of cluster version 26, which never allow more.
+    pub(crate) fn grants(&self, capability: Capability, path: &str, has_denies: bool) -> bool {
+        grants(&self.rules, capability, path) && !(has_denies && self.withholds(capability, path))
+    }
+
+    /// Tells whether a rule for another spelling of the path lacks the capability.
+    fn withholds(&self, capability: Capability, path: &str) -> bool {
+        let lacks = |(_, granted): &Rule<'_>| !granted.contains(&capability);
+        match (capability, self.without_hash(path)) {
+            (Capability::List, _) => list_rules(&self.rules, path).iter().flatten().any(lacks),
+            (Capability::Update, Some(plain)) => {
+                let restriction = deciding_rule(&self.rules, plain).filter(lacks);
+                restriction.is_some_and(|(pattern, _)| {
+                    deciding_rule(&self.rules, path).is_none_or(|(own, _)| outranks(pattern, own))
+                })
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns `MOUNT/sign/KEY` for `MOUNT/sign/KEY/HASH`, and likewise for `verify` and `hmac`.
+    fn without_hash<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let (plain, _) = path.rsplit_once('/').filter(|_| self.engine == MountEngine::Transit)?;
+        let (verb, key) = self.mount.strip_from(plain)?.split_once('/')?;
+        (VERBS_WITH_HASH.contains(&verb) && !key.contains('/')).then_some(plain)
     }
 }
 
-/// Tells whether rules give a capability on a path. A list's path has no final `/`.
+/// The transit paths that can end in a hash algorithm.
+pub(crate) const VERBS_WITH_HASH: [&str; 3] = ["sign", "verify", "hmac"];
+
+type Rules = BTreeMap<String, BTreeSet<Capability>>;
+/// A pattern and its capabilities.
+pub(crate) type Rule<'a> = (&'a String, &'a BTreeSet<Capability>);
+
+/// Tells whether rules give a capability on a path in Vault 2.0.1. A list's path has no final `/`.
 #[must_use]
-pub fn grants(
-    rules: &BTreeMap<String, BTreeSet<Capability>>,
-    capability: Capability,
-    path: &str,
-) -> bool {
-    let exact = |path: &str| rules.get(path).filter(|_| first_wildcard(path).is_none());
-    let closest = |path: &str| {
-        let matching = rules.iter().filter(|(pattern, _)| matches(pattern, path));
-        matching.max_by_key(|(pattern, _)| priority(pattern)).map(|(_, granted)| granted)
-    };
-    let granted = if capability == Capability::List {
-        let folder = format!("{path}/");
-        exact(&folder).or(exact(path)).or_else(|| closest(path)).or_else(|| closest(&folder))
+pub fn grants(rules: &Rules, capability: Capability, path: &str) -> bool {
+    let rule = if capability == Capability::List {
+        let [without_slash, with_slash] = list_rules(rules, path);
+        without_slash.or(with_slash)
     } else {
-        exact(path).or_else(|| closest(path))
+        deciding_rule(rules, path)
     };
-    granted.is_some_and(|granted| granted.contains(&capability))
+    rule.is_some_and(|(_, granted)| granted.contains(&capability))
+}
+
+/// Returns the most specific rule for a request other than a list.
+#[must_use]
+pub fn deciding_rule<'a>(rules: &'a Rules, path: &str) -> Option<Rule<'a>> {
+    exact(rules, path).or_else(|| closest(rules, path))
+}
+
+/// Returns the most specific rules for a folder without and with its final `/`. A rule without
+/// wildcards decides for both.
+pub(crate) fn list_rules<'a>(rules: &'a Rules, path: &str) -> [Option<Rule<'a>>; 2] {
+    let folder = format!("{path}/");
+    match exact(rules, &folder).or_else(|| exact(rules, path)) {
+        Some(rule) => [Some(rule); 2],
+        None => [closest(rules, path), closest(rules, &folder)],
+    }
+}
+
+fn exact<'a>(rules: &'a Rules, path: &str) -> Option<Rule<'a>> {
+    rules.get_key_value(path).filter(|_| first_wildcard(path).is_none())
+}
+
+fn closest<'a>(rules: &'a Rules, path: &str) -> Option<Rule<'a>> {
+    let matching = rules.iter().filter(|(pattern, _)| matches(pattern, path));
+    matching.max_by_key(|(pattern, _)| priority(pattern))
+}
+
+/// Tells whether a pattern is more specific than another, which may match other paths.
+pub(crate) fn outranks(one: &str, other: &str) -> bool {
+    let fixed_start = |pattern: &str| first_wildcard(pattern).unwrap_or(pattern.len());
+    (fixed_start(one), first_wildcard(one).is_none(), priority(one))
+        > (fixed_start(other), first_wildcard(other).is_none(), priority(other))
 }
 
 fn matches(pattern: &str, path: &str) -> bool {
@@ -88,7 +143,7 @@ fn matches(pattern: &str, path: &str) -> bool {
 }
 
 /// Once a segment starts with `+`, Vault ranks a pattern by its first `+`, even a literal one.
-fn first_wildcard(pattern: &str) -> Option<usize> {
+pub(crate) fn first_wildcard(pattern: &str) -> Option<usize> {
     if pattern == "+" || pattern.starts_with("+/") || pattern.contains("/+") {
         pattern.find('+')
     } else {

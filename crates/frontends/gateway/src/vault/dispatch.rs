@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderName, StatusCode};
 use prost::Message as _;
@@ -22,7 +22,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
-use super::params::{Params, parse_body, wipe, without_bom};
+use super::params::{Params, is_form, parse_body, parse_form, wipe, without_bom};
 use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
 use crate::audit;
@@ -384,7 +384,14 @@ impl Incoming {
                 Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")
             }
         })?;
-        self.target.params = parse_body(&self.body)?;
+        // Elsewhere, a mistyped JSON body would be read as a form and could replace a secret.
+        let takes_form = self.target.path.starts_with("auth/");
+        self.target.params = if takes_form && is_form(header(&self.head, &CONTENT_TYPE), &self.body)
+        {
+            parse_form(&self.body)?
+        } else {
+            parse_body(&self.body)?
+        };
         Ok(())
     }
 
@@ -420,7 +427,10 @@ impl Incoming {
             mount,
             calls: ActionCalls::new(route.rpcs, CatchUp::AfterCalls),
         };
-        call.respond(mount_type).await
+        let has_path_rules = || mount.and(call.namespace).is_some_and(Namespace::has_path_rules);
+        call.respond(mount_type)
+            .await
+            .map_err(|error| if has_path_rules() { error.for_path_rules() } else { error })
     }
 }
 

@@ -55,6 +55,20 @@ impl Error {
             && !matches!(self.reason, Some(InvalidCiphertext | InvalidField | RequestTooLarge))
     }
 
+    /// Replaces the advice to add a role or a template, which would override each `deny` of the
+    /// caller's path rules.
+    pub(super) fn for_path_rules(mut self) -> Self {
+        if let Some((facts, _)) = self.message.split_once("; an admin can ")
+            && facts.contains(" is missing on ")
+        {
+            self.message = format!(
+                "{facts}; an admin can add this path to the caller's Vault policy with `twinkeep \
+                 access put-policy`"
+            );
+        }
+        self
+    }
+
     pub(super) fn into_response(self) -> Response {
         let message = Some(self.message).filter(|message| !message.is_empty());
         let body = format!("{}\n", json!({ "errors": message.as_slice() }));

@@ -8,6 +8,7 @@
 //! |-------------------------------|--------------------------------------------------|
 //! | `dispatch`                    | authentication, and the choice of mount and route |
 //! | `transit`, `kv`, `auth`, `sys` | the routes and their handlers                   |
+//! | `tools`                       | the `sys/` paths for hashes and capabilities     |
 //! | `status`                      | the `sys/` paths that need no token              |
 //! | `call`                        | what a handler gets, and how it calls RPCs       |
 //! | `target`, `params`            | parsers of the URL and of the parameters         |
@@ -42,6 +43,7 @@ mod sys;
 mod target;
 #[cfg(test)]
 mod tests;
+mod tools;
 mod transit;
 
 pub use self::call::{Refused, Route};
@@ -54,7 +56,7 @@ pub use self::target::Verb;
 #[must_use]
 pub fn parse_errors(uri: &http::Uri, body: &[u8]) -> Vec<String> {
     let mut errors = Vec::from_iter(kv::document::parse_all(body).err());
-    let mut objects = vec![params::parse_body(body)];
+    let mut objects = vec![params::parse_body(body), params::parse_form(body)];
     match target::Target::parse(&http::Method::GET, uri) {
         Ok(target) => {
             let found = SECTIONS.iter().map(|section| section.find(target.verb, &target.path));

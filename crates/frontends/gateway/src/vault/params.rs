@@ -42,6 +42,26 @@ pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
     Ok(object.unwrap_or_default())
 }
 
+/// Tells whether a body is a form. `curl -d` gives JSON a form's content type too.
+pub(super) fn is_form(content_type: &str, body: &[u8]) -> bool {
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded")
+        && body.contains(&b'=')
+        && !matches!(without_bom(body).trim_ascii().first(), Some(b'{' | b'['))
+}
+
+/// Parses a form. Each value is a string.
+pub(super) fn parse_form(body: &[u8]) -> Result<Map<String, Value>, Error> {
+    let mut fields = Map::new();
+    for (name, value) in form_urlencoded::parse(without_bom(body).trim_ascii()) {
+        if let Some(mut earlier) = fields.insert(name.into_owned(), value.into_owned().into()) {
+            fields.values_mut().chain([&mut earlier]).for_each(wipe);
+            return Err(Error::invalid("a field of the form has several values; send it once"));
+        }
+    }
+    Ok(fields)
+}
+
 /// Overwrites the strings of a value, which may be plaintexts.
 pub(super) fn wipe(value: &mut Value) {
     match value {

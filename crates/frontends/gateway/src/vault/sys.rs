@@ -6,12 +6,14 @@ use serde_json::{Value, json};
 use twinkeep_api::Namespace;
 use twinkeep_core::mount::{MountEngine, MountPath};
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::secret::VERSIONS_DEFAULT;
 use twinkeep_proto::v1;
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
 use super::params::{Params, is_default};
 use super::reply::{Outcome, Reply};
+use super::tools;
 
 const LEASE: &str = "default_lease_ttl";
 
@@ -26,10 +28,15 @@ pub(super) const ROUTES: &[Route] = &[
     route!(Delete "mounts/*path", Write, unmount, ["UpdateInstance"], ""),
     route!(Read "internal/ui/mounts", Read, list_for_ui, ["GetCallerIdentity"], ""),
     route!(Read "internal/ui/mounts/*path", Use, containing, ["GetCallerIdentity"], ""),
+    route!(Write "capabilities-self", Read, tools::capabilities, ["GetCallerIdentity"],
+        "path paths token"),
+    route!(Write "tools/hash/:algorithm?", Use, tools::hash, ["GetCallerIdentity"],
+        "input algorithm format"),
 ];
 
 pub(super) const REFUSED: &[Refused] = &[
     Refused { path: "policy/*name", reason: "use `twinkeep access put-policy`" },
+    Refused { path: "capabilities", reason: "use `twinkeep access explain` for another token" },
     Refused { path: "policies/*name", reason: "use `twinkeep access put-policy`" },
     Refused {
         path: "auth/*path",
@@ -48,7 +55,7 @@ pub(super) const REFUSED: &[Refused] = &[
 ];
 
 /// Returns the instance, after a call that leaves the audit record.
-async fn instance<'a>(call: &Call<'a>) -> Result<&'a Namespace, Error> {
+pub(super) async fn instance<'a>(call: &Call<'a>) -> Result<&'a Namespace, Error> {
     call.rpc(v1::GetCallerIdentityRequest::default()).await?;
     Ok(call.namespace())
 }
@@ -204,8 +211,16 @@ async fn put(
     remove_mounts: Vec<String>,
 ) -> Outcome {
     let (instance_id, path) = (call.instance_id(), call.arg(0).to_owned());
+    // The secrets of KV version 1 keep one version, and the mount's larger setting overrides that.
+    let secret_defaults = (!remove_mounts.is_empty()).then(|| v1::SecretDefaults {
+        mount: path.clone(),
+        settings: Some(v1::SecretSettings {
+            max_versions: Some(VERSIONS_DEFAULT as u32),
+            ..Default::default()
+        }),
+    });
     let add_mounts = vec![v1::Mount { path, engine: engine as i32, description, lease_s }];
-    rpc!(call, UpdateInstanceRequest { instance_id, add_mounts, remove_mounts })?;
+    rpc!(call, UpdateInstanceRequest { instance_id, add_mounts, remove_mounts, secret_defaults })?;
     Ok(Reply::empty())
 }
 

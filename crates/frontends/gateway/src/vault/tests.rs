@@ -42,6 +42,19 @@ fn patterns_capture_whole_segments() {
 }
 
 #[test]
+fn form_is_told_from_json_and_names_each_field_once() {
+    use super::params::{is_form, parse_form};
+    let form = "Application/X-WWW-Form-Urlencoded; charset=utf-8";
+    assert!(is_form(form, b"role_id=a") && !is_form("application/json", b"role_id=a"));
+    assert!(!is_form(form, br#" {"jwt": "a="}"#) && !is_form(form, b"null"));
+    assert_eq!(
+        parse_form(b"a=1%2B+2&b=\n").unwrap(),
+        *json!({"a": "1+ 2", "b": ""}).as_object().unwrap()
+    );
+    assert!(parse_form(b"jwt=a&jwt=b").is_err());
+}
+
+#[test]
 fn types_are_as_loose_as_in_vault() {
     let body = json!({"n": "7", "f": "True", "d": "1h30m0s", "b": "aG\r\nk=\n", "z": null});
     let object = parse_body(format!("\u{feff}{body}\r\n").as_bytes()).unwrap();

@@ -3,6 +3,8 @@
 //! These look-ups read the node's caches and leave no audit record. They reveal only what the
 //! sender's roles and policies let it find out, and the RPC that follows is authorized as usual.
 
+mod capabilities;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::login::{AuthMount, LoginRole};
 use twinkeep_core::mount::{MountPath, Mounts};
-use twinkeep_core::policy::{Request, Subject, VaultRequest};
+use twinkeep_core::policy::{Request, Subject, VaultAcl, VaultRequest};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord, Record as _};
 use twinkeep_core::state::Fault;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
@@ -28,6 +30,7 @@ pub struct Namespace {
     caller: Cached<Caller>,
     source: Option<std::net::IpAddr>,
     request: Option<Arc<VaultRequest>>,
+    has_vault_denies: bool,
 }
 
 /// Why no instance serves a request.
@@ -84,17 +87,36 @@ impl Namespace {
     #[must_use]
     pub fn has_outdated_rules(&self, mount: &MountPath) -> bool {
         let engine = || self.mounts().find(mount.as_str()).map(|(_, engine, _)| engine);
+        self.acls().any(|acl| acl.mount == *mount && !engine().is_some_and(|now| acl.suits(now)))
+    }
+
+    /// Tells whether the caller has Vault's path rules in this instance.
+    #[must_use]
+    pub fn has_path_rules(&self) -> bool {
+        self.acls().next().is_some()
+    }
+
+    fn acls(&self) -> impl Iterator<Item = &VaultAcl> {
         let policies = self.caller.binding.attached.policies.iter();
         policies
             .filter(|one| [self.id(), InstanceId::CLUSTER].contains(&one.scope))
             .flat_map(|one| one.policy.statements())
             .flat_map(|statement| statement.vault_acls())
-            .any(|acl| acl.mount == *mount && Some(acl.engine) != engine())
     }
 
     fn allows(&self, permission: Permission, subject: Subject<'_>) -> bool {
+        self.allows_in(self.request.as_deref(), permission, subject)
+    }
+
+    fn allows_in(
+        &self,
+        vault: Option<&VaultRequest>,
+        permission: Permission,
+        subject: Subject<'_>,
+    ) -> bool {
         let call = Request::new(permission, subject, self.source);
-        self.caller.decide(&Request { vault: self.request.as_deref(), ..call }).is_allowed()
+        let call = Request { vault, has_vault_denies: self.has_vault_denies, ..call };
+        self.caller.decide(&call).is_allowed()
     }
 }
 
@@ -137,7 +159,13 @@ impl Directory<'_> {
         }
         let source = peer.remote.map(|remote| remote.ip().to_canonical());
         let request = peer.vault_request.clone();
-        Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source, request })
+        Ok(Namespace {
+            instance: records.instance(id)?.ok_or(Denied)?,
+            caller,
+            source,
+            request,
+            has_vault_denies: records.has_vault_denies(),
+        })
     }
 
     /// Tells whether a namespace is Vault's name for none, and no instance has that name.

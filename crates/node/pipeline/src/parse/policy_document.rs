@@ -17,7 +17,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Cidr;
 use twinkeep_core::policy::{
     Capability, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
-    Test, Values, VaultAcl,
+    Test, Values, VaultAcl, touches,
 };
 use twinkeep_core::tag::TagKey;
 use twinkeep_files::input::without_bom;
@@ -534,11 +534,18 @@ fn vault_acl(operand: &str, rules: Pairs<List>) -> Result<VaultAcl, String> {
             .collect();
         Ok((path, granted.map_err(|error| format!("{error}, or only deny"))?))
     };
-    Ok(VaultAcl {
+    let acl = VaultAcl {
         mount: mount.parse::<MountPath>()?,
         engine: engine.parse::<MountEngine>().map_err(|error| error.to_string())?,
         rules: rules.0.into_iter().map(rule).collect::<Result<_, String>>()?,
-    })
+    };
+    match acl.rules.keys().find(|pattern| !touches(pattern, mount)) {
+        Some(pattern) => Err(format!(
+            "`{pattern}` is outside the mount {mount}, so it would have no effect; move it to the \
+             statement of its own mount"
+        )),
+        None => Ok(acl),
+    }
 }
 
 /// Reads a CIDR, or one address.

@@ -203,6 +203,12 @@ impl Records {
         Ok(self.version_and_incarnation()?.0)
     }
 
+    /// Tells whether Vault's path rules are evaluated as from cluster version 26. They are if the
+    /// version cannot be read.
+    pub fn has_vault_denies(&self) -> bool {
+        !self.cluster_version().is_ok_and(|version| version < ClusterVersion::VAULT_DENIES)
+    }
+
     pub(super) fn incarnation(&self) -> Result<Incarnation, Fault> {
         Ok(self.version_and_incarnation()?.1)
     }

@@ -239,7 +239,12 @@ impl AdmittedCall {
 
     pub(super) fn request<'a>(&'a self, subject: Subject<'a>) -> Request<'a> {
         let vault = self.audit_record.peer.vault_request.as_deref();
-        Request { vault, ..Request::new(self.permission(), subject, self.audit_record.source()) }
+        let has_vault_denies = vault.is_none() || self.records().has_vault_denies();
+        Request {
+            vault,
+            has_vault_denies,
+            ..Request::new(self.permission(), subject, self.audit_record.source())
+        }
     }
 
     pub(super) const fn authorized<R>(&self, resource: R) -> Authorized<'_, R> {

@@ -483,7 +483,11 @@ impl Gate {
             return Err(CallError::Denied(operation.permission));
         }
         if let Some(request) = &audit_record.peer.vault_request
-            && caller.binding.refuses_vault_request(operation.permission, request)
+            && caller.binding.refuses_vault_request(
+                operation.permission,
+                request,
+                self.caches.records.has_vault_denies(),
+            )
         {
             return Err(CallError::Denied(operation.permission));
         }

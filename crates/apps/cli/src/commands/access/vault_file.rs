@@ -21,6 +21,7 @@ pub(super) async fn translate(
         !target.caller.is_empty() && !target.instance_id.is_empty(),
         Usage("a Vault policy needs --caller and --instance".to_owned())
     );
+    check_token_paths(&rules)?;
     check_only_vault_policy(client, target).await?;
     let instance_id = target.instance_id.clone();
     let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
@@ -47,6 +48,24 @@ pub(super) async fn translate(
         )
     );
     Ok(document.to_string())
+}
+
+/// A caller's policy cannot restrict its tokens, so a `deny` that is aimed at them is refused.
+fn check_token_paths(rules: &Rules) -> Result<(), Usage> {
+    for (path, flag) in
+        [("auth/token/create", "--no-child-tokens"), ("auth/token/renew-self", "--max-ttl")]
+    {
+        let Some(pattern) = rules.denying(path) else { continue };
+        let remedy = format!("give the caller a login role with {flag}");
+        if pattern.starts_with("auth/token/") {
+            return Err(Usage(plain(&format!(
+                "--file: a policy cannot deny {path}; remove the path {pattern:?}, and {remedy}"
+            ))));
+        }
+        let warning = format!("path {pattern:?}: does not deny {path}; for that, {remedy}");
+        eprintln!("twinkeep: warning: {}", plain(&warning));
+    }
+    Ok(())
 }
 
 /// Two policies are evaluated apart, so a `deny` in one would not restrict the other.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::mount::Mounts;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Request, Subject};
 use twinkeep_core::record::{Binding, KeyRecord, Record as _};
@@ -18,7 +19,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::question::{self, Sources};
-use super::{Policies, scope};
+use super::{Policies, scope, vault_paths};
 
 fn action(text: &str) -> Result<Permission, &'static str> {
     let name = text.strip_prefix("kms:").unwrap_or(text).replace('_', "");
@@ -116,13 +117,15 @@ impl Handle<op::ExplainAccess> for Policies {
             asked.destination = destination;
         }
         let (caller, sees_cluster) = (call.records().caller(&name)?, call.sees(Resource::Cluster));
+        let mounts = vault_paths::mounts(call, subject)?;
         let redacted = match subject.instance() {
             Some(instance) if !sees_cluster => {
-                redacted(&*self.changes.control().view(), &caller, instance, &asked)?
+                redacted(&*self.changes.control().view(), &caller, instance, &mounts, &asked)?
             }
             _ => None,
         };
-        Ok(explain(&Sources { caller: redacted.as_ref().unwrap_or(&caller), sees_cluster }, &asked))
+        let sources = Sources { caller: redacted.as_ref().unwrap_or(&caller), sees_cluster };
+        Ok(explain_any_api(&sources, &mounts, &asked))
     }
 }
 
@@ -133,6 +136,7 @@ fn redacted(
     state: &dyn Read,
     caller: &Caller,
     instance: InstanceId,
+    mounts: &Mounts,
     asked: &Request<'_>,
 ) -> Result<Option<Caller>, CallError> {
     let mut binding = Binding::empty(caller.name.clone());
@@ -156,9 +160,26 @@ fn redacted(
         [instance, InstanceId::CLUSTER].iter().any(|id| reached.contains_key(id));
     let has_allow = caller.decide(asked).has_allow()
         || local.decide(asked).has_allow()
+        || vault_paths::find(caller, mounts, asked).is_some()
         || asked.permission.class() == Class::Basic
             && (has_cluster_allow || local.holds(asked.permission));
     Ok((!has_allow).then_some(local))
+}
+
+/// Explains the native call, unless only a request to the Vault API has an Allow.
+fn explain_any_api(
+    sources: &Sources<'_>,
+    mounts: &Mounts,
+    asked: &Request<'_>,
+) -> v1::ExplainAccessResponse {
+    let native = explain(sources, asked);
+    let path = (!native.allowed).then(|| vault_paths::find(sources.caller, mounts, asked));
+    let Some(path) = path.flatten() else { return native };
+    let mut verdict = explain(sources, &path.call(asked));
+    if verdict.allowed {
+        verdict.explanation += &format!(" only in the Vault API, as in {}", path.request);
+    }
+    verdict
 }
 
 fn explain(sources: &Sources<'_>, asked: &Request<'_>) -> v1::ExplainAccessResponse {

@@ -13,7 +13,7 @@ use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, key_arn, place, scope, shown, warnings};
+use super::{Policies, all_warnings, place, scope, shown};
 
 impl Handle<op::ListPolicies> for Policies {
     async fn handle(
@@ -74,8 +74,8 @@ impl Handle<op::ListPolicies> for Policies {
                 break;
             }
             let Some(policy) = place.stored(&*view)?.0 else { continue };
-            if !filter.key_id.is_empty() {
-                page.warnings = warnings(&place, &policy, key_arn(call, &place)?.as_deref());
+            if !filter.key_id.is_empty() || !filter.name.is_empty() {
+                page.warnings.extend(all_warnings(call, &place, &policy)?);
             }
             let policy = shown(&place, &policy);
             bytes += prost::Message::encoded_len(&policy);

@@ -5,6 +5,8 @@ mod list;
 mod question;
 mod resource_access;
 mod validate;
+mod vault_paths;
+mod vault_warnings;
 
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
@@ -168,6 +170,17 @@ fn warnings(place: &PolicyLocation, policy: &Policy, arn: Option<&str>) -> Vec<S
     }
 }
 
+/// Returns the warnings of any policy.
+fn all_warnings(
+    call: &AdmittedCall,
+    place: &PolicyLocation,
+    policy: &Policy,
+) -> Result<Vec<String>, CallError> {
+    let mut all = warnings(place, policy, key_arn(call, place)?.as_deref());
+    all.extend(vault_warnings::of(call.records(), place, policy)?);
+    Ok(all)
+}
+
 /// Returns the AWS ARN of a policy's key.
 fn key_arn(call: &AdmittedCall, place: &PolicyLocation) -> Result<Option<String>, CallError> {
     let Target::Key(key) = place.target else { return Ok(None) };
@@ -229,12 +242,13 @@ impl Handle<op::PutPolicy> for Policies {
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
         let arn = key_arn(call, &place)?;
         let policy = content(&place, arn.as_deref(), document, template, resources, principals)?;
+        let warnings = all_warnings(call, &place, &policy)?;
         let token = self.changes.token(call, request)?;
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;
         Ok(v1::PutPolicyResponse {
             policy: Some(shown(&place, &policy)),
-            warnings: warnings(&place, &policy, arn.as_deref()),
+            warnings,
             effective_everywhere,
             pending_in,
             pending_node_ids,

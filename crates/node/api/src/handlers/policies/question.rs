@@ -41,6 +41,7 @@ pub(super) fn request<'a>(
     Request {
         decrypts: matches!(permission, Decrypt | ReEncrypt | ExportDataKey),
         destination: subject.instance().filter(|_| matches!(permission, ReEncrypt | Rewrap)),
+        has_vault_denies: call.records().has_vault_denies(),
         ..Request::new(permission, subject, None)
     }
 }

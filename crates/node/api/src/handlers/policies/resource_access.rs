@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use prost::Message as _;
 use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::mount::Mounts;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::policy::{Class, Request, Subject};
+use twinkeep_core::policy::{Class, Matched, Request, Subject};
 use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::PAGE_BYTES_MAX;
@@ -16,8 +17,8 @@ use twinkeep_pipeline::state::page::{self, Row};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1::{self, AccessKind};
 
-use super::Policies;
 use super::question::{self, CLUSTER_GRANTS, Sources};
+use super::{Policies, vault_paths};
 
 /// A page ends once this many statements of callers' policies have been evaluated.
 const PAGE_STATEMENTS_MAX: usize = 1000;
@@ -59,19 +60,31 @@ fn actions<'a>(call: &AdmittedCall, subject: Subject<'a>) -> Vec<Action<'a>> {
 }
 
 /// Returns the actions that a caller may be allowed, grouped by their kind and reasons.
-fn entries(sources: &Sources<'_>, actions: &[Action<'_>]) -> Vec<v1::AccessEntry> {
+fn entries(sources: &Sources<'_>, mounts: &Mounts, actions: &[Action<'_>]) -> Vec<v1::AccessEntry> {
     let mut groups: Vec<(v1::AccessEntry, Vec<String>)> = Vec::new();
     for Action { kind, name, request } in actions {
-        let best = sources.caller.decide(&request.at_best());
+        let (caller, favored) = (sources.caller, request.at_best());
+        // Without `favors`, path rules allow only what they allow in every API.
+        let path = vault_paths::find(caller, mounts, &favored).filter(|path| {
+            let is_by_rules = |one: Matched<'_>| one.statement.vault_acls().next().is_some();
+            !caller.decide(request).has_allow()
+                && caller.decide(&path.call(&favored)).allowed_by.is_some_and(is_by_rules)
+        });
+        let best = caller.decide(&path.as_ref().map_or(favored, |path| path.call(&favored)));
         if !best.is_allowed() {
             continue;
         }
         let worst = sources.caller.decide(&request.at_worst());
+        let mut allowed_by =
+            sources.allowing(request, if worst.has_allow() { &worst } else { &best });
+        if let Some((source, path)) = allowed_by.as_mut().zip(path.as_ref()) {
+            source.description += &format!(", for {} in the Vault API", path.request);
+        }
         let entry = v1::AccessEntry {
             kind: (*kind).into(),
             actions: Vec::new(),
             conditional: !worst.is_allowed(),
-            allowed_by: sources.allowing(request, if worst.has_allow() { &worst } else { &best }),
+            allowed_by,
             limited_by: worst.denied_by.map(|matched| sources.statement(request, matched)),
         };
         match groups.iter_mut().find(|(other, _)| *other == entry) {
@@ -147,6 +160,7 @@ impl Policies {
         candidates: page::Page<CallerName>,
     ) -> Result<v1::ListResourceAccessResponse, CallError> {
         let sees_cluster = call.sees(Resource::Cluster);
+        let mounts = vault_paths::mounts(call, Subject::Instance(instance))?;
         let mut response = v1::ListResourceAccessResponse::default();
         let (mut statements, mut bytes) = (0, 0);
         for name in candidates.shown {
@@ -160,7 +174,8 @@ impl Policies {
             let policies = &mut binding.attached.policies;
             policies.retain(|one| [instance, InstanceId::CLUSTER].contains(&one.scope));
             statements += policies.iter().map(|one| one.policy.statements().len()).sum::<usize>();
-            let entries = entries(&Sources { caller: &Caller::of(binding), sees_cluster }, actions);
+            let entries =
+                entries(&Sources { caller: &Caller::of(binding), sees_cluster }, &mounts, actions);
             if !entries.is_empty() {
                 let access = v1::CallerAccess { caller: name.to_string(), entries };
                 bytes += access.encoded_len();

@@ -11,7 +11,7 @@ use twinkeep_pipeline::parse::policy_line::locate;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, content, place, shown, warnings};
+use super::{Policies, all_warnings, content, place, shown};
 
 /// Tells whether a statement's resource can match an action of a class.
 fn affects(
@@ -69,7 +69,7 @@ impl Handle<op::ValidatePolicy> for Policies {
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();
                 response.policy = Some(shown(&place, &policy));
-                response.warnings = warnings(&place, &policy, arn.as_deref());
+                response.warnings = all_warnings(call, &place, &policy)?;
             }
             Err(Invalid::Text { field: "document", problem }) => {
                 let (problem, line) = locate(document, &problem);

@@ -5,6 +5,8 @@ mod re_encrypt;
 mod secrets;
 mod upgrade;
 mod vault_acl;
+mod vault_denies;
+mod vault_tools;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::vault::Vault;
 
-fn rules(operator: &str, paths: Value) -> Value {
+pub(super) fn rules(operator: &str, paths: Value) -> Value {
     json!({"Effect": "Allow", "Action": "kms:*", "Resource": "*", "Condition": {operator: paths}})
 }
 

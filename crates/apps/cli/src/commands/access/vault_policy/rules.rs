@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use twinkeep_core::policy::Capability;
 
 use super::syntax::{self, Member, Value};
+use super::translate::compete;
 
 const PATHS_MAX: usize = 4096;
 /// Settings that restrict a rule, and that Twinkeep does not enforce.
-const CONSTRAINTS: [&str; 7] = [
+const CONSTRAINTS: [&str; 10] = [
     "allowed_parameters",
     "denied_parameters",
     "required_parameters",
@@ -16,6 +17,9 @@ const CONSTRAINTS: [&str; 7] = [
     "max_wrapping_ttl",
     "control_group",
     "mfa_methods",
+    "expiration",
+    "pagination_limit",
+    "list_scan_response_keys_filter_path",
 ];
 
 /// The rules of one or more policies, by path.
@@ -25,7 +29,9 @@ pub(crate) struct Rules(pub(super) BTreeMap<String, Rule>);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Rule {
     capabilities: BTreeSet<Capability>,
-    denies: bool,
+    pub(super) denies: bool,
+    /// Whether it has OpenBao's capability for recursive lists.
+    pub(super) scans: bool,
     pub(super) constraint: Option<&'static str>,
 }
 
@@ -50,6 +56,27 @@ impl Rules {
             }
         }
         Ok(())
+    }
+
+    /// Adds only the restrictions of a policy that will expire, so that the result allows no more
+    /// than with or without that policy. Returns the paths that are denied for this reason.
+    pub(crate) fn add_restrictions(&mut self, temporary: &str) -> Result<Vec<String>, String> {
+        let (mut rules, mut denied) = (Self::default(), Vec::new());
+        rules.add(temporary)?;
+        for (path, rule) in rules.0 {
+            let overrides = |(other, lasting): (&String, &Rule)| {
+                compete(&path, other) && !lasting.in_vault().is_subset(&rule.unconditional())
+            };
+            // Rules with the same path add up.
+            let only_adds = self.has(&path) && !rule.denies && rule.constraint.is_none();
+            if !only_adds && self.0.iter().any(overrides) {
+                denied.push(path);
+            }
+        }
+        for path in &denied {
+            self.0.insert(path.clone(), Rule { denies: true, ..Rule::default() });
+        }
+        Ok(denied)
     }
 
     pub(crate) fn has(&self, path: &str) -> bool {
@@ -136,6 +163,7 @@ impl Rule {
     fn grant(&mut self, name: &str) -> Result<(), String> {
         match name {
             "deny" => self.denies = true,
+            "scan" => self.scans = true,
             // No path that Twinkeep serves needs these.
             "sudo" | "subscribe" | "recover" => {}
             _ => {

@@ -65,6 +65,20 @@ fn untranslatable_rule_still_restricts_broader_ones() {
     assert_eq!(losses.len(), 5);
 }
 
+#[test]
+fn openbao_settings_are_losses_and_never_widen_access() {
+    let (rules, losses) = translated(
+        r#"path "secret/*" { capabilities = ["read", "scan"] }
+        path "secret/data/a" { capabilities = ["update"] expiration = "2030-01-01T00:00:00Z" }
+        path "secret/data/b" { capabilities = ["deny"] expiration = "2030-01-01T00:00:00Z" }"#,
+    );
+    assert_eq!(
+        rules,
+        json!({"secret/*": ["read"], "secret/data/a": ["deny"], "secret/data/b": ["deny"]})
+    );
+    assert_eq!(losses.len(), 3);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(1),
@@ -82,6 +96,27 @@ proptest! {
         match parsed(&policy) {
             Ok(rules) => drop(rules.translate(&mounts())),
             Err(problem) => prop_assert!(problem.starts_with("line ")),
+        }
+    }
+
+    #[test]
+    fn temporary_policy_leaves_no_more_than_with_or_without_it(
+        written in prop::collection::vec(
+            ("[a+](/[ab+]){0,2}(/\\*)?", "update|read|deny", any::<bool>()), 1..8),
+    ) {
+        let text = |wanted: bool| {
+            let own = written.iter().filter(|(.., is_temporary)| *is_temporary == wanted);
+            let rules = own
+                .map(|(path, name, _)| format!("path {path:?} {{ capabilities = [{name:?}] }}"));
+            rules.collect::<Vec<_>>().concat()
+        };
+        let before = parsed(&(text(false) + &text(true))).unwrap();
+        let after = parsed(&text(false)).unwrap();
+        let mut copied = parsed(&text(false)).unwrap();
+        let denied = copied.add_restrictions(&text(true)).unwrap();
+        for path in ["a", "a/a", "a/b", "a/a/b", "a/b/a", "b/a/b/a"] {
+            let always = before.allows_update(path) && after.allows_update(path);
+            prop_assert!(always == copied.allows_update(path) || always && !denied.is_empty());
         }
     }
 

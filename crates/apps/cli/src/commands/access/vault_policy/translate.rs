@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twinkeep_core::access::Permission;
 use twinkeep_core::mount::{MountEngine, MountPath};
 use twinkeep_core::policy::Capability::{self, Read, Update};
-use twinkeep_core::policy::{VaultAcl, VaultRoute};
+use twinkeep_core::policy::{VaultAcl, VaultRoute, deciding_rule, overlap, touches};
 
 use super::rules::Rules;
 
@@ -16,13 +16,24 @@ pub(crate) type Mounts = BTreeMap<MountPath, MountEngine>;
 const TEMPLATE: &str = "{{";
 
 /// Paths that need no rule in Twinkeep, or that a login role governs.
-const OPEN: [&str; 6] = [
+const OPEN: [&str; 9] = [
     "auth/token/lookup-self",
     "auth/token/renew-self",
     "auth/token/revoke-self",
     "auth/token/create",
+    "sys/capabilities-self",
+    "sys/tools/hash",
+    "sys/tools/hash/*",
     "sys/health",
     "sys/seal-status",
+];
+/// Paths that every caller may use, whatever its rules are.
+const ALWAYS_ALLOWED: [&str; 5] = [
+    "auth/token/lookup-self",
+    "auth/token/revoke-self",
+    "sys/capabilities-self",
+    "sys/mounts",
+    "sys/tools/hash",
 ];
 /// Every caller can read the paths that start like this.
 const READABLE: [&str; 2] = ["sys/mounts", "sys/internal/ui/mounts"];
@@ -54,6 +65,8 @@ pub(crate) struct Translation {
     pub(crate) losses: BTreeMap<String, String>,
     /// What a wildcard that was translated also covers in Vault, by its path.
     pub(crate) notes: BTreeMap<String, String>,
+    /// The folders that cannot be listed, although the current Vault or OpenBao allows it.
+    pub(crate) disputed_lists: Vec<String>,
 }
 
 impl Rules {
@@ -61,7 +74,8 @@ impl Rules {
         let mut result = Translation::default();
         let acls =
             mounts.iter().map(|(mount, engine)| self.acl(mount, *engine, &mut result.losses));
-        let statements: Vec<_> = acls.filter_map(|acl| statement(&acl)).collect();
+        let acls: Vec<_> = acls.collect();
+        let statements: Vec<_> = acls.iter().filter_map(statement).collect();
         if !statements.is_empty() {
             result.document = Some(json!({ "Version": "1", "Statement": statements }));
         }
@@ -71,6 +85,12 @@ impl Rules {
                 || READABLE.iter().any(|start| path.starts_with(start))
                     && granted.iter().all(|one| matches!(one, Read | Capability::List));
             if granted.is_empty() {
+                if rule.denies && rule.constraint == Some("expiration") {
+                    result.lose(
+                        path,
+                        "denied permanently, because Twinkeep cannot enforce expiration",
+                    );
+                }
                 continue;
             }
             if let Some(constraint) = rule.constraint {
@@ -88,7 +108,28 @@ impl Rules {
                 result.check_reach(path, &granted, mounts);
             }
         }
+        for (path, _) in self.0.iter().filter(|(_, rule)| rule.scans && !rule.denies) {
+            result.lose(path, "Twinkeep does not serve scan; use list on each folder");
+        }
+        for acl in &acls {
+            result.disputed_lists.extend(acl.disputed_lists().unwrap_or_default());
+            let note = "denied unlike in Vault, because the same path without a hash is denied";
+            result
+                .notes
+                .extend(acl.withheld_hash_paths().into_iter().map(|path| (path, note.to_owned())));
+        }
+        for path in ALWAYS_ALLOWED.into_iter().filter(|path| self.denying(path).is_some()) {
+            let note = "its deny has no effect, because every caller may use this path";
+            result.notes.insert(path.to_owned(), note.to_owned());
+        }
         result
+    }
+
+    /// Returns the pattern of the `deny` that decides a path outside the mounts.
+    pub(crate) fn denying(&self, path: &str) -> Option<String> {
+        let rules = self.concerning(path, &mut BTreeMap::new());
+        let (pattern, _) = deciding_rule(&rules, path)?;
+        self.0.get(pattern)?.denies.then(|| pattern.clone())
     }
 
     /// Tells whether the rules allow a write to a path outside the mounts, such as
@@ -146,11 +187,16 @@ impl Rules {
 }
 
 impl Translation {
+    fn lose(&mut self, path: &str, why: &str) {
+        let all = self.losses.entry(path.to_owned()).or_default();
+        all.extend([if all.is_empty() { "" } else { "; " }, why]);
+    }
+
     /// Reports what a rule covers besides the routes that a policy can open.
     fn check_reach(&mut self, path: &str, granted: &BTreeSet<Capability>, mounts: &Mounts) {
         let (mut is_used, mut missing) = (false, Vec::new());
         for (mount, engine) in mounts {
-            is_used |= routes(mount, *engine, path, granted).next().is_some();
+            is_used |= VaultRoute::opened_by(mount, *engine, path, granted).next().is_some();
             let closed = closed(*engine).iter().filter(|(needed, _)| granted.contains(needed));
             let closed = closed.map(|(_, rest)| format!("{mount}/{rest}"));
             missing.extend(closed.filter(|closed| overlap(closed, path)));
@@ -177,7 +223,12 @@ impl Translation {
 
 fn statement(acl: &VaultAcl) -> Option<Value> {
     let VaultAcl { mount, engine, rules } = acl;
-    let opened = rules.iter().flat_map(|(path, granted)| routes(mount, *engine, path, granted));
+    // Rules that outlast an upgrade to KV version 2 get the actions of that version too.
+    let opened = MountEngine::ALL.iter().filter(|engine| acl.suits(**engine)).flat_map(|engine| {
+        rules
+            .iter()
+            .flat_map(|(path, granted)| VaultRoute::opened_by(mount, *engine, path, granted))
+    });
     let mut actions: BTreeSet<_> = opened.flat_map(VaultRoute::actions).collect();
     if actions.is_empty() {
         return None;
@@ -199,52 +250,17 @@ fn statement(acl: &VaultAcl) -> Option<Value> {
     }))
 }
 
-/// Returns the routes on which a rule allows some request.
-fn routes(
-    mount: &MountPath,
-    engine: MountEngine,
-    path: &str,
-    granted: &BTreeSet<Capability>,
-) -> impl Iterator<Item = &'static VaultRoute> {
-    VaultRoute::of(engine).iter().filter(move |route| {
-        let named = |name| format!("{mount}/{}", route.path.replace("{}", name));
-        granted.contains(&route.capability)
-            && match (route.capability, engine) {
-                (Capability::List, _) => touches(path, named("").trim_end_matches('/')),
-                (_, MountEngine::Transit) => overlap(path, &named("+")),
-                _ => overlap(path, &named("*")),
-            }
-    })
+/// Tells whether two rules can decide the same request. A list is matched with and without its
+/// final `/`.
+pub(super) fn compete(one: &str, other: &str) -> bool {
+    let (one, other) = (widened(one), widened(other));
+    overlap(&one, &other)
+        || overlap(&one, &format!("{other}/"))
+        || overlap(&format!("{one}/"), &other)
 }
 
 /// Returns a pattern that covers every value of a template.
 fn widened(path: &str) -> String {
     path.split_once(TEMPLATE)
         .map_or_else(|| path.to_owned(), |(start, _)| format!("{}*", start.trim_end_matches('+')))
-}
-
-fn touches(pattern: &str, folder: &str) -> bool {
-    overlap(pattern, folder) || overlap(pattern, &format!("{folder}/*"))
-}
-
-/// Tells whether some path matches both patterns.
-fn overlap(mut one: &str, mut other: &str) -> bool {
-    fn split(pattern: &str) -> (&str, bool, Option<&str>) {
-        match (pattern.split_once('/'), pattern.strip_suffix('*')) {
-            (Some((segment, rest)), _) => (segment, false, Some(rest)),
-            (None, start) => (start.unwrap_or(pattern), start.is_some(), None),
-        }
-    }
-    loop {
-        let ((a, a_is_open, a_rest), (b, b_is_open, b_rest)) = (split(one), split(other));
-        let agree = a == b
-            || a == "+"
-            || b == "+"
-            || a_is_open && b.starts_with(a)
-            || b_is_open && a.starts_with(b);
-        match (a_rest, b_rest) {
-            (Some(a_rest), Some(b_rest)) if agree => (one, other) = (a_rest, b_rest),
-            _ => return agree && (a_is_open || b_is_open || a_rest == b_rest),
-        }
-    }
 }

@@ -78,6 +78,12 @@ impl Copier<'_> {
         }
         let access = self.policies.translate(&role.policy_names, &mut findings)?;
         role.no_child_tokens |= !access.creates_tokens;
+        if !access.renews_tokens && (role.periodic || role.max_ttl_s != role.ttl_s) {
+            (role.periodic, role.max_ttl_s) = (false, role.ttl_s);
+            let note =
+                "its tokens cannot be extended, because its policies do not allow renew-self";
+            findings.notes.push(note.to_owned());
+        }
         findings.notes.push(format!("caller {}", role.caller));
 
         let new_policy = self.is_new_policy(&role.caller, access.document.as_ref()).await?;

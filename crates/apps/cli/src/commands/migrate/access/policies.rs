@@ -21,6 +21,8 @@ const HOUSEKEEPING: [&str; 3] = ["sys/", "identity/", "cubbyhole/"];
 
 pub(super) struct Policies {
     texts: BTreeMap<String, String>,
+    /// When OpenBao's temporary policies expire, by name.
+    expirations: BTreeMap<String, String>,
     /// Also those that are not selected, so that a role's policy does not depend on the selection.
     mounts: Mounts,
     mismatches: Vec<Mismatch>,
@@ -37,6 +39,7 @@ struct Mismatch {
 pub(super) struct Access {
     pub(super) document: Option<Value>,
     pub(super) creates_tokens: bool,
+    pub(super) renews_tokens: bool,
 }
 
 impl Policies {
@@ -44,10 +47,14 @@ impl Policies {
         #[derive(Deserialize)]
         struct Stored {
             policy: String,
+            expiration: Option<String>,
         }
-        let mut texts = BTreeMap::new();
+        let (mut texts, mut expirations) = (BTreeMap::new(), BTreeMap::new());
         for name in migration.vault.list(FOLDER).await?.into_iter().filter(|name| name != "root") {
-            let Stored { policy } = migration.vault.read(&format!("{FOLDER}{name}")).await?;
+            // OpenBao may still list a policy that has expired.
+            let stored = migration.vault.find(&format!("{FOLDER}{name}")).await?;
+            let Some(Stored { policy, expiration }) = stored else { continue };
+            expirations.extend(expiration.map(|time| (name.clone(), time)));
             texts.insert(name, policy);
         }
         let listed: BTreeMap<String, Listed> = migration.vault.read("sys/mounts").await?;
@@ -70,7 +77,7 @@ impl Policies {
                 mismatches.push(Mismatch { path, in_vault, in_twinkeep });
             }
         }
-        Ok(Self { texts, mounts, mismatches })
+        Ok(Self { texts, expirations, mounts, mismatches })
     }
 
     /// Fails if these policies grant access to a mount whose engine differs between the systems.
@@ -100,7 +107,8 @@ impl Policies {
     ) -> anyhow::Result<Access> {
         let missing = names.iter().filter(|name| !self.texts.contains_key(*name));
         findings.notes.extend(missing.map(|name| format!("Vault has no policy {name}")));
-        let rules = self.merged(names.iter())?;
+        let mut rules = self.merged(names.iter())?;
+        self.restrict(&mut rules, names, findings)?;
         let own = self.merged(names.iter().filter(|name| *name != "default"))?;
         let mut translation = rules.translate(&self.mounts);
         translation.losses.retain(|path, _| {
@@ -109,14 +117,47 @@ impl Policies {
         let line = |(path, finding): (String, String)| format!("path {path:?}: {finding}");
         findings.losses.extend(translation.losses.into_iter().map(line));
         findings.notes.extend(translation.notes.into_iter().map(line));
+        findings.losses.extend(translation.disputed_lists.into_iter().map(|folder| {
+            let finding = "cannot be listed, although some versions of Vault or OpenBao allow it; \
+                           add a rule without wildcards for that folder";
+            line((folder, finding.to_owned()))
+        }));
         Ok(Access {
             document: translation.document,
             creates_tokens: rules.allows_update("auth/token/create"),
+            renews_tokens: rules.allows_update("auth/token/renew-self"),
         })
     }
 
+    /// Adds the restrictions of the temporary policies, and reports that the rest is left out.
+    fn restrict(
+        &self,
+        rules: &mut Rules,
+        names: &[String],
+        findings: &mut Findings,
+    ) -> anyhow::Result<()> {
+        for (name, time) in names.iter().filter_map(|name| self.expirations.get_key_value(name)) {
+            let denied = rules
+                .add_restrictions(&self.texts[name])
+                .map_err(|problem| anyhow!("policy {name}: {problem}"))?;
+            findings.losses.push(format!(
+                "the policy {name} is left out, because it expires at {time} and Twinkeep's \
+                 policies do not expire"
+            ));
+            findings.losses.extend(denied.into_iter().map(|path| {
+                format!(
+                    "path {path:?}: denied, because the policy {name} restricts it; migrate again \
+                     after that policy has expired"
+                )
+            }));
+        }
+        Ok(())
+    }
+
+    /// Merges the policies that do not expire.
     fn merged<'a>(&self, names: impl Iterator<Item = &'a String>) -> anyhow::Result<Rules> {
         let mut rules = Rules::default();
+        let names = names.filter(|name| !self.expirations.contains_key(*name));
         for (name, text) in names.filter_map(|name| self.texts.get_key_value(name)) {
             rules.add(text).map_err(|problem| anyhow!("policy {name}: {problem}"))?;
         }
@@ -131,7 +172,13 @@ impl Policies {
         report: &mut Report,
     ) {
         for name in self.written().filter(|name| names.contains(name)) {
-            report.add(format!("{FOLDER}{name}"), status.because(format!("part of {role}")));
+            let outcome = match self.expirations.get(name) {
+                Some(time) => {
+                    Status::OtherEngine.because(format!("left out of {role}; expires at {time}"))
+                }
+                None => status.because(format!("part of {role}")),
+            };
+            report.add(format!("{FOLDER}{name}"), outcome);
         }
     }
 

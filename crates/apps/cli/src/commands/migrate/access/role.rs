@@ -29,6 +29,9 @@ pub(super) struct Role {
     token_num_uses: u64,
     token_type: String,
     token_bound_cidrs: Names,
+    /// Only OpenBao has this field and the next.
+    token_strictly_bind_ip: bool,
+    token_policies_template_claims: bool,
 
     bind_secret_id: bool,
     secret_id_ttl: u64,
@@ -64,6 +67,19 @@ impl Role {
             return Err(
                 "no login can have the policy root; remove it from token_policies".to_owned()
             );
+        }
+        // A policy that is named by a claim may hold a `deny`.
+        if self.token_policies_template_claims && policies.iter().any(|name| name.contains("{{")) {
+            return Err(
+                "Twinkeep cannot choose policies by a JWT's claims; replace the templates \
+                        in token_policies with one role for each set of policies"
+                    .to_owned(),
+            );
+        }
+        if self.token_strictly_bind_ip {
+            return Err("Twinkeep cannot bind a token to its login's address; set \
+                        token_strictly_bind_ip=false, and use token_bound_cidrs"
+                .to_owned());
         }
         if self.token_num_uses > 0 {
             return Err("Twinkeep does not count a token's uses; set token_num_uses=0 and a \
