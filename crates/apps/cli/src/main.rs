@@ -200,11 +200,17 @@ async fn main() -> ExitCode {
     tracing_subscriber::fmt()
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
         .with_env_filter(filter.with_env_var("TWINKEEP_LOG").from_env_lossy())
-        .with_writer(std::io::stderr)
+        .with_writer(|| twinkeep_log::Output)
         .finish()
         .with(filter_fn(|event| may_log(event.target(), *event.level() > Level::INFO)))
         .init();
-    run(&invocation).await.unwrap_or_else(|error| {
+    let ended = run(&invocation).await;
+    let is_log_written = twinkeep_log::flush();
+    ended.unwrap_or_else(|error| {
+        if !is_log_written {
+            // The report would block too, and keep the failed agent from being restarted.
+            return ExitCode::FAILURE;
+        }
         exit::report(&error, invocation.context.format(), |call| invocation.hint(call))
     })
 }

@@ -98,11 +98,17 @@ pub fn main() -> ExitCode {
         // message of its own.
         let lines: Vec<_> = format!("{error:#}").split('\n').map(plain).collect();
         // If standard error is closed, only the exit code reports the failure.
-        let _ = writeln!(io::stderr(), "twinkeepd: {}", lines.join("\n  "));
+        report(&lines.join("\n  "));
     }
+    twinkeep_log::flush();
     // Threads may still be running: after a fatal error the node has not waited for them, and after
     // a shutdown signal only for a second.
     twinkeep_sysmem::process::end(done.is_err().into())
+}
+
+/// Writes a message to standard error, in one piece.
+fn report(message: &str) {
+    let _ = twinkeep_log::Output.write_all(format!("twinkeepd: {message}\n").as_bytes());
 }
 
 /// Ignores a closed standard output, so that the command's result decides the exit code.
@@ -150,6 +156,9 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
 }
 
 fn run(config: &std::path::Path) -> anyhow::Result<()> {
+    // Other threads wait a moment for their lines, so the relay gets a short time slice as well.
+    twinkeep_log::start(|| drop(time_slice::shorten(time_slice::SHORTEST)))
+        .context("cannot start the log relay thread")?;
     let config = Config::load(config)?;
     until_resolved(&config)?;
     let telemetry = Telemetry::start(&config)?;
@@ -194,7 +203,7 @@ fn until_resolved(config: &Config) -> anyhow::Result<()> {
             // Keeps SIGHUP from terminating the process. The handler outlives this runtime.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
             runtime.block_on(async { signal(SignalKind::hangup()).map(drop) })?;
-            let _ = writeln!(io::stderr(), "twinkeepd: waiting for a usable address: {problem}");
+            report(&format!("waiting for a usable address: {problem}"));
             reported = problem;
         }
         std::thread::sleep(std::time::Duration::from_secs(1));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use twinkeep_agent::Config;
 
 use crate::ui::output::{Format, said};
@@ -27,6 +28,7 @@ impl Agent {
             twinkeep_agent::check(&config)?;
             return said(format, "the configuration is valid");
         }
+        twinkeep_log::start(|| ()).context("cannot start the log relay thread")?;
         twinkeep_agent::run(&config).await
     }
 }

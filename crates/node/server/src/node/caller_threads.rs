@@ -15,13 +15,10 @@ use tokio::sync::oneshot;
 use twinkeep_sysmem::time_slice;
 
 use crate::host::LaneServer;
-use crate::telemetry::LogRelay;
 
 /// Serves each lane on its own thread; returns when all have finished.
 pub(crate) async fn run(lanes: Vec<LaneServer>) -> anyhow::Result<()> {
-    let log = LogRelay::start(std::io::stderr()).context("cannot start the log relay thread")?;
-    let threads =
-        lanes.into_iter().enumerate().map(|(number, lane)| start(number, lane, log.clone()));
+    let threads = lanes.into_iter().enumerate().map(|(number, lane)| start(number, lane));
     let completions = threads.collect::<anyhow::Result<Vec<_>>>()?;
     let ended = |completion: oneshot::Receiver<_>| async {
         completion.await.context("a request thread panicked")?
@@ -31,10 +28,9 @@ pub(crate) async fn run(lanes: Vec<LaneServer>) -> anyhow::Result<()> {
 
 type Completion = oneshot::Receiver<anyhow::Result<()>>;
 
-fn start(number: usize, lane: LaneServer, log: LogRelay) -> anyhow::Result<Completion> {
+fn start(number: usize, lane: LaneServer) -> anyhow::Result<Completion> {
     let (ended, completion) = oneshot::channel();
     let work = move || {
-        log.install();
         // The receiver is gone if the shutdown timeout has passed.
         let _ = ended.send(work(lane));
     };

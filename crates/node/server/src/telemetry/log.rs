@@ -10,8 +10,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 use twinkeep_core::logging::may_log;
+use twinkeep_log::Output;
 
-use super::relay::Output;
 use super::traces;
 use crate::config::{LogConfig, LogFormat};
 

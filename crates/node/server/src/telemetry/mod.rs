@@ -3,7 +3,6 @@
 //! | file            | holds                                                      |
 //! |-----------------|------------------------------------------------------------|
 //! | `log.rs`        | logging to standard error                                  |
-//! | `relay.rs`      | log lines of caller threads, which must not block          |
 //! | `registry.rs`   | the recorder behind the `metrics` facade                   |
 //! | `histogram.rs`  | a histogram with fixed buckets                             |
 //! | `exposition.rs` | the Prometheus text format                                 |
@@ -23,7 +22,6 @@ mod exposition;
 mod histogram;
 mod log;
 mod registry;
-mod relay;
 mod scrape;
 mod traces;
 
@@ -40,7 +38,6 @@ pub(crate) use calls::{TraceCalls, TraceStart};
 pub(crate) use disk::Disk;
 pub(crate) use log::log_filter;
 pub(crate) use registry::Registry;
-pub(crate) use relay::LogRelay;
 pub(crate) use scrape::Scrape;
 
 /// The running telemetry of a node.

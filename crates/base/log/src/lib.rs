@@ -1,14 +1,13 @@
-//! Keeps a blocked standard error from blocking the threads that serve callers.
+//! Keeps a blocked standard error from blocking a node or an agent.
 //!
-//! Standard error usually ends on the node's disk, as a file or through journald. Caller threads
-//! therefore hand their log lines to a relay thread. Other threads write directly, so the node's
-//! last lines are written before it exits.
+//! Standard error is usually a pipe to journald or a container runtime, or a file on the node's
+//! disk. Either can stall. After [`start`], every thread hands its log lines to a relay thread, and
+//! lines are dropped and counted if too many wait. Call [`flush`] before the process exits.
 
-use std::cell::OnceCell;
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -17,17 +16,49 @@ const LINES_MAX: usize = 4096;
 /// Longest wait for a line to be written, so that the line normally precedes its call's response.
 /// A line that is queued behind other lines is not waited for.
 const WAIT_MAX: Duration = Duration::from_millis(10);
+/// [`flush`] checks this often, 10 ms apart, whether the lines have been written.
+const FLUSH_CHECKS: usize = 200;
 
-thread_local! {
-    static RELAY: OnceCell<LogRelay> = const { OnceCell::new() };
+static RELAY: OnceLock<Relay> = OnceLock::new();
+
+/// Starts the relay thread, which first calls `prepare`.
+///
+/// # Errors
+/// When the thread cannot be started.
+pub fn start(prepare: fn()) -> io::Result<()> {
+    let relay = Relay::start(io::stderr(), prepare)?;
+    RELAY.get_or_init(|| relay);
+    Ok(())
+}
+
+/// Waits for up to two seconds until all lines are written, and tells whether they are.
+pub fn flush() -> bool {
+    RELAY.get().is_none_or(Relay::flush)
+}
+
+/// Standard error, through the relay once that has started. Each write is one log line.
+#[derive(Debug)]
+pub struct Output;
+
+impl Write for Output {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match RELAY.get() {
+            Some(relay) => relay.send(line),
+            None => io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A log line, and a sender that is dropped once the line is written.
 type Line = (Vec<u8>, Sender<()>);
 
-/// A handle to the relay thread, which exits when the last handle is dropped.
-#[derive(Clone)]
-pub(crate) struct LogRelay {
+/// The handle of the relay thread, which exits when this is dropped.
+struct Relay {
     lines: SyncSender<Line>,
     counts: Arc<Counts>,
 }
@@ -38,23 +69,16 @@ struct Counts {
     dropped: AtomicUsize,
 }
 
-impl LogRelay {
-    /// Starts a thread that writes to `sink`.
-    pub(crate) fn start(sink: impl Write + Send + 'static) -> io::Result<Self> {
+impl Relay {
+    fn start(sink: impl Write + Send + 'static, prepare: fn()) -> io::Result<Self> {
         let (lines, queue) = mpsc::sync_channel(LINES_MAX);
         let counts = Arc::new(Counts::default());
         let shared = Arc::clone(&counts);
-        thread::Builder::new()
-            .name("log-relay".into())
-            .spawn(move || write_lines(queue, sink, &shared))?;
+        thread::Builder::new().name("log-relay".into()).spawn(move || {
+            prepare();
+            write_lines(queue, sink, &shared);
+        })?;
         Ok(Self { lines, counts })
-    }
-
-    /// Sends all later log lines of the current thread through the relay.
-    pub(crate) fn install(self) {
-        RELAY.with(|relay| {
-            relay.get_or_init(|| self);
-        });
     }
 
     fn send(&self, line: &[u8]) {
@@ -66,6 +90,16 @@ impl LogRelay {
         } else if is_first {
             let _ = wait.recv_timeout(WAIT_MAX);
         }
+    }
+
+    fn flush(&self) -> bool {
+        (0..FLUSH_CHECKS).any(|_| {
+            let is_written = self.counts.unwritten.load(Ordering::Relaxed) == 0;
+            if !is_written {
+                thread::sleep(WAIT_MAX);
+            }
+            is_written
+        })
     }
 }
 
@@ -82,23 +116,6 @@ fn write_lines(queue: Receiver<Line>, mut sink: impl Write, counts: &Counts) {
     }
 }
 
-/// Standard error, through the current thread's relay if it has one. Each write is one log line.
-pub(super) struct Output;
-
-impl Write for Output {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match RELAY.try_with(|relay| relay.get().cloned()) {
-            Ok(Some(relay)) => relay.send(line),
-            Ok(None) | Err(_) => io::stderr().write_all(line)?,
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
@@ -108,15 +125,14 @@ mod tests {
     #[test]
     fn thread_keeps_running_while_its_log_is_blocked_and_queued_lines_follow_in_order() {
         let (mut reader, sink) = io::pipe().unwrap();
-        let relay = LogRelay::start(sink).unwrap();
-        // Far more than the pipe and the queue hold. Nothing reads until the thread has finished.
-        let logging = thread::spawn(move || {
-            relay.install();
-            for number in 0..2 * LINES_MAX {
-                Output.write_all(format!("{number:01000}\n").as_bytes()).unwrap();
-            }
-        });
-        logging.join().unwrap();
+        let relay = Relay::start(sink, || ()).unwrap();
+        assert!(relay.flush());
+        // Far more than the pipe and the queue hold. Nothing reads until all lines are sent.
+        for number in 0..2 * LINES_MAX {
+            relay.send(format!("{number:01000}\n").as_bytes());
+        }
+        assert!(!relay.flush());
+        drop(relay);
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();
         let numbers: Vec<usize> = text.lines().map(|line| line.parse().unwrap()).collect();
