@@ -19,6 +19,7 @@ fn copy(body: &[u8], chunk_len: usize, again: &mut Vec<u8>) -> Result<(), frame:
             again.extend_from_slice(&message);
         }
     }
+    assert!(frames.awaited_len().is_none_or(|len| len <= MESSAGE_BYTES_MAX));
     frames.finish()
 }
 

@@ -33,6 +33,7 @@ mod kmip;
 mod kubernetes;
 mod leadership;
 mod lifecycle;
+mod listeners;
 mod logins;
 mod membership;
 mod minio;

@@ -2,15 +2,17 @@
 //!
 //! [`server`] and [`connect`] take their TLS configurations from [`twinkeep_pki::tls`]. Both run
 //! over [`transport`], which is the kernel's TCP or a simulated network. The integration tests of
-//! `twinkeep-pki` cover the handshakes and limits.
+//! `twinkeep-pki` cover the handshakes and limits. [`budget`] limits the memory of requests.
 
 #[macro_use]
 mod forward;
 
 mod acceptor;
+pub mod budget;
 mod coalesce;
 pub mod connect;
 mod counted;
+pub mod http2;
 pub mod proxy;
 mod read_ahead;
 mod resolver;

@@ -10,10 +10,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Context;
 use std::time::Duration;
 
+use futures::task::AtomicWaker;
 use rustls::CommonState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, sleep};
@@ -75,6 +76,9 @@ struct Connection {
     instance: Option<InstanceId>,
     /// Seconds that the connection may stay without a certificate when its time limit next ends.
     extension_s: AtomicU64,
+    is_authenticated: AtomicBool,
+    /// The task that reads the connection, until it is authenticated.
+    reader: AtomicWaker,
     spare: Option<Arc<SpareSlot>>,
 }
 
@@ -95,8 +99,24 @@ impl ConnectInfo {
             exporter,
             instance: server_name.and_then(instance_of),
             extension_s: AtomicU64::new(0),
+            is_authenticated: AtomicBool::new(false),
+            reader: AtomicWaker::new(),
             spare,
         })))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unauthenticated() -> Self {
+        Self(Arc::new(Connection {
+            remote: ([127, 0, 0, 1], 1).into(),
+            peer: None,
+            exporter: [0; 32],
+            instance: None,
+            extension_s: AtomicU64::new(0),
+            is_authenticated: AtomicBool::new(false),
+            reader: AtomicWaker::new(),
+            spare: None,
+        }))
     }
 
     /// Returns the address at the other end.
@@ -124,6 +144,26 @@ impl ConnectInfo {
     /// authenticated on it.
     pub fn keep_for(&self, time: Duration) {
         self.0.extension_s.fetch_max(time.as_secs(), Ordering::Relaxed);
+        self.set_authenticated();
+    }
+
+    /// Records that a valid credential was presented, which gives the connection a share of the
+    /// port's [`Budget`](crate::budget::Budget).
+    #[inline]
+    pub fn set_authenticated(&self) {
+        if !self.is_authenticated() {
+            self.0.is_authenticated.store(true, Ordering::Relaxed);
+            self.0.reader.wake();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.0.is_authenticated.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn reader(&self) -> &AtomicWaker {
+        &self.0.reader
     }
 
     /// Returns the slot of a connection that was opened over the port's limit.

@@ -13,6 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
+use twinkeep_net::budget::Account;
 
 use crate::limits::{BODY_TIMEOUT, DRAIN_BYTES_MAX};
 
@@ -31,12 +32,14 @@ impl SharedBody {
 
     /// Discards the unread part. Gives up after [`DRAIN_BYTES_MAX`], or when the request is
     /// [`BODY_TIMEOUT`] old.
-    pub(crate) async fn drain(mut self) {
+    pub(crate) async fn drain(mut self, account: &Account) {
         let mut drained = 0;
         while !self.is_end_stream() && drained < DRAIN_BYTES_MAX {
             let deadline = self.deadline;
             let Ok(Some(Ok(frame))) = timeout_at(deadline, self.frame()).await else { return };
-            drained += frame.data_ref().map_or(0, Bytes::len);
+            let chunk = frame.into_data().unwrap_or_default();
+            drained += chunk.len();
+            account.discard(chunk);
             // `timeout_at` ignores its deadline while frames are ready.
             if Instant::now() >= deadline {
                 return;
@@ -74,6 +77,7 @@ mod tests {
     use std::time::Duration;
 
     use futures::{StreamExt as _, stream};
+    use twinkeep_net::budget::Budget;
 
     use super::*;
 
@@ -100,7 +104,7 @@ mod tests {
         for (count, expected) in [(5, 5), (usize::MAX, 1 + DRAIN_BYTES_MAX / MIB)] {
             let (body, read) = body(count, Duration::ZERO);
             body.clone().frame().await.unwrap().unwrap();
-            body.drain().await;
+            body.drain(&Budget::for_callers().account(None, 0)).await;
             assert_eq!(read.load(Ordering::Relaxed), expected);
         }
     }
@@ -110,7 +114,7 @@ mod tests {
         let started = Instant::now();
         let (body, read) = body(usize::MAX, Duration::from_secs(3));
         tokio::time::sleep(BODY_TIMEOUT - Duration::from_secs(4)).await;
-        body.drain().await;
+        body.drain(&Budget::for_callers().account(None, 0)).await;
         assert_eq!(started.elapsed().as_secs(), BODY_TIMEOUT.as_secs());
         assert_eq!(read.load(Ordering::Relaxed), 1);
     }

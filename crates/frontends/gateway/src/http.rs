@@ -1,12 +1,15 @@
 //! Request and response handling that all front ends share.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
-use http::{HeaderMap, HeaderValue, StatusCode};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use tokio::time::timeout;
+use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
+pub(crate) use twinkeep_net::budget::BodyError;
+use twinkeep_net::budget::{self, Account, BodyLimits, SMALL_MESSAGE_BYTES};
 
 use crate::limits::BODY_TIMEOUT;
 
@@ -41,25 +44,24 @@ pub(crate) fn check_repeated_headers(headers: &HeaderMap, prefixes: &[&str]) -> 
     Ok(())
 }
 
-/// Why a request body could not be read.
-pub(crate) enum BodyError {
-    TooLarge,
-    Incomplete,
-    TimedOut,
-}
-
-impl BodyError {
-    /// Classifies an error of a [`Limited`] body.
-    pub(crate) fn of(error: axum::BoxError) -> Self {
-        if error.is::<LengthLimitError>() { Self::TooLarge } else { Self::Incomplete }
-    }
-}
-
-/// Reads a whole body of at most `bytes_max` bytes, within [`BODY_TIMEOUT`].
+/// Reads a whole body of at most `bytes_max` bytes, within [`BODY_TIMEOUT`]. The limit must be too
+/// small for a reservation.
 pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, BodyError> {
-    match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(whole)) => Ok(whole.to_bytes()),
-        Ok(Err(error)) => Err(BodyError::of(error)),
-        Err(_) => Err(BodyError::TimedOut),
-    }
+    debug_assert!(bytes_max <= SMALL_MESSAGE_BYTES);
+    read_large_body(body, bytes_max, &Extensions::new()).await
+}
+
+/// As [`read_body`], for any limit. A large body waits for room in the port's budget.
+pub(crate) async fn read_large_body(
+    mut body: Body,
+    bytes_max: usize,
+    request: &Extensions,
+) -> Result<Bytes, BodyError> {
+    let limits = BodyLimits { bytes_max, small_bytes: SMALL_MESSAGE_BYTES, timeout: BODY_TIMEOUT };
+    let reserve = |len| {
+        // The socket limits a connection that is not authenticated.
+        let account = request.get::<Arc<Account>>().filter(|account| account.is_authenticated());
+        OptionFuture::from(account.map(|account| account.reserve(len)))
+    };
+    budget::read_body(&mut body, limits, reserve).await
 }

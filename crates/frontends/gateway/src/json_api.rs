@@ -21,7 +21,7 @@ use crate::audit;
 use crate::client::{LocalClient, Outcome};
 use crate::encoding::wiped;
 use crate::error::Error;
-use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
+use crate::http::{BodyError, check_repeated_headers, json_response, read_body, read_large_body};
 use crate::json::{self, FromJson, Schema, TIMEOUT_HEADER, ToJson};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
 
@@ -107,7 +107,7 @@ impl Route {
             check_content_type(&head.headers)?;
             json::to_protobuf(input, &body).map_err(invalid)?
         } else if operations.accepts(&peer).await {
-            let body = read(body).await?;
+            let body = read(body, &head).await?;
             check_content_type(&head.headers)?;
             let typed = self.start_typed.and_then(|start| {
                 start(client(operations, Arc::clone(&peer), &head).ok()?, schemas, &body)
@@ -185,8 +185,8 @@ fn call_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
     Ok(Some(Duration::from_millis(ms)))
 }
 
-async fn read(body: Body) -> Result<Bytes, Error> {
-    match read_body(body, BODY_BYTES_MAX).await {
+async fn read(body: Body, head: &Parts) -> Result<Bytes, Error> {
+    match read_large_body(body, BODY_BYTES_MAX, &head.extensions).await {
         Ok(whole) => Ok(whole),
         Err(BodyError::TooLarge) => {
             let message =

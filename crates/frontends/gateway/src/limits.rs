@@ -25,6 +25,8 @@ pub const STATE_WAIT_MAX: Duration = Duration::from_secs(4);
 pub const DRAIN_BYTES_MAX: usize = 32 << 20;
 /// Most concurrent requests on one HTTP/2 connection.
 pub const STREAMS_MAX: u32 = 128;
+/// Unread bytes of one HTTP/2 request.
+pub const WINDOW_BYTES: u32 = 128 << 10;
 /// How long a connection stays open without a new request, and then how long its requests have to
 /// finish.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

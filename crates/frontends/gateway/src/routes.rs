@@ -15,6 +15,7 @@ use http::header::{ALLOW, AUTHORIZATION, CONTENT_LENGTH};
 use http::{Method, StatusCode};
 use twinkeep_api::{EncodedRpc, Operations};
 use twinkeep_core::external::ProxyPath;
+use twinkeep_net::budget::Budget;
 use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::ErrorReason;
 
@@ -39,6 +40,7 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     Router(Arc::new(FrontEnds {
         operations: Arc::clone(operations),
         readiness,
+        budget: Budget::for_callers(),
         json: EncodedRpc::all().map(|rpc| (rpc.method.name, Route::new(rpc))).collect(),
         aws: Aws::new(operations),
         alibaba: Alibaba::new(operations),
@@ -52,6 +54,14 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
 pub struct Router(Arc<FrontEnds>);
 
 impl Router {
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.0.budget
+    }
+
+    pub(crate) fn operations(&self) -> &Operations {
+        &self.0.operations
+    }
+
     pub(crate) async fn respond(self, request: Request) -> Response {
         let is_head = request.method() == Method::HEAD;
         let mut response = match self.0.status_page(&request) {
@@ -88,6 +98,7 @@ where
 struct FrontEnds {
     operations: Arc<Operations>,
     readiness: Readiness,
+    budget: Budget,
     /// By the RPC's name.
     json: HashMap<&'static str, Route>,
     aws: Arc<Aws>,

@@ -3,28 +3,29 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use futures::StreamExt as _;
 use http::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
-use twinkeep_net::Incoming;
+use twinkeep_net::budget::{Executor, Metered, SMALL_MESSAGE_BYTES};
 use twinkeep_net::server::TlsConnection;
+use twinkeep_net::{Incoming, http2};
 use twinkeep_pipeline::Peer;
 
 use crate::drain::SharedBody;
-use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX};
+use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX, WINDOW_BYTES};
 use crate::routes::Router;
 
-const PING_EVERY: Duration = Duration::from_secs(10);
+/// The memory of an open request without its body: its task, headers and HTTP/2 stream.
+const REQUEST_BYTES: usize = 8 << 10;
 
 /// Serves connections until `stop`, then finishes the requests in progress.
 pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationToken) {
@@ -40,15 +41,26 @@ pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationTok
 async fn serve_connection(connection: TlsConnection, router: Router, stop: CancellationToken) {
     let info = connection.connect_info();
     let peer = Arc::new(Peer::from(&info));
+    if router.operations().gate().has_valid_credential(&peer).await {
+        info.set_authenticated();
+    }
+    let account = router.budget().account(Some(info.clone()), REQUEST_BYTES);
+    let requests_account = Arc::clone(&account);
     let last_request = Arc::new(Mutex::new(Instant::now()));
     let on_request = Arc::clone(&last_request);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         *on_request.lock() = Instant::now();
         request.extensions_mut().insert(Arc::clone(&peer));
         request.extensions_mut().insert(info.clone());
+        let account = Arc::clone(&requests_account);
+        account.count_headers(request.headers());
+        if request.body().size_hint().upper().is_none_or(|len| len > SMALL_MESSAGE_BYTES as u64) {
+            request.extensions_mut().insert(Arc::clone(&account));
+        }
+        let is_http1 = request.version() < http::Version::HTTP_2;
+        let open = if is_http1 { account.open_request() } else { None };
         // A pool must not reuse a connection on which its calls are refused.
-        let is_last = request.version() < http::Version::HTTP_2
-            && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
+        let is_last = is_http1 && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
         let request = request.map(|body| SharedBody::new(Body::new(body)));
         let body = request.body().clone();
         let router = router.clone();
@@ -57,11 +69,29 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
             if is_last {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            body.drain().await;
+            body.drain(&account).await;
+            drop(open);
             Ok::<_, Infallible>(response)
         }
     });
-    let mut builder = Builder::new(TokioExecutor::new());
+    let builder = builder(account.executor());
+    let socket = TokioIo::new(Metered::new(connection, &account));
+    let mut serving = pin!(builder.serve_connection(socket, service));
+    let ended = tokio::select! {
+        biased;
+        ended = account.drive(serving.as_mut()) => ended,
+        _ = stop.run_until_cancelled(until_idle(&last_request)) => {
+            serving.as_mut().graceful_shutdown();
+            timeout(IDLE_TIMEOUT, account.drive(serving)).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTPS connection failed");
+    }
+}
+
+fn builder(executor: Executor) -> Builder<Executor> {
+    let mut builder = Builder::new(executor);
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -70,21 +100,17 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
     builder
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_EVERY)
+        .keep_alive_interval(http2::PING_INTERVAL)
+        .keep_alive_timeout(http2::PING_TIMEOUT)
         .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEADER_BYTES_MAX as u32);
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
-    let ended = tokio::select! {
-        biased;
-        ended = serving.as_mut() => ended,
-        _ = stop.run_until_cancelled(until_idle(&last_request)) => {
-            serving.as_mut().graceful_shutdown();
-            timeout(IDLE_TIMEOUT, serving).await.unwrap_or(Ok(()))
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTPS connection failed");
-    }
+        .max_header_list_size(HEADER_BYTES_MAX as u32)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(http2::CONNECTION_WINDOW_BYTES)
+        .max_frame_size(http2::FRAME_BYTES_MAX)
+        .max_send_buf_size(http2::SEND_BUFFER_BYTES)
+        .max_pending_accept_reset_streams(http2::EARLY_RESETS_MAX)
+        .max_local_error_reset_streams(http2::ERROR_RESETS_MAX);
+    builder
 }
 
 /// Waits until the last request is [`IDLE_TIMEOUT`] old. Requests neither wake this future nor
@@ -98,6 +124,8 @@ async fn until_idle(last_request: &Mutex<Instant>) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 
 use axum::body::{Body, HttpBody as _};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use twinkeep_net::budget::{BodyLimits, read_body};
 
 use crate::http::BodyError;
 use crate::limits::{BODY_TIMEOUT, SIGNED_BODY_BYTES_MAX};
@@ -33,24 +33,23 @@ impl BodyReader {
 
     pub(crate) async fn read(
         &self,
-        body: Body,
+        mut body: Body,
         source: Option<IpAddr>,
     ) -> Result<Bytes, BodyError> {
         if body.is_end_stream() {
             return Ok(Bytes::new());
         }
         let permits = &self.permits[self.hasher.hash_one(source) as usize % GROUPS];
-        let reading = async {
-            let (mut limited, mut whole, mut permit) =
-                (Limited::new(body, SIGNED_BODY_BYTES_MAX), Vec::new(), None);
-            while let Some(frame) = limited.frame().await.transpose().map_err(BodyError::of)? {
-                whole.extend_from_slice(&frame.into_data().unwrap_or_default());
-                if whole.len() > SMALL_BODY_BYTES && permit.is_none() {
-                    permit = permits.acquire().await.ok();
-                }
-            }
-            Ok(whole.into())
+        let limits = BodyLimits {
+            bytes_max: SIGNED_BODY_BYTES_MAX,
+            small_bytes: SMALL_BODY_BYTES,
+            timeout: BODY_TIMEOUT,
         };
+        // The sender is unknown, so its time includes the wait. The permit ends with the reading.
+        let mut permit = None;
+        let held = &mut permit;
+        let reserve = move |_| async move { *held = permits.acquire().await.ok() };
+        let reading = read_body(&mut body, limits, reserve);
         timeout(BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::TimedOut))
     }
 }

@@ -15,6 +15,7 @@ use twinkeep_api::{Operations, Rpc, XksStatus};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_crypto::gcm::{IV_LEN, TAG_LEN};
+use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::{EncryptMode, Failure, Peer, Principal, SignatureError, Unauthenticated};
 use twinkeep_proto::v1::{self, ErrorReason};
 use twinkeep_xks::messages::{
@@ -26,7 +27,7 @@ use zeroize::Zeroizing;
 use crate::audit;
 use crate::client::LocalClient;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
-use crate::limits::XKS_BODY_BYTES_MAX;
+use crate::limits::{KEEP_SIGNED_CONNECTION, XKS_BODY_BYTES_MAX};
 use crate::sigv4::Claim;
 
 /// The sizes that every proxy must support.
@@ -228,6 +229,9 @@ impl<'a> Target<'a> {
             return Err(refusal.unwrap_or_else(|| {
                 error(ErrorName::AuthenticationFailed, "the request is not signed")
             }));
+        }
+        if let Some(connection) = head.extensions.get::<ConnectInfo>() {
+            connection.keep_for(KEEP_SIGNED_CONNECTION);
         }
         // No aliases: one that moved would make the client's ciphertexts undecryptable.
         let key = || {

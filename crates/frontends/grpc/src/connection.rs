@@ -16,8 +16,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use http::header::{ALLOW, HeaderValue};
 use http::request::Parts;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -28,25 +29,32 @@ use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
 use twinkeep_net::ConnectInfo;
-use twinkeep_pipeline::Peer;
+use twinkeep_net::budget::{Account, Metered};
+use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit};
 
 use crate::handler::Call;
 use crate::headers::Headers;
+use crate::request::Reframed;
 use crate::response::{self, ResponseBody};
 use crate::server::Server;
+
+/// The memory of an open call without its message: its task, headers and HTTP/2 stream.
+const CALL_BYTES: usize = 4 << 10;
 
 /// What the requests of a connection share.
 pub struct Connection {
     server: Arc<Server>,
     peer: Arc<Peer>,
     tls: Option<ConnectInfo>,
+    account: Arc<Account>,
 }
 
 impl Connection {
     /// Describes a connection from `peer`, whose certificate the transport has verified.
     #[must_use]
     pub fn new(server: Arc<Server>, peer: Peer, tls: Option<ConnectInfo>) -> Arc<Self> {
-        Arc::new(Self { server, peer: Arc::new(peer), tls })
+        let account = server.budget.account(tls.clone(), CALL_BYTES);
+        Arc::new(Self { server, peer: Arc::new(peer), tls, account })
     }
 
     /// Serves requests until `stop` is cancelled, and then finishes those in progress.
@@ -54,14 +62,17 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let server = Arc::clone(&self.server);
+        self.authenticate(&self.peer).await;
+        let account = Arc::clone(&self.account);
+        let http2 = self.server.http2(account.executor());
+        let socket = TokioIo::new(Metered::new(socket, &account));
         let service = service_fn(move |request| Arc::clone(&self).respond(request));
-        let mut serving = pin!(server.http2.serve_connection(TokioIo::new(socket), service));
-        let ended = match stop.run_until_cancelled(serving.as_mut()).await {
+        let mut serving = pin!(http2.serve_connection(socket, service));
+        let ended = match stop.run_until_cancelled(account.drive(serving.as_mut())).await {
             Some(ended) => ended,
             None => {
                 serving.as_mut().graceful_shutdown();
-                serving.await
+                account.drive(serving).await
             }
         };
         if let Err(error) = ended {
@@ -76,23 +87,65 @@ impl Connection {
     ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
         let arrived = Instant::now();
         let (head, body) = request.into_parts();
+        self.account.count_headers(&head.headers);
         let span = self.server.span(&head);
         let responding = async move {
             let headers = Headers::read(&head.headers);
+            if let Some(refusal) = headers.check_protocol(&head.method) {
+                return Ok(Box::pin(self.refuse(&head, &headers, refusal)).await);
+            }
             let timeout = headers.timeout();
             let deadline = timeout.map(|timeout| arrived + timeout);
             let response = if let Some((operations, route)) = self.server.route(head.uri.path()) {
                 let waited = arrived.elapsed();
                 let peer = &self.sender(headers.authorization());
-                let call = Call { operations, route, peer, headers, timeout, waited };
+                if headers.authorization().is_some() && !self.account.is_authenticated() {
+                    Box::pin(self.authenticate(peer)).await;
+                }
+                let account = &self.account;
+                let call = Call { operations, route, peer, account, headers, timeout, waited };
                 let outcome = until(deadline, pin!(call.run(body))).await;
-                outcome.map(|(id, body)| response::accepted(head.headers, id, body))
+                outcome.map(|(id, body)| {
+                    // A login has its credential in the body.
+                    self.tls.iter().for_each(ConnectInfo::set_authenticated);
+                    response::accepted(head.headers, id, body)
+                })
             } else {
                 until(deadline, self.call_generated(head, body)).await
             };
             Ok(response.unwrap_or_else(Status::into_http))
         };
         responding.instrument(span)
+    }
+
+    /// Lifts the connection's memory allowance if the sender has a valid credential.
+    async fn authenticate(&self, sender: &Peer) {
+        if let Some(tls) = &self.tls
+            && self.server.admits(sender).await
+        {
+            tls.set_authenticated();
+        }
+    }
+
+    /// Refuses a request that is not gRPC. Its client would take the HTTP status 200 for success.
+    async fn refuse(
+        &self,
+        head: &Parts,
+        headers: &Headers<'_>,
+        (http_status, message): (StatusCode, &str),
+    ) -> Response<ResponseBody> {
+        let status = Status::internal(message);
+        if let Some((operations, route)) = self.server.route(head.uri.path()) {
+            let peer = self.sender(headers.authorization());
+            let request = RequestAudit::of_peer(FrontEnd::Grpc, peer, route.map(|rpc| rpc.name));
+            operations.gate().audit_request(&request, status.code()).await;
+        }
+        let mut response = status.into_http();
+        *response.status_mut() = http_status;
+        if http_status == StatusCode::METHOD_NOT_ALLOWED {
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+        }
+        response
     }
 
     fn sender(&self, authorization: Option<&[u8]>) -> Arc<Peer> {
@@ -111,6 +164,7 @@ impl Connection {
         if let Some(tls) = &self.tls {
             head.extensions.insert(tls.clone());
         }
+        let body = Reframed::new(body, Arc::clone(&self.account), self.server.generated_bytes_max);
         let responding = self.server.generated.clone().oneshot(Request::from_parts(head, body));
         Box::pin(async move {
             let Ok(response) = responding.await;

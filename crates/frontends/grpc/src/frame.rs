@@ -21,12 +21,17 @@ pub(crate) enum FrameError {
     Truncated,
 }
 
+/// Returns the prefix of a message of `len` bytes.
+pub(crate) fn prefix(len: usize) -> [u8; PREFIX_BYTES] {
+    let len = u32::try_from(len).expect("messages are paged or chunked far below 4 GiB");
+    let [a, b, c, d] = len.to_be_bytes();
+    [0, a, b, c, d]
+}
+
 /// Appends the prefix of a message of `len` bytes, and reserves room for the message.
 pub(crate) fn start(buffer: &mut Vec<u8>, len: usize) {
     buffer.reserve(PREFIX_BYTES + len);
-    let len = u32::try_from(len).expect("responses are paged or chunked far below 4 GiB");
-    buffer.push(0);
-    buffer.extend_from_slice(&len.to_be_bytes());
+    buffer.extend_from_slice(&prefix(len));
 }
 
 /// Splits the chunks of a body into messages. Only a message that spans chunks is copied.
@@ -55,6 +60,11 @@ impl Deframer {
         Ok(self.len.and_then(|len| self.take(len)).inspect(|_| self.len = None))
     }
 
+    /// Returns the length of the incomplete message, once its prefix has arrived.
+    pub(crate) const fn awaited_len(&self) -> Option<usize> {
+        self.len
+    }
+
     /// Checks that the body may end here, after [`Self::pop`] has returned `None`.
     pub(crate) fn finish(&self) -> Result<(), FrameError> {
         let is_complete = self.len.is_none() && self.partial.is_empty();
@@ -69,8 +79,13 @@ impl Deframer {
             return None;
         }
         let missing = len - self.partial.len();
-        self.partial.reserve_exact(missing);
-        self.partial.extend_from_slice(&self.chunk.split_to(missing.min(self.chunk.len())));
+        let part = self.chunk.split_to(missing.min(self.chunk.len()));
+        let filled = self.partial.len() + part.len();
+        // The allocator wipes the whole capacity, so a declared length alone must not set it.
+        if filled > self.partial.capacity() {
+            self.partial.reserve_exact((2 * filled).min(len) - self.partial.len());
+        }
+        self.partial.extend_from_slice(&part);
         (self.partial.len() == len).then(|| std::mem::take(&mut self.partial).into())
     }
 }
@@ -80,5 +95,20 @@ fn length(mut prefix: &[u8], max: usize) -> Result<usize, FrameError> {
         (0, len) if len <= max => Ok(len),
         (0, len) => Err(FrameError::TooLong { len, max }),
         (flag, _) => Err(FrameError::Compressed(flag)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffer_grows_with_the_bytes_that_have_arrived() {
+        let mut frames = Deframer::default();
+        for chunk in [&prefix(1 << 20)[..], b"a", &[0; 999]] {
+            frames.push(Bytes::copy_from_slice(chunk));
+            assert_eq!(frames.pop(usize::MAX), Ok(None));
+        }
+        assert!(frames.partial.capacity() <= 2000, "{}", frames.partial.capacity());
     }
 }

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use tonic::{Code, Status};
 use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
+use twinkeep_net::budget::Account;
 use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit, RequestContext};
 use twinkeep_proto::v1::method::{self, Method};
 use twinkeep_proto::{metadata, v1};
@@ -28,7 +29,7 @@ type Running<'a> = BoxFuture<'a, Outcome>;
 
 /// One public RPC.
 pub(crate) struct Route {
-    name: &'static str,
+    pub(crate) name: &'static str,
     handler: Handler,
 }
 
@@ -81,6 +82,7 @@ pub(crate) struct Call<'a> {
     /// `None` if the path is unknown.
     pub(crate) route: Option<&'a Route>,
     pub(crate) peer: &'a Arc<Peer>,
+    pub(crate) account: &'a Arc<Account>,
     pub(crate) headers: Headers<'a>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) waited: Duration,
@@ -125,7 +127,7 @@ impl Call<'_> {
 
 fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     Box::pin(async move {
-        let request: R = single(body).await?;
+        let request: R = single(body, call.account).await?;
         let (id, response) = call.operations.call(call.context(), request).await.map_err(status)?;
         Ok((id, ResponseBody::unary(&response)))
     })
@@ -133,20 +135,21 @@ fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
 
 fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     Box::pin(async move {
-        let opened = stream::open(call.operations, call.context(), Messages::new(body)).await;
+        let messages = Messages::new(body, Arc::clone(call.account));
+        let opened = stream::open(call.operations, call.context(), messages).await;
         opened.map(|(id, driver)| (id, ResponseBody::stream(driver))).map_err(status)
     })
 }
 
 async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: Incoming) -> Outcome {
-    let EncodedRequest(request) = single(body).await?;
+    let EncodedRequest(request) = single(body, call.account).await?;
     let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
     let (id, response) = running.await.map_err(status)?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
 
 async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: Incoming) -> Outcome {
-    let EncodedRequest(request) = single(body).await?;
+    let EncodedRequest(request) = single(body, call.account).await?;
     let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
     let (id, responses) = opening.await.map_err(status)?;
     Ok((id, ResponseBody::stream(responses.map_ok(EncodedResponse).map_err(status))))

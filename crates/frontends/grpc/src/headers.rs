@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 use twinkeep_proto::metadata::MAY_SHED;
@@ -11,6 +11,7 @@ use twinkeep_proto::metadata::MAY_SHED;
 #[derive(Default)]
 pub(crate) struct Headers<'a> {
     authorization: Option<&'a HeaderValue>,
+    content_type: Option<&'a HeaderValue>,
     encoding: Option<&'a HeaderValue>,
     may_shed: Option<&'a HeaderValue>,
     timeout: Option<&'a HeaderValue>,
@@ -18,12 +19,13 @@ pub(crate) struct Headers<'a> {
 }
 
 impl<'a> Headers<'a> {
-    /// Reads all headers in one pass, which costs less than hashing five names.
+    /// Reads all headers in one pass, which costs less than hashing six names.
     pub(crate) fn read(map: &'a HeaderMap) -> Self {
         let mut headers = Self::default();
         for (name, value) in map {
             let field = match name.as_str() {
                 "authorization" => &mut headers.authorization,
+                "content-type" => &mut headers.content_type,
                 "grpc-encoding" => &mut headers.encoding,
                 MAY_SHED => &mut headers.may_shed,
                 "grpc-timeout" => &mut headers.timeout,
@@ -49,6 +51,20 @@ impl<'a> Headers<'a> {
 
     pub(crate) fn traceparent(&self) -> Option<&str> {
         self.traceparent?.to_str().ok()
+    }
+
+    /// Returns the HTTP status and message for a request that is not gRPC (gRPC over HTTP/2,
+    /// "Requests").
+    pub(crate) fn check_protocol(&self, method: &Method) -> Option<(StatusCode, &'static str)> {
+        let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(b"application/grpc");
+        if method != Method::POST {
+            Some((StatusCode::METHOD_NOT_ALLOWED, "this port serves gRPC, which uses POST"))
+        } else if !self.content_type.is_some_and(is_grpc) {
+            let message = "content-type must be application/grpc; send JSON to the HTTPS port";
+            Some((StatusCode::UNSUPPORTED_MEDIA_TYPE, message))
+        } else {
+            None
+        }
     }
 
     /// Refuses a request that announces compression.

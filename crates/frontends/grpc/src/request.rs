@@ -2,17 +2,25 @@
 
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt as _};
-use hyper::body::{Body, Incoming};
+use futures::future::{BoxFuture, MaybeDone, maybe_done, poll_fn};
+use futures::{FutureExt as _, Stream};
+use hyper::body::{Body, Frame, Incoming};
 use prost::{DecodeError, Message};
+use tokio::time::{Sleep, sleep};
 use tonic::codegen::StdError;
 use tonic::{Code, Status};
-use twinkeep_pipeline::limits::REQUEST_BYTES_MAX;
+use twinkeep_net::budget::{Account, Reservation, SMALL_MESSAGE_BYTES, attach};
+use twinkeep_pipeline::limits::{DEADLINE_MAX, REQUEST_BYTES_MAX};
 
-use crate::frame::{Deframer, FrameError};
+use crate::frame::{self, Deframer, FrameError};
+
+/// How long a unary request may take to arrive, and how long a large message of a stream may stall.
+const RECEIVE_TIMEOUT: Duration = DEADLINE_MAX;
 
 /// A request message.
 pub(crate) trait Decode: Sized {
@@ -37,26 +45,47 @@ impl Decode for EncodedRequest {
     }
 }
 
+/// Reads the request of an RPC that takes one message.
+pub(crate) async fn single<T: Decode>(body: Incoming, account: &Account) -> Result<T, Status> {
+    let (mut reader, mut first, mut timer) = (Reader::new(body), None, Timer::default());
+    let reading = poll_fn(|context| {
+        loop {
+            // A second message gets no memory.
+            let bytes_max = if first.is_some() { 0 } else { REQUEST_BYTES_MAX };
+            let Poll::Ready(next) = reader.poll_message(account, bytes_max, context) else {
+                return timer.poll_expired(context).map(Err);
+            };
+            return Poll::Ready(match (next, first.take()) {
+                (Some(Ok(message)), None) => {
+                    first = Some(message);
+                    continue;
+                }
+                (None, first) => {
+                    first.ok_or_else(|| Status::internal("the request has no message"))
+                }
+                (Some(Err(status)), first)
+                    if first.is_none() || status.code() != Code::OutOfRange =>
+                {
+                    Err(status)
+                }
+                (Some(_), _) => Err(Status::internal("the request has more than one message")),
+            });
+        }
+    });
+    T::from_frame(reading.await?).map_err(malformed)
+}
+
 /// The messages of a request. It must not be polled after its end or an error.
 pub(crate) struct Messages<T, B = Incoming> {
-    body: B,
-    frames: Deframer,
+    reader: Reader<B>,
+    account: Arc<Account>,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T, B> Messages<T, B> {
-    pub(crate) fn new(body: B) -> Self {
-        Self { body, frames: Deframer::default(), message: PhantomData }
+    pub(crate) fn new(body: B, account: Arc<Account>) -> Self {
+        Self { reader: Reader::new(body), account, message: PhantomData }
     }
-}
-
-/// Reads a request to its end, and returns its first message.
-pub(crate) async fn single<T: Decode>(body: Incoming) -> Result<T, Status> {
-    let (mut messages, mut first) = (Messages::<T>::new(body), None);
-    while let Some(message) = messages.try_next().await? {
-        first.get_or_insert(message);
-    }
-    first.ok_or_else(|| Status::internal("the request has no message"))
 }
 
 impl<T, B> Stream for Messages<T, B>
@@ -67,36 +96,140 @@ where
     type Item = Result<T, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { body, frames, .. } = self.get_mut();
-        poll_message(body, frames, context)
+        let Self { reader, account, .. } = self.get_mut();
+        reader
+            .poll_message(account, REQUEST_BYTES_MAX, context)
             .map(|next| Some(next?.and_then(|message| T::from_frame(message).map_err(malformed))))
     }
 }
 
-fn poll_message(
-    body: &mut (impl Body<Data = Bytes, Error: Into<StdError>> + Unpin),
-    frames: &mut Deframer,
-    context: &mut Context<'_>,
-) -> Poll<Option<Result<Bytes, Status>>> {
-    loop {
-        if let Some(message) = frames.pop(REQUEST_BYTES_MAX)? {
-            return Poll::Ready(Some(Ok(message)));
-        }
-        if body.is_end_stream() {
-            break;
-        }
-        match ready!(Pin::new(&mut *body).poll_frame(context)) {
-            // gRPC defines no trailers for a request.
-            Some(Ok(frame)) => frames.push(frame.into_data().unwrap_or_default()),
-            Some(Err(error)) => {
-                let status = Status::from_error(error.into());
-                return Poll::Ready((status.code() != Code::Cancelled).then_some(Err(status)));
-            }
-            None => break,
-        }
+/// The body for a generated server. It yields only whole messages, because tonic allocates the
+/// declared length as soon as it sees a prefix.
+pub(crate) struct Reframed {
+    /// `None` after the end or an error.
+    reader: Option<Reader<Incoming>>,
+    account: Arc<Account>,
+    bytes_max: usize,
+    /// The message whose prefix was yielded last.
+    message: Option<Bytes>,
+}
+
+impl Reframed {
+    pub(crate) fn new(body: Incoming, account: Arc<Account>, bytes_max: usize) -> Self {
+        Self { reader: Some(Reader::new(body)), account, bytes_max, message: None }
     }
-    frames.finish()?;
-    Poll::Ready(None)
+}
+
+impl Body for Reframed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let this = self.get_mut();
+        if let Some(message) = this.message.take() {
+            return Poll::Ready(Some(Ok(Frame::data(message))));
+        }
+        let Some(reader) = &mut this.reader else { return Poll::Ready(None) };
+        let next = ready!(reader.poll_message(&this.account, this.bytes_max, context));
+        if !matches!(next, Some(Ok(_))) {
+            this.reader = None;
+        }
+        Poll::Ready(next).map_ok(|message| {
+            let prefix = frame::prefix(this.message.insert(message).len());
+            Frame::data(Bytes::copy_from_slice(&prefix))
+        })
+    }
+}
+
+/// Splits a body into messages, within the connection's memory.
+struct Reader<B> {
+    body: B,
+    frames: Deframer,
+    large: Option<Box<LargeMessage>>,
+}
+
+/// An incomplete message that needs a reservation. Its stream is not read until it has one.
+struct LargeMessage {
+    reservation: MaybeDone<BoxFuture<'static, Reservation>>,
+    stall: Timer,
+}
+
+impl<B> Reader<B> {
+    fn new(body: B) -> Self {
+        Self { body, frames: Deframer::default(), large: None }
+    }
+}
+
+impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
+    fn poll_message(
+        &mut self,
+        account: &Account,
+        bytes_max: usize,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(message) = self.frames.pop(bytes_max)? {
+                return Poll::Ready(Some(Ok(match self.large.take() {
+                    None => message,
+                    Some(mut large) => {
+                        attach(message, Pin::new(&mut large.reservation).take_output())
+                    }
+                })));
+            }
+            if self.body.is_end_stream() {
+                break;
+            }
+            // The socket limits a connection that is not authenticated.
+            if let Some(len) = self.frames.awaited_len()
+                && len > SMALL_MESSAGE_BYTES
+                && account.is_authenticated()
+            {
+                let large = self.large.get_or_insert_with(|| {
+                    let reservation = maybe_done(account.reserve(len));
+                    Box::new(LargeMessage { reservation, stall: Timer::default() })
+                });
+                ready!(large.reservation.poll_unpin(context));
+            }
+            match (Pin::new(&mut self.body).poll_frame(context), &mut self.large) {
+                (Poll::Ready(Some(Ok(frame))), large) => {
+                    if let Some(large) = large {
+                        large.stall = Timer::default();
+                    }
+                    // gRPC defines no trailers for a request.
+                    self.frames.push(frame.into_data().unwrap_or_default());
+                }
+                (Poll::Ready(Some(Err(error))), _) => {
+                    let status = Status::from_error(error.into());
+                    return Poll::Ready((status.code() != Code::Cancelled).then_some(Err(status)));
+                }
+                (Poll::Ready(None), _) => break,
+                (Poll::Pending, None) => return Poll::Pending,
+                (Poll::Pending, Some(large)) => {
+                    let status = ready!(large.stall.poll_expired(context));
+                    self.large = None;
+                    return Poll::Ready(Some(Err(status)));
+                }
+            }
+        }
+        self.frames.finish()?;
+        Poll::Ready(None)
+    }
+}
+
+/// Measures [`RECEIVE_TIMEOUT`] from its first poll, so a request that arrives at once needs no
+/// timer.
+#[derive(Default)]
+struct Timer(Option<Pin<Box<Sleep>>>);
+
+impl Timer {
+    fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+        ready!(self.0.get_or_insert_with(|| Box::pin(sleep(RECEIVE_TIMEOUT))).poll_unpin(context));
+        let seconds = RECEIVE_TIMEOUT.as_secs();
+        Poll::Ready(Status::deadline_exceeded(format!("the request did not arrive in {seconds} s")))
+    }
 }
 
 /// gRPC specifies INTERNAL for a request that cannot be parsed.
@@ -117,15 +250,15 @@ impl From<FrameError> for Status {
 #[cfg(test)]
 mod tests {
     use futures::executor::block_on_stream;
-    use futures::stream;
+    use futures::{StreamExt as _, stream};
     use http_body_util::StreamBody;
-    use hyper::body::Frame;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use tonic::Streaming;
     use tonic::codec::Codec as _;
     use tonic_prost::ProstCodec;
+    use twinkeep_net::budget::Budget;
 
     use super::*;
     use crate::response::Encode as _;
@@ -138,6 +271,10 @@ mod tests {
         let frames = chunks.map(|chunk| Ok(Frame::data(Bytes::copy_from_slice(chunk))));
         let frames: Vec<_> = frames.chain(error.map(|code| Err(Status::new(code, "")))).collect();
         tonic::body::Body::new(StreamBody::new(stream::iter(frames)))
+    }
+
+    fn messages_of(body: tonic::body::Body) -> Messages<Bytes, tonic::body::Body> {
+        Messages::new(body, Budget::for_callers().account(None, 0))
     }
 
     fn read(messages: impl Stream<Item = Result<Bytes, Status>> + Unpin) -> Outcome {
@@ -174,14 +311,34 @@ mod tests {
             let body = || body(&wire, chunk_len, error);
             let decoder = ProstCodec::<(), Bytes>::default().decoder();
             let reference = Streaming::new_request(decoder, body(), None, Some(REQUEST_BYTES_MAX));
-            prop_assert_eq!(read(Messages::<Bytes, _>::new(body())), read(reference));
+            prop_assert_eq!(read(messages_of(body())), read(reference));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_message_waits_for_room_which_a_stalled_message_gives_up() {
+        let account = Budget::new(REQUEST_BYTES_MAX, REQUEST_BYTES_MAX).account(None, 0);
+        let start = Frame::data(Bytes::copy_from_slice(&frame::prefix(REQUEST_BYTES_MAX)));
+        let stalled =
+            StreamBody::new(stream::iter([Ok::<_, Status>(start)]).chain(stream::pending()));
+        let mut stalled = Messages::<Bytes, _>::new(stalled, Arc::clone(&account));
+        assert!(stalled.next().now_or_never().is_none());
+
+        let [mut small, mut large] = [SMALL_MESSAGE_BYTES / 2, SMALL_MESSAGE_BYTES].map(|len| {
+            let mut wire = Vec::new();
+            vec![0_u8; len].append_to(&mut wire);
+            Messages::<Bytes, _>::new(body(&wire, 16 << 10, None), Arc::clone(&account))
+        });
+        small.next().now_or_never().unwrap().unwrap().unwrap();
+        assert!(large.next().now_or_never().is_none());
+        assert_eq!(stalled.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
+        assert_eq!(large.next().await.unwrap().unwrap().len(), SMALL_MESSAGE_BYTES);
     }
 
     #[test]
     fn body_that_ends_anywhere_inside_a_message_is_refused() {
         let wire = b"\0\0\0\0\x03\x0a\x01a";
-        let cut = |len: usize| read(Messages::<Bytes, _>::new(body(&wire[..len], 3, None)));
+        let cut = |len: usize| read(messages_of(body(&wire[..len], 3, None)));
         for len in 1..wire.len() {
             assert_eq!(cut(len), (vec![], Code::Internal), "{len} bytes");
         }

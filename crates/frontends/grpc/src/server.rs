@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use foldhash::HashMap;
 use futures::StreamExt as _;
@@ -10,7 +9,7 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::server::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::TokioTimer;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -21,7 +20,8 @@ use tower::Service;
 use tracing::Span;
 use twinkeep_api::Operations;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
-use twinkeep_net::Incoming;
+use twinkeep_net::budget::{Budget, Executor};
+use twinkeep_net::{Incoming, http2 as limits};
 use twinkeep_pipeline::Peer;
 
 use crate::connection::Connection;
@@ -31,18 +31,30 @@ use crate::handler::{self, Route};
 const CONNECTION_CALLS_MAX: u32 = 128;
 /// Maximum size of a call's metadata. hyper's default of 16 KiB has no room for the longest token.
 const METADATA_BYTES_MAX: u32 = 2 * BEARER_BYTES_MAX as u32;
-/// A host that loses power does not close its connections.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// Unread bytes of one call or stream: 1 KiB for each of a crypto stream's concurrent calls.
+const WINDOW_BYTES: u32 = 256 << 10;
+/// Largest request of health and reflection.
+const ADDED_MESSAGE_BYTES_MAX: usize = 32 << 10;
+/// The same limits for a peer. Heartbeats must not queue behind forwarded writes, so it may open
+/// more streams than a node queues writes.
+const PEER_STREAMS_MAX: u32 = 16_384;
+const PEER_METADATA_BYTES_MAX: u32 = 16 << 10;
+const PEER_WINDOW_BYTES: u32 = 1 << 20;
+/// Memory for the large messages of all peers, and of one connection.
+const PEER_BUDGET_BYTES: usize = 256 << 20;
+const PEER_SHARE_BYTES: usize = 32 << 20;
 
 type NewSpan = Box<dyn Fn(&Parts) -> Span + Send + Sync>;
 
 /// The gRPC server of one port.
 pub struct Server {
-    pub(crate) http2: http2::Builder<TokioExecutor>,
+    pub(crate) budget: Budget,
     /// The public RPCs by path; `None` on the peer port.
     api: Option<(Arc<Operations>, HashMap<&'static str, Route>)>,
     /// The servers that tonic has generated.
     pub(crate) generated: Routes,
+    /// Largest request message of those servers.
+    pub(crate) generated_bytes_max: usize,
     /// The path prefixes of the services from [`Self::add_service`].
     added: Vec<String>,
     new_span: Option<NewSpan>,
@@ -52,22 +64,24 @@ impl Server {
     /// Returns the server of the client port.
     #[must_use]
     pub fn for_callers(operations: Arc<Operations>) -> Self {
-        let api = Some((operations, handler::routes()));
-        let mut server = Self { api, ..Self::for_peers(Routes::default()) };
-        server.http2.max_concurrent_streams(CONNECTION_CALLS_MAX);
-        server.http2.max_header_list_size(METADATA_BYTES_MAX);
-        server
+        Self {
+            api: Some((operations, handler::routes())),
+            budget: Budget::for_callers(),
+            ..Self::for_peers(Routes::default(), ADDED_MESSAGE_BYTES_MAX)
+        }
     }
 
     /// Returns the server of the peer port, which has no public RPC.
     #[must_use]
-    pub fn for_peers(services: Routes) -> Self {
-        let mut http2 = http2::Builder::new(TokioExecutor::new());
-        http2.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
-        // h2's limit on resets also counts refused streams, over a connection's whole lifetime, so
-        // it would eventually end the calls of a correct client.
-        http2.max_concurrent_streams(None).max_local_error_reset_streams(None);
-        Self { http2, api: None, generated: services.prepare(), added: Vec::new(), new_span: None }
+    pub fn for_peers(services: Routes, message_bytes_max: usize) -> Self {
+        Self {
+            budget: Budget::new(PEER_BUDGET_BYTES, PEER_SHARE_BYTES),
+            api: None,
+            generated: services.prepare(),
+            generated_bytes_max: message_bytes_max,
+            added: Vec::new(),
+            new_span: None,
+        }
     }
 
     /// Adds a service whose calls are neither authenticated nor audited, such as health.
@@ -137,6 +151,35 @@ impl Server {
         let route = routes.get(path);
         let is_added = route.is_none() && self.added.iter().any(|prefix| path.starts_with(prefix));
         (!is_added).then_some((&**operations, route))
+    }
+
+    /// Tells whether a sender has a valid credential. The peer port's TLS admits no other sender.
+    pub(crate) async fn admits(&self, peer: &Peer) -> bool {
+        match &self.api {
+            Some((operations, _)) => operations.gate().has_valid_credential(peer).await,
+            None => true,
+        }
+    }
+
+    pub(crate) fn http2(&self, executor: Executor) -> http2::Builder<Executor> {
+        let (streams_max, metadata_bytes_max, window_bytes) = match self.api {
+            Some(_) => (CONNECTION_CALLS_MAX, METADATA_BYTES_MAX, WINDOW_BYTES),
+            None => (PEER_STREAMS_MAX, PEER_METADATA_BYTES_MAX, PEER_WINDOW_BYTES),
+        };
+        let mut http2 = http2::Builder::new(executor);
+        http2
+            .timer(TokioTimer::new())
+            .keep_alive_interval(limits::PING_INTERVAL)
+            .keep_alive_timeout(limits::PING_TIMEOUT)
+            .max_concurrent_streams(streams_max)
+            .max_header_list_size(metadata_bytes_max)
+            .initial_stream_window_size(window_bytes)
+            .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
+            .max_frame_size(limits::FRAME_BYTES_MAX)
+            .max_send_buf_size(limits::SEND_BUFFER_BYTES)
+            .max_pending_accept_reset_streams(limits::EARLY_RESETS_MAX)
+            .max_local_error_reset_streams(limits::ERROR_RESETS_MAX);
+        http2
     }
 
     pub(crate) fn span(&self, request: &Parts) -> Span {

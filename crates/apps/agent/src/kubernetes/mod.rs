@@ -106,6 +106,7 @@ impl Module for Plugin {
         });
         let server = Server::builder()
             .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
+            .http2_max_pending_accept_reset_streams(Some(twinkeep_net::http2::EARLY_RESETS_MAX))
             .add_service(service)
             .serve_with_incoming_shutdown(connections, stop.cancelled_owned());
         Box::pin(async move {

@@ -140,7 +140,7 @@ impl Proxy {
         is_tcp: bool,
     ) -> Result<Response<Bytes>, Error> {
         let instance = self.guard.admit(&mut head, is_tcp)?;
-        let (body, _permit) = self.guard.read(body).await?;
+        let body = self.guard.read(&head, body).await?;
         *api = api.with_body(&head, &body);
         self.forwarder.forward(*api, instance, head, body).await
     }

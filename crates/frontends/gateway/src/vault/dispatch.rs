@@ -27,7 +27,7 @@ use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
 use crate::audit;
 use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, peer_as, rpc_named};
-use crate::http::{BodyError, check_repeated_headers, read_body};
+use crate::http::{BodyError, check_repeated_headers, read_large_body};
 use crate::json::PATH_PREFIX;
 use crate::limits::{BODY_BYTES_MAX, VAULT_AUTH_BODY_BYTES_MAX};
 use crate::routing::READ_ONLY;
@@ -374,7 +374,8 @@ impl Incoming {
         if !self.target.verb.has_body() {
             return Ok(());
         }
-        self.body = read_body(body, bytes_max).await.map_err(|error| match error {
+        let read = read_large_body(body, bytes_max, &self.head.extensions).await;
+        self.body = read.map_err(|error| match error {
             BodyError::TooLarge => Error::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!("the body is over the limit of {bytes_max} bytes; split the request"),

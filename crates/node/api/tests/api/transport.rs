@@ -120,7 +120,9 @@ async fn unary_call_runs_once_and_only_if_its_whole_body_is_valid() {
         (Vec::new(), Code::Internal),
         ([&request[..], b"\0"].concat(), Code::Internal),
         ([&request[..], b"\0\0\0\0\x01\xff"].concat(), Code::Internal),
-        (request.repeat(2), Code::Ok),
+        (request.repeat(2), Code::Internal),
+        ([&request[..], &prefix(0)].concat(), Code::Internal),
+        (request, Code::Ok),
     ];
     for (bytes, code) in cases {
         assert_eq!(send(&node, ENCRYPT.path, &[], whole(&bytes)).await.code, code, "{bytes:?}");
@@ -159,6 +161,7 @@ async fn plain_client(socket: DuplexStream) -> SendRequest<Body> {
 
 fn encrypt_within(timeout: &str, body: Body) -> http::Request<Body> {
     let request = http::Request::post(format!("http://node{}", ENCRYPT.path));
+    let request = request.header("content-type", "application/grpc");
     request.header("grpc-timeout", timeout).body(body).unwrap()
 }
 
@@ -169,6 +172,40 @@ async fn server_ends_an_unfinished_request_at_its_deadline() {
     let response =
         client.send_request(encrypt_within("10m", body(stream::pending()))).await.unwrap();
     assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), Code::Cancelled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_request_ends_after_a_minute_whatever_its_deadline() {
+    let node = TestNode::start().await;
+    let mut client = plain_client(connect(&node, &node.stop).0).await;
+    let started = tokio::time::Instant::now();
+    let response =
+        client.send_request(encrypt_within("2M", body(stream::pending()))).await.unwrap();
+    assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), Code::DeadlineExceeded);
+    assert_eq!(started.elapsed().as_secs(), 60);
+}
+
+#[tokio::test]
+async fn request_that_is_not_grpc_gets_an_http_error_and_is_audited() {
+    let node = TestNode::start().await;
+    let mut client = plain_client(connect(&node, &node.stop).0).await;
+    let message = encrypt_request(&node).await;
+    for (method, content_type, status) in [
+        ("GET", "application/grpc", 405),
+        ("POST", "text/plain", 415),
+        ("POST", "application/grpc+proto", 200),
+    ] {
+        let mut request = encrypt_within("1M", whole(&message));
+        *request.method_mut() = method.parse().unwrap();
+        request.headers_mut().insert("content-type", content_type.parse().unwrap());
+        let response = client.send_request(request).await.unwrap();
+        assert_eq!(response.status(), status, "{method} {content_type}");
+    }
+    node.operations.flush_refusals();
+    let mut records = node.recorded();
+    records.retain(|call| call.operation.as_str() == "Encrypt");
+    assert_eq!(records.iter().filter(|call| call.outcome.as_str() == "OK").count(), 1);
+    assert!(records.iter().any(|call| call.outcome.as_str() == "INTERNAL"));
 }
 
 #[tokio::test]

@@ -618,6 +618,21 @@ impl Gate {
         authenticated.time_left(peer, self.cluster, self.clock.unix_ms())
     }
 
+    /// Tells whether the connection of a sender may use the memory of authenticated callers: it has
+    /// a certificate that is not known to be revoked, or a valid bearer token. Unlike
+    /// [`Self::accepts`], this has no effect on the call, which may wait for newer state.
+    pub async fn has_valid_credential(&self, peer: &Peer) -> bool {
+        match peer.certificate() {
+            Some(facts) => {
+                let id = twinkeep_core::credential::CredentialId::Certificate(facts.serial);
+                !self.caches.records.is_revoked(id).is_ok_and(|is_revoked| *is_revoked)
+            }
+            None => Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms())
+                .await
+                .is_ok(),
+        }
+    }
+
     /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever
     /// happens in between.
     pub async fn accepts(&self, peer: &Peer) -> bool {

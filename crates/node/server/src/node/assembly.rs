@@ -310,7 +310,8 @@ async fn serve_peers(
         .add_service(UnsealServiceServer::new(RootKeyService::new(&config.unseal, assembly)))
         .add_service(FenceServiceServer::new(FenceHandler::new(data, assembly)));
     let traced = TraceCalls::of(config, TraceStart::Never);
-    let server = Arc::new(TraceCalls::apply(traced, Server::for_peers(routes)));
+    let server = Server::for_peers(routes, twinkeep_raft::config::MESSAGE_BYTES_MAX);
+    let server = Arc::new(TraceCalls::apply(traced, server));
     let closed = assembly.peer_port_closed.clone();
     tokio::spawn(async move {
         // The guard also fires on a panic.

@@ -1,0 +1,252 @@
+"""Runs the named checks of the listeners' limits in the folder of a one-node cluster."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import grpc
+import wire
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from polling import eventually
+from wire import CRYPTO, GRPC, HTTPS, KEY, KIB, MIB, NODE, data, field, frame, headers, shell
+
+CONNECTIONS = 200
+STREAMS = range(1, 256, 2)
+# The prefix and first 60 KiB of a message of 2 MiB. Every HTTP/2 stream window takes that much.
+INCOMPLETE = b"\0" + (2 * MIB).to_bytes(4, "big") + bytes(60 * KIB)
+BATCH = field(1, wire.encrypt_request(60 * KIB)) * 16
+JSON_ITEM = {"keyId": KEY, "plaintext": base64.b64encode(bytes(60 * KIB)).decode()}
+JSON_BATCH = json.dumps({"items": [JSON_ITEM] * 16}).encode()
+JSON = "application/json"
+
+
+def new_token():
+    return shell(
+        "rm -f app.token; twinkeep --as admin access create-token app -o app.token >&2; cat app.token"
+    )
+
+
+def post(connection, path, body, fields):
+    with contextlib.closing(http.client.HTTPConnection("localhost")) as client:
+        client.sock = connection
+        client.request("POST", path, body, fields)
+        response = client.getresponse()
+        content = response.read()
+        assert response.status == 200, content
+        return content
+
+
+def post_batch(connection, token):
+    fields = {"Authorization": f"Bearer {token}", "Content-Type": JSON}
+    assert post(connection, "/v1/EncryptBatch", JSON_BATCH, fields).count(b'"ciphertext"') == 16
+
+
+def call_all(calls):
+    """Starts all calls at once. Like any client, it repeats those that a busy machine sheds."""
+    for rpc, request, call in [(rpc, request, rpc.future(request, timeout=60)) for rpc, request in calls]:
+        while call.exception() and "not started within" in call.details():
+            print("a call was shed")
+            call = rpc.future(request, timeout=60)
+        call.result()
+
+
+def call_with_each_credential(token, access_key):
+    """Makes small and large calls, each kind on a new connection."""
+    for credential in (None, token):
+        with wire.channel(credential) as channel:
+            encrypt, batch = (channel.unary_unary(f"{CRYPTO}/{rpc}") for rpc in ("Encrypt", "EncryptBatch"))
+            call_all([(batch, BATCH)] + [(encrypt, wire.encrypt_request())] * 20)
+    post_batch(wire.tls(HTTPS, "http/1.1"), token)
+    fields = {"X-Amz-Target": "TrentService.GenerateRandom", "Content-Type": "application/x-amz-json-1.1"}
+    request = AWSRequest(
+        "POST", "https://localhost/", {"Host": "localhost", **fields}, b'{"NumberOfBytes":8}'
+    )
+    SigV4Auth(access_key, "kms", "us-east-1").add_auth(request)
+    post(wire.tls(HTTPS, "http/1.1"), "/", request.data, dict(request.headers))
+
+
+def incomplete_grpc():
+    """Returns what each kind of sender leaves incomplete at the gRPC port."""
+    encrypt, check = f"{CRYPTO}/Encrypt", "/grpc.health.v1.Health/Check"
+    return [
+        b"".join(headers(stream, encrypt) + data(stream, INCOMPLETE) for stream in STREAMS[:16]),
+        b"".join(headers(stream, check) + data(stream, INCOMPLETE) for stream in STREAMS[:2]),
+        b"".join(headers(stream, encrypt) for stream in STREAMS),
+        # Each of these bytes is a whole header field, from HPACK's static table.
+        b"".join(headers(stream, encrypt, extra=b"\x90" * 500) for stream in STREAMS),
+    ]
+
+
+def incomplete_https():
+    return [
+        b"".join(
+            headers(stream, "/v1/Login", JSON) + data(stream, bytes(31 * KIB)) for stream in STREAMS[:32]
+        ),
+        b"".join(headers(stream, "/", JSON) + data(stream, bytes(60 * KIB)) for stream in STREAMS[:16]),
+        b"".join(headers(stream, "/", JSON) for stream in STREAMS),
+        b"".join(headers(stream, "/v1/Login", JSON, extra=b"\x90" * 1000) for stream in STREAMS),
+    ]
+
+
+def senders_without_a_credential():
+    token = new_token()
+    created = shell("twinkeep --as admin access create-access-key app --out app.secret --output json")
+    access_key = Credentials(json.loads(created)["access_key"]["access_key_id"], shell("cat app.secret"))
+    call_with_each_credential(token, access_key)
+    with wire.growth_under(128, f"{CONNECTIONS} connections without a credential on each port"):
+        pairs = []
+        for address, contents in ((GRPC, incomplete_grpc()), (HTTPS, incomplete_https())):
+            pairs += [
+                (wire.http2(address), contents[number % len(contents)]) for number in range(CONNECTIONS)
+            ]
+        # The peer port needs a certificate, so the incomplete message is a TLS handshake record.
+        pairs += [(wire.tcp(wire.PEER), b"\x16\x03\x01\x40\x00" + bytes(16_000)) for _ in range(CONNECTIONS)]
+        wire.send_all(pairs)
+        for _ in range(3):
+            call_with_each_credential(token, access_key)
+            time.sleep(1)
+    # Long before the minute that any connection without a credential has.
+    greedy = pairs[4 * (CONNECTIONS // 8)][0]
+    greedy.settimeout(25)
+    with contextlib.suppress(ConnectionError):
+        while greedy.recv(MIB):
+            pass
+
+
+def many_large_calls():
+    """Together they exceed a connection's share, and their chunks are interleaved."""
+    with wire.channel() as channel, wire.growth_under(96, "128 calls of 2 MiB on a connection"):
+        # Decoding skips the unknown field.
+        request = wire.encrypt_request() + field(14, bytes(2 * MIB - KIB))
+        call_all([(channel.unary_unary(f"{CRYPTO}/Encrypt"), request)] * len(STREAMS))
+
+
+def queued_signatures():
+    count = int(os.environ["SIGNATURES"])
+    key = json.loads(shell("twinkeep key create --spec RSA_2048 --usage SIGN_VERIFY --output json"))["key"]
+    sign = field(9, field(1, key["key_id"].encode()) + field(2, bytes(32)) + b"\x20\x08")
+    with wire.channel() as channel:
+        stream = channel.stream_stream(f"{CRYPTO}/CryptoStream")
+        responses = stream(
+            (b"\x08" + wire.varint(number) + sign for number in range(1, count + 1)), timeout=400
+        )
+        sizes = [len(response) for response in responses]
+    signatures = sum(size > 256 for size in sizes)
+    print(f"{signatures} signatures in {len(sizes)} responses")
+    assert signatures == count
+
+
+@contextlib.contextmanager
+def paused():
+    os.kill(NODE["process"], signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(NODE["process"], signal.SIGCONT)
+
+
+def calls_that_expire_during_a_pause():
+    with wire.channel() as channel:
+        encrypt, request = channel.unary_unary(f"{CRYPTO}/Encrypt"), wire.encrypt_request()
+        encrypt(request, timeout=60)
+        with paused():
+            patient = encrypt.future(request, timeout=60)
+            for _ in range(3):
+                calls = [encrypt.future(request, timeout=0.3) for _ in STREAMS]
+                assert all(call.code() == grpc.StatusCode.DEADLINE_EXCEEDED for call in calls)
+        assert not patient.exception() or "not started within" in patient.details(), patient.details()
+
+
+def requests_that_are_reset_during_a_pause():
+    for address in (GRPC, HTTPS):
+        with wire.http2(address, "callers/app") as connection:
+            with paused():
+                cancel = (8).to_bytes(4, "big")
+                connection.sendall(
+                    b"".join(headers(n, "/healthz") + frame(3, n, cancel) for n in range(1, 1001, 2))
+                )
+                connection.sendall(headers(1001, "/healthz", flags=5))
+            kind, _, payload = next(
+                one for one in wire.frames(connection) if one[0] == 7 or one[:2] == (1, 1001)
+            )
+            assert kind == 1, payload
+
+
+@contextlib.contextmanager
+def running(*command, **options):
+    with subprocess.Popen(command, **options) as child:
+        try:
+            yield child
+        finally:
+            child.kill()
+
+
+def agent_config():
+    Path("agent.toml").write_text(
+        f'[cluster]\nendpoints = [{{ zone = "a", address = "{GRPC}" }}]\nroot = "{wire.ROOT}"\n'
+        f'[proxy]\nlisten = "127.0.0.1:8200"\nnode-port = {HTTPS.rsplit(":", 1)[1]}\n'
+    )
+    return "agent.toml"
+
+
+def agent_connection():
+    return eventually(lambda: wire.tcp("127.0.0.1:8200"), 30, errors=OSError)
+
+
+def agent_with_senders_without_a_credential():
+    token = new_token()
+    with running("twinkeep", "agent", agent_config()) as agent:
+        post_batch(agent_connection(), token)
+        with wire.growth_under(32, f"the agent with {CONNECTIONS} incomplete bodies", agent.pid):
+            head = b"POST /v1/Login HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % (2 * MIB)
+            pairs = [(agent_connection(), head + bytes(256 * KIB)) for _ in range(CONNECTIONS)]
+            wire.send_all(pairs)
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(lambda _: post_batch(agent_connection(), token), range(4)))
+
+
+@contextlib.contextmanager
+def full_pipe():
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    with contextlib.suppress(BlockingIOError):
+        while os.write(writer, b"\n" * 4096):
+            pass
+    os.set_blocking(writer, True)
+    yield writer
+    os.close(reader)
+    os.close(writer)
+
+
+def agent_with_a_blocked_log():
+    token = new_token()
+    with full_pipe() as log, running("twinkeep", "agent", agent_config(), stderr=log) as agent:
+        post_batch(agent_connection(), token)
+        agent.terminate()
+        assert agent.wait(30) == 0
+
+
+def node_with_a_blocked_log():
+    """Leaves the node stopped."""
+    shell("twinkeep dev down")
+    with full_pipe() as log, running("twinkeepd", "run", "--config", "a1/twinkeepd.toml", stderr=log) as node:
+        create = "twinkeep --timeout 5 key create 2>/dev/null"
+        for _ in range(2):
+            eventually(lambda: shell(create), 40, errors=subprocess.CalledProcessError)
+            node.send_signal(signal.SIGHUP)
+        node.terminate()
+        assert node.wait(60) == 0
+
+
+for name in sys.argv[1:]:
+    globals()[name]()

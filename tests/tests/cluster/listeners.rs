@@ -1,0 +1,45 @@
+//! The memory budgets and HTTP/2 limits of the listeners, and blocked logs. The checks are in
+//! `tests/python/listeners`.
+
+use anyhow::{Context as _, Result, ensure};
+use twinkeep_testkit::tier::sized;
+use twinkeep_tests::{Cluster, in_private_network, tools};
+
+const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/listeners");
+
+async fn run(checks: &str) -> Result<()> {
+    let python = format!("'{}'", tools()?.join("venv/bin/python").display());
+    if !in_private_network(&[&python])? {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let node = cluster.node("a1")?;
+    let https = node.https_address.context("no HTTPS address")?;
+    let (grpc, peer, count) = (node.client_address, node.peer_address, sized(6_000, 20_000));
+    let values = format!("GRPC={grpc} HTTPS={https} PEER={peer} SIGNATURES={count}");
+    let ran = cluster.shell(&format!("ulimit -n 4096; {values} {python} -B '{SUITE}' {checks}"))?;
+    print!("{}", ran.out);
+    ensure!(ran.code == 0, "{}", ran.err);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn senders_without_a_credential_take_little_memory_and_fail_no_call() -> Result<()> {
+    run("senders_without_a_credential agent_with_senders_without_a_credential").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_calls_wait_for_memory_and_expired_calls_close_no_connection() -> Result<()> {
+    run("many_large_calls calls_that_expire_during_a_pause requests_that_are_reset_during_a_pause")
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stream_with_thousands_of_queued_signatures_gets_backpressure() -> Result<()> {
+    run("queued_signatures").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_and_agent_serve_and_stop_while_their_logs_are_blocked() -> Result<()> {
+    run("agent_with_a_blocked_log node_with_a_blocked_log").await
+}
