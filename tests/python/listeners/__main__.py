@@ -79,7 +79,7 @@ def incomplete_grpc():
     """Returns what each kind of sender leaves incomplete at the gRPC port."""
     encrypt, check = f"{CRYPTO}/Encrypt", "/grpc.health.v1.Health/Check"
     return [
-        b"".join(headers(stream, encrypt) + data(stream, INCOMPLETE) for stream in STREAMS[:16]),
+        b"".join(headers(stream, encrypt) + data(stream, INCOMPLETE) for stream in STREAMS[:64]),
         b"".join(headers(stream, check) + data(stream, INCOMPLETE) for stream in STREAMS[:2]),
         b"".join(headers(stream, encrypt) for stream in STREAMS),
         # Each of these bytes is a whole header field, from HPACK's static table.
@@ -89,9 +89,7 @@ def incomplete_grpc():
 
 def incomplete_https():
     return [
-        b"".join(
-            headers(stream, "/v1/Login", JSON) + data(stream, bytes(31 * KIB)) for stream in STREAMS[:32]
-        ),
+        b"".join(headers(stream, "/v1/Login", JSON) + data(stream, bytes(31 * KIB)) for stream in STREAMS),
         b"".join(headers(stream, "/", JSON) + data(stream, bytes(60 * KIB)) for stream in STREAMS[:16]),
         b"".join(headers(stream, "/", JSON) for stream in STREAMS),
         b"".join(headers(stream, "/v1/Login", JSON, extra=b"\x90" * 1000) for stream in STREAMS),

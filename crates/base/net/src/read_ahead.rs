@@ -11,6 +11,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::ConnectInfo;
+
 /// Most bytes that are read at once, and so the most that a connection holds.
 const READ_MAX: usize = 64 * 1024;
 
@@ -27,11 +29,18 @@ pub struct ReadAhead<S> {
     ahead: Vec<u8>,
     /// Of them, handed on already.
     read: usize,
+    /// A connection without a certificate, until it is authenticated.
+    unauthenticated: Option<ConnectInfo>,
 }
 
 impl<S> ReadAhead<S> {
     pub(crate) const fn new(inner: S) -> Self {
-        Self { inner, ahead: Vec::new(), read: 0 }
+        Self { inner, ahead: Vec::new(), read: 0, unauthenticated: None }
+    }
+
+    /// Reads only what rustls asks for until the connection is authenticated, to save its memory.
+    pub(crate) fn pause_until_authenticated(&mut self, info: ConnectInfo) {
+        self.unauthenticated = Some(info);
     }
 
     /// Hands on what was read ahead, as far as there is room.
@@ -58,7 +67,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
             this.serve(buffer);
             return Poll::Ready(Ok(()));
         }
-        if buffer.remaining() >= READ_MAX {
+        this.unauthenticated.take_if(|info| info.is_authenticated());
+        if buffer.remaining() >= READ_MAX || this.unauthenticated.is_some() {
             return Pin::new(&mut this.inner).poll_read(cx, buffer);
         }
         SHARED.with_borrow_mut(|shared| {

@@ -208,13 +208,16 @@ pub(crate) async fn accept_tls(
     };
     let (tcp, remote) =
         if is_proxy { crate::proxy::strip(tcp, remote).await? } else { (tcp, remote) };
-    let stream = acceptor.accept(ReadAhead::new(tcp)).await?;
+    let mut stream = acceptor.accept(ReadAhead::new(tcp)).await?;
     let tls = stream.get_ref().1;
     let exporter =
         tls.export_keying_material([0; 32], EXPORTER_LABEL, None).map_err(io::Error::other)?;
     let spare = place.spare.clone().filter(|slot| !slot.try_promote());
     let info = ConnectInfo::of(remote, tls, exporter, tls.server_name(), spare)
         .map_err(io::Error::other)?;
+    if info.peer().is_none() {
+        stream.get_mut().0.pause_until_authenticated(info.clone());
+    }
     Ok(TlsConnection { stream: Coalesced::new(stream), info, end: None, _place: place })
 }
 

@@ -31,10 +31,10 @@ use crate::ConnectInfo;
 /// Largest message that needs no reservation. Every single cryptographic call of the native API
 /// fits.
 pub const SMALL_MESSAGE_BYTES: usize = 128 << 10;
-/// What an unauthenticated connection may always hold: the largest headers, and a login.
-const ALLOWANCE_BYTES: usize = 96 << 10;
+/// What an unauthenticated connection may always hold: the largest headers, or a login.
+const ALLOWANCE_BYTES: usize = 80 << 10;
 /// How many unauthenticated connections of a port may exceed their allowance at a time.
-const SLOTS: usize = 4;
+const SLOTS: usize = 2;
 /// What each of them may hold: the largest request, whose credential may be newer than this node's
 /// state.
 const SLOT_BYTES: usize = 3 << 20;
