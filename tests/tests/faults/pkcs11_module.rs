@@ -14,6 +14,7 @@ use twinkeep_tests::agent::Agent;
 use twinkeep_tests::{Cluster, in_private_network, pkcs11_module, tools};
 
 const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/agent/pkcs11.py");
+const PROVIDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/agent/pkcs11_provider.py");
 const CONFIG: &str = "socket = 'agent.sock'
     instance = [
         { name = 'main', keys = ['web', 'web@1', 'next', 'missing'] },
@@ -43,8 +44,27 @@ async fn slow_nginx_ssh_openssl_gnutls_and_jarsigner_follow_the_guide() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() -> anyhow::Result<()>
-{
+async fn slow_nginx_and_haproxy_keep_their_key_with_the_openssl_provider() -> anyhow::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        println!("skipped: needs root");
+        return Ok(());
+    }
+    let haproxy = format!("'{}/pkcs11-provider/usr/sbin/haproxy'", tools()?.display());
+    if !in_private_network(&[&haproxy, "openssl"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let (node, library) = (&cluster.nodes()[0], pkcs11_module()?);
+    let (grpc, https) =
+        (node.client_address.port(), node.https_address.context("no HTTPS")?.port());
+    let ran = cluster.shell(&format!("python3 -B '{PROVIDER}' {library:?} {grpc} {https}"))?;
+    print!("{}", ran.out);
+    ensure!(ran.code == 0, "{}", ran.err);
+    Ok(())
+}
+
+/// Creates the keys `web` and `next`, a token for `web`'s user, and one for the keys' owner.
+async fn cluster_with_keys() -> anyhow::Result<Cluster> {
     let cluster = Cluster::start_with(&["--topology", "1"]).await?;
     cluster.succeeds(
         "twinkeep key create --spec EC_P256 --transit --alias web
@@ -53,6 +73,88 @@ async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() ->
          twinkeep --as admin access create-token web --ttl 1h -o web.token
          twinkeep --as admin access create-token app --ttl 1h -o app.token",
     )?;
+    Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_id_finds_its_key_version_in_a_later_process() -> anyhow::Result<()> {
+    let cluster = cluster_with_keys().await?;
+    let (_agent, pin) = (start_agent(&cluster)?, fs::read_to_string(cluster.path("web.token"))?);
+    // The first token's caller may list no keys, and the second's has no grant on a single key.
+    let restart_and_find = |token: usize, wanted: Attribute| -> anyhow::Result<_> {
+        let module = load(&cluster)?;
+        let session = module.open_ro_session(module.get_slots_with_token()?[token])?;
+        if token == 0 {
+            session.login(UserType::User, Some(&pin.as_str().into()))?;
+        }
+        assert_eq!(session.find_objects(&[Attribute::Id(vec![1; 20])])?, []);
+        let key = find(&session, wanted)?;
+        let id = session.get_attributes(key, &[AttributeType::Id])?.remove(0);
+        let public = signs_as(&session, key)?;
+        drop(session);
+        module.finalize()?;
+        Ok((id, public))
+    };
+    let mut issued = vec![restart_and_find(0, Attribute::Label("web@1".into()))?];
+    for change in ["key rotate web", "alias update web --key next"] {
+        let latest = restart_and_find(0, Attribute::Label("web".into()))?;
+        assert!(issued.iter().all(|(id, _)| *id != latest.0));
+        issued.push(latest);
+        cluster.succeeds(&format!("twinkeep {change}"))?;
+        for (known, token) in issued.iter().rev().flat_map(|known| [(known, 0), (known, 1)]) {
+            assert_eq!(restart_and_find(token, known.0.clone())?, *known, "after {change}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn child_that_finalizes_keeps_the_configuration_and_the_key() -> anyhow::Result<()> {
+    let cluster = cluster_with_keys().await?;
+    let (_agent, module) = (start_agent(&cluster)?, load(&cluster)?);
+    let slot = module.get_slots_with_token()?[1];
+    let session = module.open_ro_session(slot)?;
+    let key = find(&session, Attribute::Label("web".into()))?;
+    let (public, id) =
+        (signs_as(&session, key)?, session.get_attributes(key, &[AttributeType::Id])?);
+    cluster.succeeds("twinkeep key rotate web; rm pkcs11.toml app.token")?;
+    in_child(|| {
+        module.clone().finalize()?;
+        ensure!(code(module.open_ro_session(slot)) == Some(RvError::CryptokiNotInitialized));
+        module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
+        let own = module.open_ro_session(slot)?;
+        Ok(signs_as(&own, find(&own, id[0].clone())?)? == public)
+    });
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn login_and_logout_hold_with_a_token_file() -> anyhow::Result<()> {
+    let cluster = cluster_with_keys().await?;
+    let (_agent, module) = (start_agent(&cluster)?, load(&cluster)?);
+    let slot = module.get_slots_with_token()?[1];
+    let session = module.open_ro_session(slot)?;
+    let log_in = || session.login(UserType::User, Some(&"".into()));
+    cluster.succeeds("mv app.token hidden")?;
+    let without_file = code(log_in());
+    cluster.succeeds("mv hidden app.token")?;
+    let key = find(&session, Attribute::Label("web".into()))?;
+    session.logout()?;
+    assert_eq!(
+        [without_file, code(session.sign(&Mechanism::EcdsaSha256, key, b"a"))],
+        [Some(RvError::FunctionFailed), Some(RvError::UserNotLoggedIn)]
+    );
+    log_in()?;
+    signs_as(&session, key)?;
+    session.logout()?;
+    drop(session);
+    signs_as(&module.open_ro_session(slot)?, key).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_outlasts_rotations_forks_and_agent_restarts_but_not_its_access() -> anyhow::Result<()>
+{
+    let cluster = cluster_with_keys().await?;
     let (agent, module) = (start_agent(&cluster)?, load(&cluster)?);
     let (slots, pin) =
         (module.get_slots_with_token()?, fs::read_to_string(cluster.path("web.token"))?);

@@ -53,7 +53,23 @@ impl Agent {
         subject: &str,
         body: &Value,
     ) -> Result<T> {
-        let fail = |code, cause: &str| explain(code, format!("{rpc} {subject}: {cause}"));
+        self.request(rpc, body).map_err(|failure| report(rpc, subject, failure))
+    }
+
+    /// Makes a call that the caller need not be allowed. Returns `None` if it is rejected.
+    pub(crate) fn try_call<T: DeserializeOwned>(
+        &self,
+        rpc: &str,
+        subject: &str,
+        body: &Value,
+    ) -> Result<Option<T>> {
+        match self.request(rpc, body) {
+            Err((CKR_FUNCTION_REJECTED | CKR_FUNCTION_FAILED, _)) => Ok(None),
+            result => result.map(Some).map_err(|failure| report(rpc, subject, failure)),
+        }
+    }
+
+    fn request<T: DeserializeOwned>(&self, rpc: &str, body: &Value) -> Result<T, (CK_RV, String)> {
         let body = body.to_string();
         // The module has no metrics, so it tells the agent.
         let outdated = if self.is_outdated { "X-Twinkeep-Token-Outdated: 1\r\n" } else { "" };
@@ -68,9 +84,9 @@ impl Agent {
         let (status, body) = self.send(request.as_bytes()).map_err(|error| {
             let socket = self.socket.display();
             let advice = "check that `twinkeep agent` runs with this proxy.socket";
-            fail(CKR_DEVICE_ERROR, &format!("no response from {socket}: {error}; {advice}"))
+            (CKR_DEVICE_ERROR, format!("no response from {socket}: {error}; {advice}"))
         })?;
-        let malformed = |_| fail(CKR_DEVICE_ERROR, &format!("unexpected response (HTTP {status})"));
+        let malformed = |_| (CKR_DEVICE_ERROR, format!("unexpected response (HTTP {status})"));
         if status == 200 {
             return serde_json::from_slice(&body).map_err(malformed);
         }
@@ -80,7 +96,7 @@ impl Agent {
             true => "; this is an earlier token, because this process cannot read its token-file",
             false => "",
         };
-        Err(fail(code, &(refusal.message + note)))
+        Err((code, refusal.message + note))
     }
 
     fn send(&self, request: &[u8]) -> io::Result<(u16, Zeroizing<Vec<u8>>)> {
@@ -126,6 +142,10 @@ impl Refusal {
             _ => CKR_DEVICE_ERROR,
         }
     }
+}
+
+fn report(rpc: &str, subject: &str, (code, cause): (CK_RV, String)) -> CK_RV {
+    explain(code, format!("{rpc} {subject}: {cause}"))
 }
 
 /// Returns the status and body of a complete response. The agent always sends a length.

@@ -38,6 +38,10 @@ impl Instance {
     pub(crate) fn label(&self) -> &str {
         self.label.as_deref().unwrap_or(&self.name)
     }
+
+    pub(crate) fn shows(&self, label: &str) -> bool {
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == label))
+    }
 }
 
 impl Config {

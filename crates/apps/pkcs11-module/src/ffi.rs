@@ -34,9 +34,10 @@ unsafe extern "C" fn initialize(arguments: CK_VOID_PTR) -> CK_RV {
             ensure(!has_mutex || given.flags & CKF_OS_LOCKING_OK != 0, CKR_CANT_LOCK)?;
         }
         if !HANDLES_FORKS.swap(true, Ordering::Relaxed) {
-            let (before, after) = (state::before_fork, state::after_fork);
+            let (before, parent, child) =
+                (state::before_fork, state::after_fork, state::after_fork_in_child);
             // SAFETY: glibc removes the handlers when it unloads the library.
-            let error = unsafe { libc::pthread_atfork(Some(before), Some(after), Some(after)) };
+            let error = unsafe { libc::pthread_atfork(Some(before), Some(parent), Some(child)) };
             ensure(error == 0, CKR_HOST_MEMORY)?;
         }
         // SAFETY: the call has no precondition. It detects a setuid program.

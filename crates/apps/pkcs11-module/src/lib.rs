@@ -10,6 +10,7 @@
 //! | `info`      | descriptions of the library, slots and tokens       |
 //! | `login`     | the credential of a slot                            |
 //! | `search`    | from labels to keys                                 |
+//! | `issued`    | from an id to a key version that has lost its label |
 //! | `object`    | the attributes of keys and certificates             |
 //! | `mechanism` | from mechanisms to Twinkeep's algorithms            |
 //! | `operation` | signing and decryption                              |
@@ -23,6 +24,7 @@ mod der;
 #[expect(unsafe_code, reason = "PKCS#11 is a C interface")]
 mod ffi;
 mod info;
+mod issued;
 mod login;
 mod mechanism;
 mod object;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::agent::{Agent, Bearer};
 use crate::config::read_file;
-use crate::state::with_session;
+use crate::state::{Slot, with_session};
 use crate::{Result, ensure, explain};
 
 pub(crate) const PIN_BYTES_MAX: usize = 16 << 10;
@@ -21,7 +21,11 @@ pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8])
         Ok((slot.socket.clone(), Arc::clone(&slot.instance), slot.inherited_pin.take()))
     })?;
     if pin.is_empty() && instance.token_file.is_some() {
-        return Ok(());
+        return with_session(session, |_, slot| {
+            with_token_file(slot)?;
+            slot.is_logged_out = false;
+            Ok(())
+        });
     }
     let bearer =
         bearer(pin).ok_or_else(|| explain(CKR_PIN_INCORRECT, "the PIN must be a bearer token"))?;
@@ -40,41 +44,45 @@ pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8])
 pub(crate) fn log_out(session: CK_SESSION_HANDLE) -> Result<()> {
     with_session(session, |_, slot| {
         ensure(slot.has_credential(), CKR_USER_NOT_LOGGED_IN)?;
-        slot.pin = None;
+        (slot.pin, slot.is_logged_out) = (None, true);
         Ok(())
+    })
+}
+
+pub(crate) fn agent(session: CK_SESSION_HANDLE) -> Result<Agent> {
+    with_session(session, |_, slot| {
+        ensure(slot.has_credential(), CKR_USER_NOT_LOGGED_IN)?;
+        match slot.pin.clone() {
+            Some(bearer) => Ok(Agent { socket: slot.socket.clone(), bearer, is_outdated: false }),
+            None => with_token_file(slot),
+        }
     })
 }
 
 /// Reads the token file for each call, so that it can be replaced. If that fails, as it may after
 /// the program drops its privileges, the last token stays in use, and the cause is reported once.
-pub(crate) fn agent(session: CK_SESSION_HANDLE) -> Result<Agent> {
-    with_session(session, |_, slot| {
-        let socket = slot.socket.clone();
-        if let Some(bearer) = slot.pin.clone() {
-            return Ok(Agent { socket, bearer, is_outdated: false });
+fn with_token_file(slot: &mut Slot) -> Result<Agent> {
+    let path = slot.instance.token_file.as_ref().ok_or(CKR_USER_NOT_LOGGED_IN)?;
+    let read = read_file(path)
+        .map_err(|error| error.to_string())
+        .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()));
+    // Not the path, which may be a misplaced token.
+    let problem = |cause| format!("the token-file of {}: {cause}", slot.instance.label());
+    let bearer = match (read.map_err(problem), slot.file_token.clone()) {
+        (Ok(bearer), _) => {
+            slot.is_file_failing = false;
+            bearer
         }
-        let path = slot.instance.token_file.as_ref().ok_or(CKR_USER_NOT_LOGGED_IN)?;
-        let read = read_file(path)
-            .map_err(|error| error.to_string())
-            .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()));
-        // Not the path, which may be a misplaced token.
-        let problem = |cause| format!("the token-file of {}: {cause}", slot.instance.label());
-        let bearer = match (read.map_err(problem), slot.file_token.clone()) {
-            (Ok(bearer), _) => {
-                slot.is_file_failing = false;
-                bearer
+        (Err(problem), Some(last)) => {
+            if !std::mem::replace(&mut slot.is_file_failing, true) {
+                explain(CKR_OK, format!("{problem}; using the last token until it expires"));
             }
-            (Err(problem), Some(last)) => {
-                if !std::mem::replace(&mut slot.is_file_failing, true) {
-                    explain(CKR_OK, format!("{problem}; using the last token until it expires"));
-                }
-                last
-            }
-            (Err(problem), None) => return Err(explain(CKR_FUNCTION_FAILED, problem)),
-        };
-        slot.file_token = Some(bearer.clone());
-        Ok(Agent { socket, bearer, is_outdated: slot.is_file_failing })
-    })
+            last
+        }
+        (Err(problem), None) => return Err(explain(CKR_FUNCTION_FAILED, problem)),
+    };
+    slot.file_token = Some(bearer.clone());
+    Ok(Agent { socket: slot.socket.clone(), bearer, is_outdated: slot.is_file_failing })
 }
 
 /// Accepts only what is safe in an HTTP header.

@@ -134,7 +134,12 @@ impl Mechanism {
             Parameters::Oaep(given) if given.ulSourceDataLen != 0 => {
                 return Err(refuse("OAEP takes no label"));
             }
-            Parameters::Oaep(given) => (given.hashAlg, given.mgf),
+            // OpenSSL's provider sends 0 for an unset hash, so OpenSSL's defaults apply.
+            Parameters::Oaep(given) => {
+                let hash = if given.hashAlg == 0 { CKM_SHA_1 } else { given.hashAlg };
+                let same = Hash::of(hash).unwrap_or(&SHA_1).mgf;
+                (hash, if given.mgf == 0 { same } else { given.mgf })
+            }
             Parameters::Pss(given) => (given.hashAlg, given.mgf),
         };
         let agrees = self.input_hash.is_none_or(|own| own.mechanism == hash);

@@ -12,14 +12,22 @@ use crate::{Result, der, mechanism};
 
 pub(crate) type Template<'a> = [(CK_ATTRIBUTE_TYPE, &'a [u8])];
 
+pub(crate) const ID_BYTES: usize = 20;
+
+/// Returns a `CKA_ID`. Programs store it, so this function must never change. The label is part of
+/// it because Java refuses two keys with one id.
+pub(crate) fn id(key_id: &str, version: u32, label: &str) -> Vec<u8> {
+    digest(&SHA256, format!("{key_id} {version} {label}").as_bytes()).as_ref()[..ID_BYTES].to_vec()
+}
+
 /// The response of GetPublicKey.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PublicKey {
     #[serde(deserialize_with = "crate::agent::base64")]
     public_key_der: Vec<u8>,
-    key_id: String,
-    key_version: u32,
+    pub(crate) key_id: String,
+    pub(crate) key_version: u32,
     spec: String,
     usage: String,
     certificate_pem: String,
@@ -81,12 +89,10 @@ impl Object {
         template.iter().all(|(name, value)| self.attribute(*name) == Ok(value))
     }
 
-    /// `CKA_ID` depends on the label too, because Java refuses two keys with one id.
     fn new(label: &str, source: &PublicKey) -> Self {
-        let name = format!("{} {} {label}", source.key_id, source.key_version);
         Self::default()
             .with(CKA_LABEL, label)
-            .with(CKA_ID, &digest(&SHA256, name.as_bytes()).as_ref()[..20])
+            .with(CKA_ID, id(&source.key_id, source.key_version, label))
             .with(CKA_START_DATE, [])
             .with(CKA_END_DATE, [])
             .flags(true, &[CKA_TOKEN])

@@ -1,4 +1,5 @@
 //! Finds objects. A search asks the cluster which key version each label refers to now.
+//! An id that no such version has is looked up by [`issued`].
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,24 +12,39 @@ use crate::agent::Agent;
 use crate::config::{Instance, split_label};
 use crate::object::{Kind, Object, PublicKey, Template};
 use crate::state::{Slot, with_session};
-use crate::{Result, ensure, explain, login};
+use crate::{Result, ensure, explain, issued, login};
 
 /// Limits of an instance without `keys`. A search makes one call for each page and label.
-const PAGES_MAX: usize = 100;
+pub(crate) const PAGES_MAX: usize = 100;
 const LABELS_MAX: usize = 256;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Page {
-    keys: Vec<Listed>,
-    next_page_token: String,
+pub(crate) struct Page {
+    pub(crate) keys: Vec<Listed>,
+    pub(crate) next_page_token: String,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Listed {
+    pub(crate) key_id: String,
     spec: String,
     usage: String,
-    aliases: Vec<String>,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) former_aliases: Vec<String>,
+    pub(crate) primary_version: Option<Version>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Version {
+    pub(crate) number: u32,
+}
+
+impl Listed {
+    pub(crate) fn is_usable(&self) -> bool {
+        Kind::of(&self.spec, &self.usage).is_some()
+    }
 }
 
 pub(crate) fn begin(session: CK_SESSION_HANDLE, template: &Template<'_>) -> Result<()> {
@@ -38,9 +54,21 @@ pub(crate) fn begin(session: CK_SESSION_HANDLE, template: &Template<'_>) -> Resu
         Ok(session.found.is_none().then(|| Arc::clone(&slot.instance)))
     })?;
     let Some(instance) = instance else { return Ok(()) };
-    let (agent, mut objects) = (login::agent(session)?, Vec::new());
+    let (agent, mut objects, mut current) = (login::agent(session)?, Vec::new(), Vec::new());
     for label in labels(&agent, &instance, template)? {
-        objects.extend(fetch(&agent, &instance, &label)?);
+        let Some((alias, version)) = split_label(&label) else { continue };
+        let name = format!("{}/alias/{alias}", instance.name);
+        if let Some((key, found)) = fetch(&agent, &name, version, &label)? {
+            objects.extend(found);
+            current.push((alias.to_owned(), key));
+        }
+    }
+    if let Some(id) = value(template, CKA_ID)
+        && objects.iter().all(|object| object.attribute(CKA_ID) != Ok(id))
+        && let Some((key_id, version, label)) = issued::find(&agent, &instance, id, &current)?
+        && let Some((_, found)) = fetch(&agent, &key_id, version, &label)?
+    {
+        objects.extend(found);
     }
     with_session(session, |session, slot| {
         // All are kept: a program that finds a certificate looks for its key next.
@@ -96,8 +124,7 @@ fn labels(agent: &Agent, instance: &Instance, template: &Template<'_>) -> Result
     };
     // An issuer's label is `LABEL issuer N`.
     let label = str::from_utf8(wanted).unwrap_or_default().split(' ').next().map(str::to_owned);
-    let is_shown = |label: &String| instance.keys.as_ref().is_none_or(|keys| keys.contains(label));
-    Ok(label.into_iter().filter(is_shown).collect())
+    Ok(label.into_iter().filter(|label| instance.shows(label)).collect())
 }
 
 fn list(agent: &Agent, instance: &str) -> Result<BTreeSet<String>> {
@@ -107,7 +134,7 @@ fn list(agent: &Agent, instance: &str) -> Result<BTreeSet<String>> {
         let request =
             json!({"instanceId": instance, "state": "KEY_STATE_ENABLED", "pageToken": token});
         let page: Page = agent.call("ListKeys", &subject, &request)?;
-        let usable = page.keys.iter().filter(|key| Kind::of(&key.spec, &key.usage).is_some());
+        let usable = page.keys.iter().filter(|key| key.is_usable());
         let aliases = usable.flat_map(|key| &key.aliases);
         labels.extend(aliases.filter_map(|alias| alias.strip_prefix("alias/")).map(str::to_owned));
         token = page.next_page_token;
@@ -121,18 +148,22 @@ fn list(agent: &Agent, instance: &str) -> Result<BTreeSet<String>> {
 }
 
 /// A key that cannot be used is logged and has no objects, so that it does not hide the others.
-fn fetch(agent: &Agent, instance: &Instance, label: &str) -> Result<Vec<Object>> {
-    let Some((alias, version)) = split_label(label) else { return Ok(Vec::new()) };
-    let name = format!("{}/alias/{alias}", instance.name);
+fn fetch(
+    agent: &Agent,
+    name: &str,
+    version: u32,
+    label: &str,
+) -> Result<Option<(PublicKey, Vec<Object>)>> {
     let request = json!({"keyId": name, "keyVersion": version, "includeCertificate": true});
-    let objects = agent.call("GetPublicKey", &name, &request).and_then(|key: PublicKey| {
-        key.objects(label).ok_or_else(|| {
+    let found = agent.call("GetPublicKey", name, &request).and_then(|key: PublicKey| {
+        let objects = key.objects(label).ok_or_else(|| {
             let cause = format!("{name} is not an RSA key or an ECDSA or Ed25519 signing key");
             explain(CKR_FUNCTION_FAILED, cause)
-        })
+        })?;
+        Ok(Some((key, objects)))
     });
-    match objects {
-        Err(CKR_FUNCTION_REJECTED | CKR_FUNCTION_FAILED) => Ok(Vec::new()),
+    match found {
+        Err(CKR_FUNCTION_REJECTED | CKR_FUNCTION_FAILED) => Ok(None),
         result => result,
     }
 }

@@ -26,7 +26,11 @@ thread_local! {
 }
 
 pub(crate) struct State {
-    pid: u32,
+    /// The process that called `C_Initialize`, or `None` after a fork: a child can get the id of an
+    /// ancestor that has exited.
+    pid: Option<u32>,
+    /// Set in a child from its `C_Finalize` until its `C_Initialize`.
+    is_finalized: bool,
     pub(crate) slots: Vec<Slot>,
     pub(crate) sessions: BTreeMap<CK_SESSION_HANDLE, Session>,
     last_session: CK_SESSION_HANDLE,
@@ -38,6 +42,8 @@ pub(crate) struct Slot {
     pub(crate) pin: Option<Bearer>,
     /// The PIN of the parent process.
     pub(crate) inherited_pin: Option<Bearer>,
+    /// Set by `C_Logout`, which also ends the use of the token file.
+    pub(crate) is_logged_out: bool,
     /// The last usable content of the token file.
     pub(crate) file_token: Option<Bearer>,
     /// Whether the token file was unusable at the last call.
@@ -66,16 +72,23 @@ pub(crate) extern "C" fn after_fork() {
     drop(HELD_FOR_FORK.take().map(ManuallyDrop::into_inner));
 }
 
+pub(crate) extern "C" fn after_fork_in_child() {
+    if let Some(mut guard) = HELD_FOR_FORK.take().map(ManuallyDrop::into_inner)
+        && let Some(state) = &mut *guard
+    {
+        state.pid = None;
+    }
+}
+
 /// In a child process, this ends the inherited sessions and logins, but keeps the configuration
 /// and objects. An nginx worker has neither its master's environment nor its privileges, and must
 /// use the key that matches the master's certificate.
 pub(crate) fn initialize(trusts_environment: bool) -> Result<()> {
-    let (mut guard, pid) = (lock(), std::process::id());
+    let (mut guard, pid) = (lock(), Some(std::process::id()));
     if let Some(state) = &mut *guard {
         ensure(state.pid != pid, CKR_CRYPTOKI_ALREADY_INITIALIZED)?;
-        state.pid = pid;
-        state.sessions.clear();
-        state.slots.iter_mut().for_each(|slot| slot.inherited_pin = slot.pin.take());
+        (state.pid, state.is_finalized) = (pid, false);
+        state.end_inherited_sessions();
         return Ok(());
     }
     let Config { socket, instances } = Config::load(trusts_environment)?;
@@ -84,21 +97,35 @@ pub(crate) fn initialize(trusts_environment: bool) -> Result<()> {
         instance: Arc::new(instance),
         pin: None,
         inherited_pin: None,
+        is_logged_out: false,
         file_token: None,
         is_file_failing: false,
         objects: Vec::new(),
     });
-    *guard =
-        Some(State { pid, slots: slots.collect(), sessions: BTreeMap::new(), last_session: 0 });
+    let (slots, sessions) = (slots.collect(), BTreeMap::new());
+    *guard = Some(State { pid, is_finalized: false, slots, sessions, last_session: 0 });
     Ok(())
 }
 
+/// A child keeps what [`initialize`] keeps, because OpenSSL's provider calls both after a fork.
 pub(crate) fn finalize() -> Result<()> {
-    lock().take().map(drop).ok_or(CKR_CRYPTOKI_NOT_INITIALIZED)
+    let mut guard = lock();
+    let state = initialized(&mut guard)?;
+    if state.pid == Some(std::process::id()) {
+        *guard = None;
+    } else {
+        state.is_finalized = true;
+        state.end_inherited_sessions();
+    }
+    Ok(())
+}
+
+fn initialized(guard: &mut Guard) -> Result<&mut State> {
+    guard.as_mut().filter(|state| !state.is_finalized).ok_or(CKR_CRYPTOKI_NOT_INITIALIZED)
 }
 
 pub(crate) fn with<T>(action: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
-    action(lock().as_mut().ok_or(CKR_CRYPTOKI_NOT_INITIALIZED)?)
+    action(initialized(&mut lock())?)
 }
 
 pub(crate) fn with_session<T>(
@@ -135,21 +162,33 @@ impl State {
     pub(crate) fn close_session(&mut self, handle: CK_SESSION_HANDLE) -> Result<()> {
         let slot = self.sessions.remove(&handle).ok_or(CKR_SESSION_HANDLE_INVALID)?.slot;
         if self.sessions.values().all(|session| session.slot != slot) {
-            self.slot(slot)?.pin = None;
+            self.slot(slot)?.reset_login();
         }
         Ok(())
     }
 
     pub(crate) fn close_all_sessions(&mut self, slot: CK_SLOT_ID) -> Result<()> {
-        self.slot(slot)?.pin = None;
+        self.slot(slot)?.reset_login();
         self.sessions.retain(|_, session| session.slot != slot);
         Ok(())
+    }
+
+    fn end_inherited_sessions(&mut self) {
+        self.sessions.clear();
+        for slot in &mut self.slots {
+            slot.inherited_pin = slot.pin.take().or(slot.inherited_pin.take());
+            slot.reset_login();
+        }
     }
 }
 
 impl Slot {
     pub(crate) fn has_credential(&self) -> bool {
-        self.pin.is_some() || self.instance.token_file.is_some()
+        self.pin.is_some() || (self.instance.token_file.is_some() && !self.is_logged_out)
+    }
+
+    fn reset_login(&mut self) {
+        (self.pin, self.is_logged_out) = (None, false);
     }
 
     pub(crate) fn object(&self, handle: CK_OBJECT_HANDLE) -> Option<&Object> {
