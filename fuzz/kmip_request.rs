@@ -2,11 +2,11 @@
 
 #![no_main]
 
-use twinkeep_kmip::attribute::Attribute;
+use twinkeep_kmip::id::Id;
 use twinkeep_kmip::message::{REQUEST_BYTES_MAX, Request};
-use twinkeep_kmip::object::Object;
+use twinkeep_kmip::object::{Object, template};
 use twinkeep_kmip::ttlv::Item;
-use twinkeep_kmip::{cipher, discovery};
+use twinkeep_kmip::{cipher, discovery, filter};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let Ok(message) = Item::decode(&bytes[..bytes.len().min(REQUEST_BYTES_MAX)]) else { return };
@@ -24,8 +24,10 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         let stored = object.encode();
         assert!(stored.len() <= 64 << 10, "an object fits into a secret");
         *object = Object::decode(&stored, 0).expect("an accepted object can be read again");
-        drop((object.get("id", payload), object.get_attributes("id", payload)));
+        drop((object.get("id", payload), object.get_attributes("id", payload, request.version)));
         drop((cipher::encrypt(object, payload), cipher::decrypt(object, payload)));
-        drop(Attribute::all(payload).map(|filters| object.matches("id", &filters)));
+        drop((cipher::check(object, payload), object.replacement(Id([0; 16]), payload, 0)));
+        drop((template::names(payload), template::expand(payload, vec![object.clone()])));
+        drop(filter::parse(payload).map(|found| object.matches("id", &found.unwrap_or_default())));
     }
 });

@@ -146,6 +146,11 @@ impl Connection {
     /// Sends any bytes, and reads a response.
     pub fn exchange(&mut self, request: &[u8]) -> anyhow::Result<Results> {
         self.stream.write_all(request)?;
+        self.receive()
+    }
+
+    /// Reads a response.
+    pub fn receive(&mut self) -> anyhow::Result<Results> {
         let mut header = [0; HEADER_BYTES];
         self.stream.read_exact(&mut header)?;
         let mut bytes = header.to_vec();
@@ -167,8 +172,14 @@ impl Connection {
         Ok(results)
     }
 
-    /// Sends a batch.
+    /// Sends a batch, and reads its response.
     pub fn batch(&mut self, items: &[(Operation, Vec<Item>)]) -> anyhow::Result<Results> {
+        self.send(items)?;
+        self.receive()
+    }
+
+    /// Sends a batch.
+    pub fn send(&mut self, items: &[(Operation, Vec<Item>)]) -> anyhow::Result<()> {
         let mut header = vec![self.version.item()];
         header.extend(self.header.clone());
         header.push(Tag::BatchCount.is(i32::try_from(items.len())?));
@@ -180,7 +191,7 @@ impl Connection {
                 Tag::RequestPayload.with(payload.clone()),
             ]));
         }
-        self.exchange(&Tag::RequestMessage.with(fields).encode())
+        Ok(self.stream.write_all(&Tag::RequestMessage.with(fields).encode())?)
     }
 
     /// Runs one operation. A refusal is a [`twinkeep_kmip::Error`].

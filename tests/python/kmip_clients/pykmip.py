@@ -74,8 +74,7 @@ def restored_object_gets_its_name_back(client):
     client.destroy(old_id)
     new_id = client.create(AES, 256, name="reused")
     shell(f"twinkeep secret restore kmip/storage/objects/{old_id}")
-    for key_id, text in (new_id, "newer"), (old_id, "temporary"), (old_id, "reused"):
-        client.modify_attribute(key_id, attribute=name(text))
+    client.modify_attribute(new_id, attribute=name("newer"))
     assert client.locate(attributes=[name("reused")]) == [old_id]
 
 

@@ -1,16 +1,19 @@
-//! Attributes (specification 1.4, section 3). Only those of KMIP 1.0 are supported, so every client
-//! can read every object. An attribute that would need enforcing, such as Extractable, is refused.
+//! Attributes (specification 1.4, section 3). A client cannot set an attribute that would need
+//! enforcing, such as Extractable.
 
-use crate::spec::{Reason, Tag};
+use crate::message::Version;
+use crate::spec::Tag;
 use crate::ttlv::{Fields, Item, Value};
 use crate::{Result, require};
 
 /// A name that is unique among a client's objects.
 pub const NAME: &str = "Name";
-/// Symmetric Key or Secret Data.
+/// Symmetric Key, Secret Data or Template.
 pub const OBJECT_TYPE: &str = "Object Type";
-/// The one group of an object.
+/// A group of objects.
 pub const OBJECT_GROUP: &str = "Object Group";
+/// A reference to another object.
+pub const LINK: &str = "Link";
 pub(crate) const ID: &str = "Unique Identifier";
 pub(crate) const STATE: &str = "State";
 pub(crate) const ALGORITHM: &str = "Cryptographic Algorithm";
@@ -24,6 +27,17 @@ pub(crate) const DEACTIVATION_DATE: &str = "Deactivation Date";
 pub(crate) const COMPROMISE_DATE: &str = "Compromise Date";
 pub(crate) const COMPROMISE_OCCURRENCE_DATE: &str = "Compromise Occurrence Date";
 pub(crate) const REVOCATION_REASON: &str = "Revocation Reason";
+pub(crate) const DIGEST: &str = "Digest";
+/// A field of Locate, which MySQL Enterprise sends as an attribute.
+pub(crate) const STORAGE_STATUS_MASK: &str = "Storage Status Mask";
+const ALTERNATIVE_NAME: &str = "Alternative Name";
+/// Attributes that are the same for all keys, because a client can fetch any key unwrapped.
+pub(crate) const CONSTANTS: [(&str, bool); 4] = [
+    ("Sensitive", false),
+    ("Always Sensitive", false),
+    ("Extractable", true),
+    ("Never Extractable", false),
+];
 
 /// One instance of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +53,8 @@ pub struct Attribute {
 /// How a client may set an attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
+    /// Never: only the server does.
+    Server,
     /// One instance, when the object is created.
     Fixed,
     Single,
@@ -79,38 +95,61 @@ impl Attribute {
     }
 
     /// Returns the text of a Name that must be unique. PyKMIP names every unnamed object after its
-    /// type, so those two names may repeat.
+    /// type, and Percona's library sends an empty name, so those names may repeat.
     #[must_use]
     pub fn as_unique_name(&self) -> Option<&str> {
-        self.as_name().filter(|name| !matches!(*name, "Symmetric Key" | "Secret Data"))
+        self.as_name().filter(|name| !matches!(*name, "" | "Symmetric Key" | "Secret Data"))
     }
 
     /// Checks that a client may set this attribute, and that the value has the right type.
     pub(crate) fn rule(&self) -> Result<Rule> {
+        let rule = self.classify()?;
+        let name = &self.name;
+        require!(!is_constant(name), InvalidField, "unsupported attribute {name:?}");
+        require!(rule != Rule::Server, PermissionDenied, "only the server sets {name}");
+        Ok(rule)
+    }
+
+    /// Tells whether a version of the protocol defines this attribute.
+    pub(crate) fn exists_in(&self, version: Version) -> bool {
+        match self.name.as_str() {
+            ALTERNATIVE_NAME => version >= Version(2),
+            name => !is_constant(name) || version >= Version(4),
+        }
+    }
+
+    /// Tells whether Get Attributes returns this attribute only if the request names it. PyKMIP
+    /// cannot decode a Revocation Reason or the Digest of KMIP 1.0, and its older releases know no
+    /// Extractable.
+    pub(crate) fn needs_request(&self, version: Version) -> bool {
+        let name = self.name.as_str();
+        name == REVOCATION_REASON || is_constant(name) || (name == DIGEST && version == Version(0))
+    }
+
+    /// Checks that the server knows this attribute, and that the value has the right type.
+    pub(crate) fn classify(&self) -> Result<Rule> {
         let (name, value) = (self.name.as_str(), &self.value);
         let (rule, is_valid) = match name {
             ALGORITHM | OBJECT_TYPE => (Rule::Fixed, matches!(value, Value::Enumeration(_))),
             LENGTH | USAGE_MASK => (Rule::Fixed, matches!(value, Value::Integer(_))),
-            OBJECT_GROUP | "Operation Policy Name" => {
-                (Rule::Fixed, matches!(value, Value::Text(_)))
-            }
+            OBJECT_GROUP => (Rule::Multiple, matches!(value, Value::Text(_))),
             ACTIVATION_DATE | DEACTIVATION_DATE => {
                 (Rule::Single, matches!(value, Value::DateTime(_)))
             }
-            "Contact Information" => (Rule::Single, matches!(value, Value::Text(_))),
+            "Contact Information" | "Operation Policy Name" => {
+                (Rule::Single, matches!(value, Value::Text(_)))
+            }
             NAME => (Rule::Multiple, self.as_name().is_some()),
-            PARAMETERS | "Application Specific Information" | "Link" => {
+            PARAMETERS | "Application Specific Information" | LINK | ALTERNATIVE_NAME => {
                 (Rule::Multiple, matches!(value, Value::Structure(_)))
             }
-            ID
-            | STATE
-            | INITIAL_DATE
-            | LAST_CHANGE_DATE
-            | COMPROMISE_DATE
-            | COMPROMISE_OCCURRENCE_DATE
-            | REVOCATION_REASON => {
-                return Err(Reason::PermissionDenied.error(format!("only the server sets {name}")));
+            ID => (Rule::Server, matches!(value, Value::Text(_))),
+            STATE => (Rule::Server, matches!(value, Value::Enumeration(_))),
+            INITIAL_DATE | LAST_CHANGE_DATE | COMPROMISE_DATE | COMPROMISE_OCCURRENCE_DATE => {
+                (Rule::Server, matches!(value, Value::DateTime(_)))
             }
+            REVOCATION_REASON | DIGEST => (Rule::Server, matches!(value, Value::Structure(_))),
+            _ if is_constant(name) => (Rule::Server, matches!(value, Value::Boolean(_))),
             _ => {
                 require!(name.starts_with("x-"), InvalidField, "unsupported attribute {name:?}");
                 (Rule::Multiple, true)
@@ -141,4 +180,8 @@ impl Attribute {
             (own, wanted) => own == wanted,
         }
     }
+}
+
+fn is_constant(name: &str) -> bool {
+    CONSTANTS.iter().any(|(constant, _)| *constant == name)
 }

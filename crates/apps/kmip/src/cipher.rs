@@ -1,4 +1,5 @@
 //! Encrypt and Decrypt with AES-CBC and PKCS#5 padding, which MongoDB's delegated mode uses.
+//! Check tells whether an object may be used.
 //!
 //! A padding error tells a client nothing new, since the client may also fetch the key.
 
@@ -23,6 +24,8 @@ const PKCS5: u32 = 3;
 /// Bits of Cryptographic Usage Mask.
 const ENCRYPT: i32 = 4;
 const DECRYPT: i32 = 8;
+/// The uses that protect no new data: Verify, Decrypt, Unwrap Key, Export and MAC Verify.
+const PROCESS: i32 = 0x2 | DECRYPT | 0x20 | 0x40 | 0x100;
 
 /// Returns the ciphertext, and the generated IV if the request has none.
 pub fn encrypt(object: &Object, payload: Fields<'_>) -> Result<Vec<Item>> {
@@ -59,6 +62,31 @@ pub fn decrypt(object: &Object, payload: Fields<'_>) -> Result<Vec<Item>> {
     Ok(vec![Tag::Data.is(plaintext)])
 }
 
+/// Responds to Check. Objects have no usage limits and need no lease, so only the mask matters.
+pub fn check(object: &Object, payload: Fields<'_>) -> Result<()> {
+    payload.only(&[
+        Tag::UniqueIdentifier,
+        Tag::UsageLimitsCount,
+        Tag::CryptographicUsageMask,
+        Tag::LeaseTime,
+    ])?;
+    let (usage, state) =
+        (payload.optional(Tag::CryptographicUsageMask)?.unwrap_or(0), object.state());
+    let is_allowed = match state {
+        State::PreActive => usage == 0,
+        State::Active => true,
+        State::Deactivated | State::Compromised => usage & !PROCESS == 0,
+    };
+    require!(is_allowed, PermissionDenied, "the state {state:?} forbids this use");
+    check_mask(object, usage)
+}
+
+fn check_mask(object: &Object, usage: i32) -> Result<()> {
+    let is_allowed = object.value::<i32>(USAGE_MASK).is_none_or(|mask| mask & usage == usage);
+    require!(is_allowed, PermissionDenied, "the key's {USAGE_MASK} forbids this operation");
+    Ok(())
+}
+
 /// Checks the request's parameters and the key's usage.
 fn key(object: &Object, payload: Fields<'_>, usage: i32) -> Result<UnboundCipherKey> {
     payload.only(&[
@@ -75,8 +103,8 @@ fn key(object: &Object, payload: Fields<'_>, usage: i32) -> Result<UnboundCipher
         && parameters.optional(Tag::BlockCipherMode)? == Some(CBC)
         && parameters.optional(Tag::PaddingMethod)? == Some(PKCS5);
     require!(is_supported, FeatureNotSupported, "use an AES key, CBC mode and PKCS5 padding");
-    let is_allowed = object.value::<i32>(USAGE_MASK).is_none_or(|mask| mask & usage != 0);
-    require!(is_allowed, PermissionDenied, "the key's {USAGE_MASK} forbids this operation");
+    check_mask(object, usage)?;
+    object.check_length()?;
     let material = object.material()?;
     let algorithm = match material.len() {
         16 => &AES_128,

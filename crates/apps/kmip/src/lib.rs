@@ -7,12 +7,16 @@
 //! | [`message`]   | headers and batches                                     |
 //! | [`attribute`] | which attributes a client may set                       |
 //! | [`object`]    | a managed object: creation, lifecycle and stored format |
-//! | [`cipher`]    | Encrypt and Decrypt                                     |
+//! | [`id`]        | an object's Unique Identifier                           |
+//! | [`filter`]    | the filters of Locate                                   |
+//! | [`cipher`]    | Encrypt, Decrypt and Check                              |
 //! | [`discovery`] | Query and Discover Versions                             |
 
 pub mod attribute;
 pub mod cipher;
 pub mod discovery;
+pub mod filter;
+pub mod id;
 pub mod message;
 pub mod object;
 pub mod spec;

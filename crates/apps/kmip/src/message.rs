@@ -1,7 +1,7 @@
 //! Request and response messages (specification 1.4, sections 6 and 7).
 
 use crate::spec::{Operation, Reason, Tag};
-use crate::ttlv::{self, Fields, Item, Value};
+use crate::ttlv::{self, Encoded, Fields, Item, Value};
 use crate::{Error, Result, require};
 
 /// The largest request.
@@ -120,9 +120,9 @@ impl<'a> Request<'a> {
     }
 
     /// Checks that a result fits into the response, after the results before it.
-    pub fn check_size(&self, earlier: &[Item], result: &Item) -> Result<()> {
+    pub fn check_size(&self, earlier: &[Encoded], result: &Encoded) -> Result<()> {
         let empty = response(self.version, 0, Vec::new());
-        let size: usize = earlier.iter().chain([result, &empty]).map(Item::encoded_len).sum();
+        let size: usize = earlier.iter().chain([result, &empty]).map(Encoded::size).sum();
         let max = self.response_bytes_max;
         require!(
             size <= max,
@@ -156,19 +156,20 @@ impl<'a> BatchItem<'a> {
 
     /// Returns the response's batch item for a success.
     #[must_use]
-    pub fn success(&self, payload: Vec<Item>) -> Item {
-        self.result([Tag::ResultStatus.is(0_u32), Tag::ResponsePayload.with(payload)])
+    pub fn success(&self, payload: Encoded) -> Encoded {
+        let fields = self.fields([Tag::ResultStatus.is(0_u32)]);
+        fields.then(payload.within(Tag::ResponsePayload)).within(Tag::BatchItem)
     }
 
     /// Returns the response's batch item for a failure.
     #[must_use]
-    pub fn failure(&self, error: &Error) -> Item {
-        self.result(failure(error))
+    pub fn failure(&self, error: &Error) -> Encoded {
+        self.fields(failure(error)).within(Tag::BatchItem)
     }
 
-    fn result(&self, fields: impl IntoIterator<Item = Item>) -> Item {
+    fn fields(&self, result: impl IntoIterator<Item = Item>) -> Encoded {
         let id = self.id.map(|id| Tag::UniqueBatchItemId.is(id));
-        Tag::BatchItem.with([Tag::Operation.is(self.operation)].into_iter().chain(id).chain(fields))
+        [Tag::Operation.is(self.operation)].into_iter().chain(id).chain(result).collect()
     }
 }
 
@@ -181,14 +182,18 @@ fn failure(Error { reason, message }: &Error) -> [Item; 3] {
 
 /// Returns a response message.
 #[must_use]
-pub fn response(version: Version, now_unix: i64, results: Vec<Item>) -> Item {
+pub fn response(version: Version, now_unix: i64, results: Vec<Encoded>) -> Encoded {
     let count = Tag::BatchCount.is(results.len() as i32);
     let header = Tag::ResponseHeader.with([version.item(), Tag::TimeStamp.is(now_unix), count]);
-    Tag::ResponseMessage.with([header].into_iter().chain(results))
+    results
+        .into_iter()
+        .fold(Encoded::from_iter([header]), Encoded::then)
+        .within(Tag::ResponseMessage)
 }
 
 /// Returns the response to a request of which nothing has run.
 #[must_use]
-pub fn rejection(version: Option<Version>, now_unix: i64, error: &Error) -> Item {
-    response(version.unwrap_or(Version(0)), now_unix, vec![Tag::BatchItem.with(failure(error))])
+pub fn rejection(version: Option<Version>, now_unix: i64, error: &Error) -> Encoded {
+    let result = Encoded::from_iter(failure(error)).within(Tag::BatchItem);
+    response(version.unwrap_or(Version(0)), now_unix, vec![result])
 }

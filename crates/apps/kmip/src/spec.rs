@@ -33,7 +33,7 @@ macro_rules! numbers {
 pub const AES: u32 = 3;
 
 numbers! {
-    /// Names a field. `StoredObject` is Twinkeep's own, and is never sent.
+    /// Names a field. `StoredObject` and `StoredTemplate` are Twinkeep's own, and are never sent.
     Tag {
         Attribute = 0x420008,
         AttributeIndex = 0x420009,
@@ -48,6 +48,9 @@ numbers! {
         CryptographicAlgorithm = 0x420028,
         CryptographicLength = 0x42002A,
         CryptographicParameters = 0x42002B,
+        CryptographicUsageMask = 0x42002C,
+        DigestValue = 0x420035,
+        HashingAlgorithm = 0x420038,
         IvCounterNonce = 0x42003D,
         KeyBlock = 0x420040,
         KeyCompressionType = 0x420041,
@@ -56,6 +59,9 @@ numbers! {
         KeyValue = 0x420045,
         KeyWrappingData = 0x420046,
         KeyWrappingSpecification = 0x420047,
+        LeaseTime = 0x420049,
+        LinkType = 0x42004B,
+        LinkedObjectIdentifier = 0x42004C,
         MaximumItems = 0x42004F,
         MaximumResponseSize = 0x420050,
         MessageExtension = 0x420051,
@@ -63,6 +69,7 @@ numbers! {
         NameType = 0x420054,
         NameValue = 0x420055,
         ObjectType = 0x420057,
+        Offset = 0x420058,
         Operation = 0x42005C,
         PaddingMethod = 0x42005F,
         ProtocolVersion = 0x420069,
@@ -85,17 +92,22 @@ numbers! {
         SecretDataType = 0x420086,
         StorageStatusMask = 0x42008E,
         SymmetricKey = 0x42008F,
+        Template = 0x420090,
         TemplateAttribute = 0x420091,
         TimeStamp = 0x420092,
         UniqueBatchItemId = 0x420093,
         UniqueIdentifier = 0x420094,
+        UsageLimitsCount = 0x420096,
         VendorIdentification = 0x42009D,
         ObjectGroupMember = 0x4200AC,
+        AlternativeNameValue = 0x4200C0,
+        AlternativeNameType = 0x4200C1,
         Data = 0x4200C2,
         RandomIv = 0x4200C5,
         OffsetItems = 0x4200D4,
         LocatedItems = 0x4200D5,
         StoredObject = 0x540001,
+        StoredTemplate = 0x540002,
     }
 }
 
@@ -104,7 +116,9 @@ numbers! {
     Operation {
         Create = 0x01,
         Register = 0x03,
+        ReKey = 0x04,
         Locate = 0x08,
+        Check = 0x09,
         Get = 0x0A,
         GetAttributes = 0x0B,
         GetAttributeList = 0x0C,
@@ -144,6 +158,7 @@ numbers! {
     /// An Object Type.
     ObjectType {
         SymmetricKey = 0x02,
+        Template = 0x06,
         SecretData = 0x07,
     }
 }

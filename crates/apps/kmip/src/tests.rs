@@ -3,10 +3,11 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use crate::attribute::{self, Attribute};
+use crate::id::Id;
 use crate::message::{Request, Version};
 use crate::object::Object;
 use crate::spec::{AES, KeyFormat, ObjectType, Operation, Reason, State, Tag};
-use crate::ttlv::{DEPTH_MAX, Fields, Item, Value};
+use crate::ttlv::{DECODED_BYTES_PER_BYTE, DEPTH_MAX, Encoded, Fields, Item, Value};
 use crate::{Result, cipher};
 
 fn bytes(text: &str) -> Vec<u8> {
@@ -98,6 +99,46 @@ fn stored_format_1_is_unchanged() {
 }
 
 #[test]
+fn stored_format_2_is_unchanged() {
+    let stored = bytes(
+        "54000201 00000058
+           42009001 00000028 42000801 00000020
+             42000a07 00000003 782d610000000000 42000b02 00000004 0000000100000000
+           42000801 00000020
+             42000a07 00000003 782d620000000000 42000b02 00000004 0000000200000000",
+    );
+    let object = Object::decode(&stored, 0).unwrap();
+    let content = Tag::Template.with([Attribute::new("x-a", 1).item()]);
+    assert_eq!(object.get("id", Fields(&[])).unwrap()[2], content);
+    assert_eq!((object.object_type(), object.value("x-b")), (ObjectType::Template, Some(2)));
+    assert_eq!(*object.encode(), stored);
+}
+
+#[test]
+fn decoded_structures_stay_within_the_stated_memory() {
+    let nested = Item::decode(&Tag::Data.with([Tag::Data.with([])]).encode()).unwrap();
+    let Value::Structure(fields) = nested.value else { panic!("a structure") };
+    // The allocator adds 8 bytes.
+    assert!(fields.capacity() * size_of::<Item>() + 8 <= 8 * DECODED_BYTES_PER_BYTE);
+}
+
+#[test]
+fn opaque_key_of_another_length_does_not_encrypt() {
+    let block = Tag::KeyBlock.with([
+        Tag::KeyFormatType.is(KeyFormat::Opaque),
+        Tag::KeyValue.with([Tag::KeyMaterial.is([7_u8; 16].as_slice())]),
+        Tag::CryptographicAlgorithm.is(AES),
+        Tag::CryptographicLength.is(256),
+    ]);
+    let payload = [Tag::ObjectType.is(ObjectType::SymmetricKey), Tag::SymmetricKey.with([block])];
+    let key = change(&Object::register(Fields(&payload), 0).unwrap(), Operation::Activate, &[]);
+    let cbc = [Tag::BlockCipherMode.is(1_u32), Tag::PaddingMethod.is(3_u32)];
+    let payload = [Tag::CryptographicParameters.with(cbc), Tag::Data.is(b"a".as_slice())];
+    let error = cipher::encrypt(&key.unwrap(), Fields(&payload)).unwrap_err();
+    assert!(error.message.contains("128 bits"), "{error}");
+}
+
+#[test]
 fn state_moves_only_forward_by_dates_and_operations() {
     let dates = [
         Attribute::new(attribute::ACTIVATION_DATE, 300_i64),
@@ -130,8 +171,8 @@ fn requests_that_cannot_be_honored_are_refused() {
     let object = register(&[7; 16], &[]).unwrap();
     let wrapped = object.get("id", Fields(&[Tag::KeyWrappingSpecification.with([])]));
     assert_eq!(wrapped.unwrap_err().reason, Reason::FeatureNotSupported);
-    let group = Attribute::new(attribute::OBJECT_GROUP, "late").item();
-    assert!(change(&object, Operation::AddAttribute, &[group]).is_err());
+    let mask = Attribute::new(attribute::USAGE_MASK, 4).item();
+    assert!(change(&object, Operation::AddAttribute, &[mask]).is_err());
     assert!(!format!("{object:?}").contains("7, 7"));
 }
 
@@ -200,6 +241,25 @@ proptest! {
         prop_assert_eq!(encoded.len(), item.encoded_len());
         prop_assert_eq!(Item::decode(&encoded), Ok(item));
         prop_assert!(Item::decode(&encoded[..cut % encoded.len()]).is_err());
+    }
+
+    #[test]
+    fn chunks_are_the_encoding_of_their_items(first in vec(items(), 0..40), last in items()) {
+        let whole = Tag::Data.with(first.iter().chain([&last]).cloned()).encode();
+        let encoded = Encoded::from_iter(first).then(Encoded::from_iter([last])).within(Tag::Data);
+        prop_assert_eq!(&encoded.chunks().collect::<Vec<_>>().concat(), &*whole);
+    }
+
+    #[test]
+    fn id_has_three_spellings_and_no_others(bytes: [u8; 16], at in 0..32_usize) {
+        let (id, text) = (Id(bytes), Id(bytes).to_string());
+        let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|digits| &text[digits]).join("-");
+        for spelling in [&text, &text.to_uppercase(), &uuid] {
+            prop_assert_eq!(Id::parse(spelling), Some(id));
+        }
+        for other in ["", "-", "+", "g", "é", "00"] {
+            prop_assert_eq!(Id::parse(&[&text[..at], other, &text[at + 1..]].concat()), None);
+        }
     }
 
     #[test]

@@ -16,6 +16,8 @@ use crate::{Error, Result, require};
 
 /// The size of an item's tag, type and length.
 pub const HEADER_BYTES: usize = 8;
+/// The most memory that one byte of an encoding takes once it is decoded.
+pub const DECODED_BYTES_PER_BYTE: usize = 6;
 /// How deep structures may be nested.
 pub const DEPTH_MAX: usize = 16;
 
@@ -118,6 +120,8 @@ impl Item {
                 while !body.is_empty() {
                     fields.push(Self::take(&mut body, depth + 1)?);
                 }
+                // Spare capacity would triple the memory of deeply nested structures.
+                fields.shrink_to_fit();
                 Value::Structure(fields)
             }
             (2, Ok(bytes), _) => Value::Integer(i32::from_be_bytes(bytes)),
@@ -190,6 +194,65 @@ impl Value {
     #[must_use]
     pub fn get<'a, T: FromValue<'a>>(&'a self) -> Option<T> {
         T::from_value(self)
+    }
+}
+
+/// A sequence of encoded items. It takes far less memory than the items, and is never copied.
+#[derive(Default)]
+pub struct Encoded(Vec<Zeroizing<Vec<u8>>>);
+
+impl Encoded {
+    const CHUNK_BYTES_MAX: usize = 64 << 10;
+
+    /// Returns the number of bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.chunks().map(<[u8]>::len).sum()
+    }
+
+    /// Returns the bytes, in order.
+    pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|chunk| chunk.as_slice())
+    }
+
+    /// Returns this sequence, followed by another.
+    #[must_use]
+    pub fn then(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    /// Returns a structure with these fields.
+    #[must_use]
+    pub fn within(self, tag: Tag) -> Self {
+        let header = [((tag as u32) << 8) | 1, self.size() as u32].map(u32::to_be_bytes);
+        Self(vec![header.concat().into()]).then(self)
+    }
+}
+
+impl FromIterator<Item> for Encoded {
+    fn from_iter<T: IntoIterator<Item = Item>>(items: T) -> Self {
+        let (mut chunks, mut size) = (Vec::<Zeroizing<Vec<u8>>>::new(), 0);
+        for item in items {
+            let len = item.encoded_len();
+            match chunks.last_mut().filter(|last| last.capacity() - last.len() >= len) {
+                Some(last) => item.write(last),
+                None => {
+                    let mut chunk =
+                        Vec::with_capacity(len.max((size / 8).min(Self::CHUNK_BYTES_MAX)));
+                    item.write(&mut chunk);
+                    chunks.push(chunk.into());
+                }
+            }
+            size += len;
+        }
+        Self(chunks)
+    }
+}
+
+impl fmt::Debug for Encoded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.size())
     }
 }
 

@@ -3,13 +3,14 @@
 use std::net::TcpStream;
 
 use twinkeep_kmip::spec::Operation::{
-    Activate, Create, Decrypt, Destroy, Encrypt, Get, Locate, Query,
+    Activate, Create, Decrypt, Destroy, Encrypt, Get, Locate, Query, Register,
 };
 use twinkeep_kmip::spec::{Reason, Tag};
 use twinkeep_tests::Cluster;
 use twinkeep_tests::agent::Agent;
 use twinkeep_tests::kmip::{Connection, Results, certificate, name, new_key};
 
+use super::sequences::{password, symmetric_key};
 use super::{assert_fails, until_metric};
 
 pub(super) fn certificates(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {
@@ -49,6 +50,14 @@ pub(super) fn messages(client: &mut Connection) -> anyhow::Result<()> {
     assert_fails(client.call(Query, &[nested]), Reason::InvalidMessage, "nested");
     let large = Tag::Data.is(vec![0_u8; 1 << 20].as_slice());
     assert_fails(client.call(Query, &[large]), Reason::InvalidMessage, "65536");
+    Ok(())
+}
+
+pub(super) fn new_object_ignores_no_field(client: &mut Connection) -> anyhow::Result<()> {
+    let misplaced = [new_key(&[]), vec![name("outside the Template-Attribute")]].concat();
+    assert_fails(client.call(Create, &misplaced), Reason::FeatureNotSupported, "Attribute");
+    let two_objects = [&password()[..], &symmetric_key(1, None)[1..]].concat();
+    assert_fails(client.call(Register, &two_objects), Reason::FeatureNotSupported, "SymmetricKey");
     Ok(())
 }
 

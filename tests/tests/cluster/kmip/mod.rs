@@ -1,13 +1,18 @@
 //! The agent's KMIP server. The checks with real clients are in `tests/python/kmip_clients`.
 
+mod appliances;
 mod guards;
+mod memory;
 mod names;
+mod profiles;
 mod readiness;
+mod searches;
 mod sequences;
 
 use std::fmt::Debug;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use anyhow::ensure;
 use twinkeep_kmip::spec::Operation::{Activate, Destroy, Get, GetAttributes, Locate};
@@ -67,6 +72,42 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
     lost_access_clears_readiness(&cluster, &agents[0])?;
     guards::deleted_values_and_tokens(&cluster, &agents[0])?;
     readiness::agent_outside_the_vpcs_is_not_ready(&cluster, &agents[0])
+}
+
+/// Runs all checks, even after one has failed.
+#[tokio::test(flavor = "multi_thread")]
+async fn replayed_clients_and_searches_find_their_keys() -> anyhow::Result<()> {
+    type Check = fn(&Cluster, &mut Connection) -> anyhow::Result<()>;
+    let checks: [(&str, Check); 15] = [
+        ("Rook", |_, client| appliances::rook(client)),
+        ("ScyllaDB", |_, client| appliances::scylla(client)),
+        ("FortiGate", |_, client| appliances::fortigate(client)),
+        ("VAST", |_, client| appliances::vast(client)),
+        ("Percona without names", |_, client| appliances::percona_without_names(client)),
+        ("storage array", |_, client| profiles::storage_array(client)),
+        ("tape library", |_, client| profiles::tape_library(client)),
+        ("Digest", |_, client| profiles::digest(client)),
+        ("unknown filters", |_, client| searches::unknown_filters_are_errors(client)),
+        ("spellings", |_, client| searches::any_spelling_finds_the_key(client)),
+        ("empty group", |_, client| searches::empty_group_is_a_group(client)),
+        ("changed groups", |_, client| searches::changed_groups_are_found(client)),
+        ("ignored fields", |_, client| guards::new_object_ignores_no_field(client)),
+        ("restored name", names::restored_object_yields_to_the_newer_one),
+        ("interrupted Re-key", names::interrupted_rekey_leaves_one_holder),
+    ];
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let agent = start_agent(&cluster, "a", &add_client(&cluster, "ann", "main")?)?;
+    let mut failures = Vec::new();
+    for (label, check) in checks {
+        let mut client = Connection::open(&cluster, &agent, "ann")?;
+        match catch_unwind(AssertUnwindSafe(|| check(&cluster, &mut client))) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => failures.push(format!("{label}: {error:#}")),
+            Err(_) => failures.push(format!("{label}: an assertion failed")),
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 fn lost_access_clears_readiness(cluster: &Cluster, agent: &Agent) -> anyhow::Result<()> {

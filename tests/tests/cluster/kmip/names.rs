@@ -1,7 +1,7 @@
 //! A name belongs to one object, with several agents and after interrupted writes.
 
 use twinkeep_kmip::spec::Operation::{
-    AddAttribute, Destroy, Get, GetAttributes, Locate, ModifyAttribute,
+    AddAttribute, Destroy, Get, GetAttributes, Locate, ModifyAttribute, ReKey,
 };
 use twinkeep_kmip::spec::{Reason, Tag};
 use twinkeep_tests::Cluster;
@@ -97,5 +97,61 @@ pub(super) fn destroy_and_restore(
     client.on(&id, Destroy, &[])?;
     let successor = client.create(text)?;
     assert_eq!(client.locate(text)?, [successor]);
+    Ok(())
+}
+
+fn shown_names(client: &mut Connection, id: &str) -> anyhow::Result<usize> {
+    Ok(client.on(id, GetAttributes, &[Tag::AttributeName.is("Name")])?.len())
+}
+
+pub(super) fn restored_object_yields_to_the_newer_one(
+    cluster: &Cluster,
+    client: &mut Connection,
+) -> anyhow::Result<()> {
+    let old = client.create("reused")?;
+    client.on(&old, Destroy, &[])?;
+    let new = client.create("reused")?;
+    let printed = cluster.succeeds(&format!("{SECRET} restore kmip/ann/objects/{old} 2>&1"))?;
+    assert_eq!(client.locate("reused")?, [new.as_str()]);
+    let repair = client.on(&old, ModifyAttribute, &[name("reused")]);
+    let seen = (
+        printed.contains("warning: if a newer KMIP object"),
+        shown_names(client, &old)?,
+        repair.is_err_and(|error| error.to_string().contains(&new)),
+    );
+    client.on(&new, Destroy, &[])?;
+    assert_eq!((seen, client.locate("reused")?), ((true, 0, true), vec![old.clone()]));
+    assert_eq!(shown_names(client, &old)?, 1);
+    assert_fails(client.create("reused"), Reason::InvalidField, &old);
+    client.on(&old, ModifyAttribute, &[name("reused")])?;
+    assert_eq!(client.locate("reused")?, [old]);
+    Ok(())
+}
+
+/// Undoes the last two writes of a Re-key, one after the other.
+pub(super) fn interrupted_rekey_leaves_one_holder(
+    cluster: &Cluster,
+    client: &mut Connection,
+) -> anyhow::Result<()> {
+    let old = client.create("rotated")?;
+    let new = client.ids(ReKey, &[Tag::UniqueIdentifier.is(old.as_str())])?.remove(0);
+    let claim = "kmip/ann/names/$(printf rotated | sha256sum | cut -c-64)";
+    let object = format!("kmip/ann/objects/{old}");
+    for (undo, holder, other) in [
+        (
+            format!(
+                "{SECRET} get {object} --version-id v2 -o linked; {SECRET} put {object} <linked"
+            ),
+            &new,
+            &old,
+        ),
+        (format!("printf {old} | {SECRET} put {claim}"), &old, &new),
+    ] {
+        cluster.succeeds(&undo)?;
+        assert_eq!(client.locate("rotated")?, [holder.as_str()]);
+        assert_eq!([shown_names(client, holder)?, shown_names(client, other)?], [1, 0]);
+    }
+    let repeated = client.ids(ReKey, &[Tag::UniqueIdentifier.is(old.as_str())])?;
+    assert_eq!(client.locate("rotated")?, repeated);
     Ok(())
 }

@@ -20,7 +20,7 @@ pub(super) fn replay(client: &mut Connection) -> anyhow::Result<()> {
 }
 
 /// Returns an Object Type and an object, as Get does.
-fn symmetric_key(byte: u8, compression: Option<u32>) -> [Item; 2] {
+pub(super) fn symmetric_key(byte: u8, compression: Option<u32>) -> [Item; 2] {
     let mut block = vec![Tag::KeyFormatType.is(KeyFormat::Raw)];
     block.extend(compression.map(|kind| Tag::KeyCompressionType.is(kind)));
     block.extend([
@@ -34,7 +34,7 @@ fn symmetric_key(byte: u8, compression: Option<u32>) -> [Item; 2] {
     ]
 }
 
-fn password() -> [Item; 2] {
+pub(super) fn password() -> [Item; 2] {
     let value = Tag::KeyValue.with([Tag::KeyMaterial.is([9_u8; 72].as_slice())]);
     let block = Tag::KeyBlock.with([Tag::KeyFormatType.is(KeyFormat::Opaque), value]);
     [
@@ -43,7 +43,7 @@ fn password() -> [Item; 2] {
     ]
 }
 
-fn register(
+pub(super) fn register(
     client: &mut Connection,
     [kind, object]: [Item; 2],
     attributes: &[Item],
@@ -55,7 +55,7 @@ fn register(
     client.ids(Register, &[kind, template, object])?.pop().context("no id")
 }
 
-fn revoke_and_destroy(client: &mut Connection, id: &str) -> anyhow::Result<()> {
+pub(super) fn revoke_and_destroy(client: &mut Connection, id: &str) -> anyhow::Result<()> {
     assert_fails(client.on(id, Destroy, &[]), Reason::PermissionDenied, "revoke it first");
     let reason = [Tag::RevocationReasonCode.is(1_u32), Tag::RevocationMessage.is("unused")];
     client.on(id, Revoke, &[Tag::RevocationReason.with(reason)])?;

@@ -7,17 +7,19 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use twinkeep_client::Client;
+use twinkeep_kmip::id::Id;
 use twinkeep_kmip::message::{self, BatchItem, Request, Version};
-use twinkeep_kmip::object::Object;
+use twinkeep_kmip::object::{Object, template};
 use twinkeep_kmip::spec::{Operation, Reason, Tag};
-use twinkeep_kmip::ttlv::{Fields, Item};
+use twinkeep_kmip::ttlv::{Encoded, Fields};
 use twinkeep_kmip::{Error, Result, cipher, discovery};
 
+use super::budget::Budget;
 use super::config::ClientConfig;
 use super::folder::Folder;
 use super::pin::{Fingerprint, Pin, Pins};
 use super::probe::Probe;
-use super::store::Store;
+use super::store::{Store, not_found};
 use super::{Throttle, locate, now_unix};
 use crate::check::Check;
 
@@ -28,6 +30,7 @@ pub(super) struct Caller {
     pub(super) client: Client,
     pins: Mutex<Pins>,
     pub(super) connections: Semaphore,
+    pub(super) budget: Budget,
     /// Counts by operation and outcome.
     pub(super) counts: Mutex<BTreeMap<(Option<Operation>, &'static str), u64>>,
     pub(super) check: Check,
@@ -37,7 +40,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(config: &ClientConfig, client: &Client) -> Self {
+    pub(super) fn new(config: &ClientConfig, client: &Client, budget: Budget) -> Self {
         Self {
             name: config.name.clone(),
             client: client.clone(),
@@ -46,7 +49,8 @@ impl Caller {
             counts: Mutex::default(),
             check: Check::default(),
             probe: Probe::new(config, client),
-            store: Store { folder: Folder::new(config, client) },
+            store: Store { folder: Folder::new(config, client), scans: Arc::clone(&budget.scans) },
+            budget,
             warnings: Throttle::default(),
         }
     }
@@ -93,23 +97,13 @@ impl Caller {
         self.check.repeat(attempt).await
     }
 
-    /// Returns the response to a request message.
-    pub(super) async fn respond(&self, bytes: &[u8]) -> Item {
-        match Item::decode(bytes) {
-            Ok(message) => match Request::parse(&message) {
-                Ok(request) => self.run_batch(&request).await,
-                Err(error) => self.reject(Version::of(&message).ok(), &error),
-            },
-            Err(error) => self.reject(None, &error),
-        }
-    }
-
-    pub(super) fn reject(&self, version: Option<Version>, error: &Error) -> Item {
+    pub(super) fn reject(&self, version: Option<Version>, error: &Error) -> Encoded {
         self.record(None, Some(error));
         message::rejection(version, now_unix(), error)
     }
 
-    async fn run_batch(&self, request: &Request<'_>) -> Item {
+    /// Returns the response to a request.
+    pub(super) async fn run_batch(&self, request: &Request<'_>) -> Encoded {
         let (mut results, mut placeholder) = (Vec::new(), None);
         for item in &request.items {
             let result = Box::pin(self.run(item, request.version, &mut placeholder)).await;
@@ -130,48 +124,75 @@ impl Caller {
         &self,
         item: &BatchItem<'_>,
         version: Version,
-        placeholder: &mut Option<String>,
-    ) -> Result<Vec<Item>> {
+        placeholder: &mut Option<Id>,
+    ) -> Result<Encoded> {
         use Operation::*;
         // Cleared first: after a failed Create or Locate, a Destroy must not reach an earlier
         // object.
-        if matches!(item.operation(), Ok(Create | Register | Locate) | Err(_)) {
+        let earlier = *placeholder;
+        if matches!(
+            item.operation(),
+            Ok(Create | Register | ReKey | Locate | Operation::Check) | Err(_)
+        ) {
             *placeholder = None;
         }
         let (operation, payload, store) = (item.operation()?, item.payload, &self.store);
-        let id = match operation {
-            Query => return discovery::query(payload, version),
-            DiscoverVersions => return discovery::versions(payload),
+        let text = match operation {
+            Query => return discovery::query(payload, version).map(Encoded::from_iter),
+            DiscoverVersions => return discovery::versions(payload).map(Encoded::from_iter),
             Locate => return self.locate(payload, version, placeholder).await,
             Create | Register => return self.create(operation, payload, placeholder).await,
-            _ => payload.optional::<&str>(Tag::UniqueIdentifier)?.or(placeholder.as_deref()),
+            _ => payload.optional::<&str>(Tag::UniqueIdentifier)?.map(str::to_owned),
         };
-        let id = id.ok_or_else(|| Reason::MissingData.error("UniqueIdentifier is missing"))?;
-        let mut fields = match operation {
-            Get => return store.get(id).await?.0.get(id, payload),
-            GetAttributes => store.get(id).await?.0.get_attributes(id, payload)?,
-            GetAttributeList => store.get(id).await?.0.attribute_list(),
+        // The response spells the id as the request does.
+        let text = text.or_else(|| earlier.map(|id| id.to_string()));
+        let mut text =
+            text.ok_or_else(|| Reason::MissingData.error("UniqueIdentifier is missing"))?;
+        let id = Id::parse(&text).ok_or_else(not_found)?;
+        let fields = match operation {
+            Get => return store.get(id).await?.0.get(&text, payload).map(Encoded::from_iter),
+            GetAttributes => self.described(id).await?.get_attributes(&text, payload, version)?,
+            GetAttributeList => self.described(id).await?.attribute_list(version),
             Encrypt => cipher::encrypt(&store.get(id).await?.0, payload)?,
             Decrypt => cipher::decrypt(&store.get(id).await?.0, payload)?,
+            Operation::Check => {
+                cipher::check(&store.get(id).await?.0, payload)?;
+                *placeholder = earlier;
+                Vec::new()
+            }
+            ReKey => {
+                text = placeholder.insert(Box::pin(store.rekey(id, payload)).await?).to_string();
+                Vec::new()
+            }
             Destroy => store.destroy(id).await.map(|()| Vec::new())?,
             _ => Vec::from_iter(store.change(id, operation, payload).await?),
         };
-        fields.insert(0, Tag::UniqueIdentifier.is(id));
-        Ok(fields)
+        Ok([Tag::UniqueIdentifier.is(text.as_str())].into_iter().chain(fields).collect())
+    }
+
+    /// Returns an object with only the names that belong to it.
+    async fn described(&self, id: Id) -> Result<Object> {
+        let (mut object, stamp) = self.store.get(id).await?;
+        self.store.remove_lost_names(id, &mut object, &stamp).await?;
+        Ok(object)
     }
 
     async fn create(
         &self,
         operation: Operation,
         payload: Fields<'_>,
-        placeholder: &mut Option<String>,
-    ) -> Result<Vec<Item>> {
+        placeholder: &mut Option<Id>,
+    ) -> Result<Encoded> {
+        let mut templates = Vec::new();
+        for name in template::names(payload)? {
+            let missing =
+                || Reason::ItemNotFound.error(format!("no template has the name {name:?}"));
+            templates.push(self.store.holder(name).await?.ok_or_else(missing)?.1);
+        }
         let generates = operation == Operation::Create;
-        let object = match generates {
-            true => Object::create(payload, now_unix())?,
-            false => Object::register(payload, now_unix())?,
-        };
-        let id = placeholder.insert(self.store.create(&object).await?);
+        let build = if generates { Object::create } else { Object::register };
+        let object = build(Fields(&template::expand(payload, templates)?), now_unix())?;
+        let id = placeholder.insert(self.store.create(&object).await?).to_string();
         let kind = generates.then(|| Tag::ObjectType.is(object.object_type()));
         Ok(kind.into_iter().chain([Tag::UniqueIdentifier.is(id.as_str())]).collect())
     }
@@ -180,22 +201,20 @@ impl Caller {
         &self,
         payload: Fields<'_>,
         version: Version,
-        placeholder: &mut Option<String>,
-    ) -> Result<Vec<Item>> {
+        placeholder: &mut Option<Id>,
+    ) -> Result<Encoded> {
         // Offset Items belongs to KMIP 1.3, but Percona sends it in 1.0 and pages until it gets
         // nothing.
         let offset = payload.count(Tag::OffsetItems)?.unwrap_or(0);
         let max = payload.count(Tag::MaximumItems)?.filter(|max| *max > 0).unwrap_or(usize::MAX);
         let ids = locate::matching(&self.store, payload).await?;
         let total = (version >= Version(3)).then(|| Tag::LocatedItems.is(ids.len() as i32));
-        let page: Vec<_> = ids.into_iter().skip(offset).take(max).collect();
-        if let [only] = page.as_slice() {
-            *placeholder = Some(only.clone());
+        let page = ids.iter().skip(offset).take(max);
+        if page.len() == 1 {
+            *placeholder = Some(ids[offset]);
         }
-        Ok(total
-            .into_iter()
-            .chain(page.iter().map(|id| Tag::UniqueIdentifier.is(id.as_str())))
-            .collect())
+        let page = page.map(|id| Tag::UniqueIdentifier.is(id.to_string().as_str()));
+        Ok(total.into_iter().chain(page).collect())
     }
 
     /// Counts a result. Failures are also logged, because appliances rarely show their message.

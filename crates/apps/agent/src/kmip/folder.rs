@@ -27,13 +27,17 @@ pub(super) struct Folder {
 
 /// What a read found.
 pub(super) enum Entry {
-    Value {
-        bytes: Bytes,
-        revision: u64,
-    },
+    Value(Bytes, Stamp),
     /// The secret does not exist, or has never had a value.
     Missing,
     PendingDeletion,
+}
+
+/// The state of a secret when it was read.
+pub(super) struct Stamp {
+    pub(super) revision: u64,
+    pub(super) version_id: String,
+    pub(super) version_number: u64,
 }
 
 impl Folder {
@@ -87,7 +91,7 @@ impl Folder {
             ..Default::default()
         };
         match retried(|| self.reader.get_secret_value(request.clone())).await {
-            Ok(v1::GetSecretValueResponse { value: bytes, revision, name, .. }) => {
+            Ok(v1::GetSecretValueResponse { value: bytes, revision, name, version, .. }) => {
                 // A client that is told "not found" may replace its key.
                 require!(
                     !bytes.is_empty(),
@@ -95,7 +99,8 @@ impl Folder {
                     "the current version of {name} is deleted; restore it with `twinkeep secret \
                      undelete-versions`"
                 );
-                Ok(Entry::Value { bytes, revision })
+                let v1::SecretVersion { version_id, number, .. } = version.unwrap_or_default();
+                Ok(Entry::Value(bytes, Stamp { revision, version_id, version_number: number }))
             }
             Err(Error::NotFound(_)) => Ok(Entry::Missing),
             Err(error) if is_pending_deletion(&error) => Ok(Entry::PendingDeletion),
@@ -131,12 +136,14 @@ impl Folder {
         }
     }
 
-    /// Replaces a value. Returns `false` if the secret has changed since that revision.
+    /// Replaces a value. Returns `false` if the secret has changed since that revision. An empty
+    /// `version_id` lets the cluster choose one.
     pub(super) async fn replace(
         &self,
         path: &str,
         value: Bytes,
         expected_revision: u64,
+        version_id: String,
     ) -> Result<bool> {
         let (name, instance_id) = self.named(path);
         let request = v1::PutSecretValueRequest {
@@ -145,12 +152,16 @@ impl Folder {
             value,
             binary: true,
             expected_revision,
+            version_id,
             refuse_expiry: true,
             ..Default::default()
         };
         match Box::pin(self.writer.put_secret_value(request)).await {
             Ok(written) => self.check_lasting(path, written.version).map(|()| true),
-            Err(error) if matches!(error, Error::Aborted(_)) || is_pending_deletion(&error) => {
+            Err(error)
+                if matches!(error, Error::Aborted(_) | Error::Exists(_))
+                    || is_pending_deletion(&error) =>
+            {
                 Ok(false)
             }
             Err(error) => Err(failure(&error)),

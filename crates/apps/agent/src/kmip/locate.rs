@@ -1,107 +1,193 @@
 //! Locate, which reflects every write that was acknowledged before it.
+//!
+//! A secret's custom metadata summarizes its object, so a list can filter without reading keys.
+//! A write cannot change that metadata. Once an object's groups change, its versions are therefore
+//! named `gN` instead of `vN`, which tells a list to read the object.
 
 use futures::future::try_join_all;
 use twinkeep_client::v1;
-use twinkeep_kmip::attribute::{Attribute, NAME, OBJECT_GROUP, OBJECT_TYPE};
+use twinkeep_kmip::attribute::{Attribute, OBJECT_GROUP, OBJECT_TYPE};
+use twinkeep_kmip::id::Id;
 use twinkeep_kmip::object::Object;
-use twinkeep_kmip::spec::{ObjectType, Tag};
+use twinkeep_kmip::spec::ObjectType;
 use twinkeep_kmip::ttlv::{Fields, Value};
-use twinkeep_kmip::{Result, require};
+use twinkeep_kmip::{Result, filter, require};
 
-use super::store::{OBJECTS, Store, is_id};
+use super::budget::Reservation;
+use super::folder::Stamp;
+use super::store::{OBJECTS, Store};
 
-/// Attributes that never change. They are copied to the secret's custom metadata, so that a list
-/// can filter by them without reading keys.
 const SUMMARIZED: [&str; 2] = [OBJECT_TYPE, OBJECT_GROUP];
+/// The limit of a value of custom metadata.
+const SUMMARY_BYTES_MAX: usize = 512;
+const REGROUPED: char = 'g';
 const READS_MAX: usize = 10_000;
 const PARALLEL_READS: usize = 16;
-/// A bit of Storage Status Mask.
-const ON_LINE: i32 = 1;
 
-/// Returns the custom metadata of an object's secret.
+/// Returns the custom metadata of an object's secret; none if it cannot hold the object's groups.
 pub(super) fn summary(object: &Object) -> Vec<v1::Tag> {
-    let entry =
-        |name: &str| Some(v1::Tag { key: name.to_owned(), value: text(object.value(name)?)? });
-    SUMMARIZED.into_iter().filter_map(entry).collect()
+    let entry = |name: &str, value| Some(v1::Tag { key: name.to_owned(), value: text(value)? });
+    let entries = SUMMARIZED.map(|name| object.values(name).map(move |value| entry(name, value)));
+    let entries: Option<Vec<_>> = entries.into_iter().flatten().collect();
+    entries.filter(|entries| entries.len() <= SUMMARIZED.len()).unwrap_or_default()
 }
 
-fn text(value: &Value) -> Option<String> {
-    match value {
-        Value::Text(text) => Some(text.clone()),
-        other => ObjectType::of(other.get()?).map(|kind| match kind {
-            ObjectType::SymmetricKey => "Symmetric Key".to_owned(),
-            ObjectType::SecretData => "Secret Data".to_owned(),
-        }),
+/// Returns the id of an object's next version; empty for the cluster's `vN`.
+pub(super) fn next_version_id(stamp: &Stamp, is_regrouped: bool) -> String {
+    match is_regrouped || stamp.version_id.starts_with(REGROUPED) {
+        true => format!("{REGROUPED}{}", stamp.version_number + 1),
+        false => String::new(),
     }
+}
+
+/// Tells whether a secret has changed by more than new versions, as it does in a restore.
+pub(super) fn may_be_restored(version_id: &str, revision: u64) -> bool {
+    version_id.strip_prefix(['v', REGROUPED]).and_then(|number| number.parse().ok())
+        != Some(revision)
+}
+
+/// Tells whether a request lists the folder, and so may find more than one object.
+pub(super) fn lists(payload: Fields<'_>) -> bool {
+    filter::parse(payload).ok().flatten().is_some_and(|filters| unique_name(&filters).is_none())
 }
 
 /// Returns the ids of all matching objects, newest first.
-pub(super) async fn matching(store: &Store, payload: Fields<'_>) -> Result<Vec<String>> {
-    payload.only(&[Tag::MaximumItems, Tag::OffsetItems, Tag::StorageStatusMask, Tag::Attribute])?;
-    if payload
-        .optional::<i32>(Tag::StorageStatusMask)?
-        .is_some_and(|mask| mask != 0 && mask & ON_LINE == 0)
-    {
-        return Ok(Vec::new());
+pub(super) async fn matching(store: &Store, payload: Fields<'_>) -> Result<Vec<Id>> {
+    let Some(filters) = filter::parse(payload)? else { return Ok(Vec::new()) };
+    let matches = |id: Id, object: &Object| object.matches(&id.to_string(), &filters);
+    if let Some(name) = unique_name(&filters) {
+        let found = store.holder(name).await?.filter(|(id, object)| matches(*id, object));
+        return Ok(Vec::from_iter(found.map(|(id, _)| id)));
     }
-    let filters = Attribute::all(payload)?;
-    let is_valid = filters.iter().all(|filter| filter.name != NAME || filter.as_name().is_some());
-    require!(is_valid, InvalidField, "Name must be a structure with a NameValue");
-    let name = filters.iter().find_map(Attribute::as_unique_name);
-    let candidates = match name {
-        Some(name) => Vec::from_iter(store.claimant(name).await?.map(|(id, _)| id)),
-        None => match list(store, &filters).await? {
-            (ids, true) => return Ok(ids),
-            (ids, false) => ids,
-        },
-    };
+    let scan = Scan::start(store).await?;
+    let candidates = scan
+        .list(|secret| {
+            let verdicts: Vec<_> = filters.iter().map(|filter| verdict(secret, filter)).collect();
+            if verdicts.contains(&Some(false)) {
+                Some(false)
+            } else {
+                verdicts.into_iter().try_fold(true, |_, one| one)
+            }
+        })
+        .await?;
     require!(
-        candidates.len() <= READS_MAX,
+        candidates.iter().filter(|candidate| !candidate.is_sure).count() <= READS_MAX,
         GeneralFailure,
         "Locate would read over {READS_MAX} objects; add a Name or an Object Group"
     );
-    let mut ids = Vec::new();
-    for chunk in candidates.chunks(PARALLEL_READS) {
-        let reads: Vec<_> = chunk.iter().map(|id| store.read(id)).collect();
-        for (found, id) in try_join_all(reads).await?.into_iter().zip(chunk) {
-            if found.is_some_and(|(object, _)| object.matches(id, &filters)) {
-                ids.push(id.clone());
-            }
-        }
-    }
-    Ok(ids)
+    scan.select(candidates, &matches).await
 }
 
-/// Returns the objects that their summaries do not exclude, and whether all of them surely match.
-async fn list(store: &Store, filters: &[Attribute]) -> Result<(Vec<String>, bool)> {
-    let (mut found, mut is_sure, mut token) = (Vec::new(), true, String::new());
-    let prefix = format!("{}{OBJECTS}", store.folder.prefix);
-    loop {
-        let page = store.folder.page(OBJECTS, token).await?;
-        for secret in &page.secrets {
-            let id = secret.name.strip_prefix(&prefix).unwrap_or_default();
-            let exists =
-                is_id(id) && secret.deletion_unix_ms == 0 && !secret.current_version_id.is_empty();
-            let verdicts: Vec<_> = filters.iter().map(|filter| verdict(secret, filter)).collect();
-            if exists && !verdicts.contains(&Some(false)) {
-                is_sure &= !verdicts.contains(&None);
-                found.push((secret.created_unix_ms, id.to_owned()));
+/// Returns the newest restored object that stores a name.
+pub(super) async fn restored(store: &Store, name: &str) -> Result<Option<Id>> {
+    let scan = Scan::start(store).await?;
+    let candidates = scan
+        .list(|secret| {
+            (!may_be_restored(&secret.current_version_id, secret.revision)).then_some(false)
+        })
+        .await?;
+    let found = scan.select(candidates, &|_, object| object.names().contains(&name)).await?;
+    Ok(found.first().copied())
+}
+
+fn unique_name(filters: &[Attribute]) -> Option<&str> {
+    filters.iter().find_map(Attribute::as_unique_name)
+}
+
+/// A pass over a folder, with a part of the memory budget.
+struct Scan<'a> {
+    store: &'a Store,
+    _slot: Reservation<'a>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    created_unix_ms: u64,
+    id: Id,
+    /// Whether the object matches without being read.
+    is_sure: bool,
+}
+
+impl<'a> Scan<'a> {
+    async fn start(store: &'a Store) -> Result<Self> {
+        // Without a quorum, scans fail here together, instead of one after another.
+        store.folder.catch_up().await?;
+        Ok(Self { store, _slot: store.scans.reserve(1).await })
+    }
+
+    /// Returns the objects that `verdict` does not exclude, newest first.
+    async fn list(&self, verdict: impl Fn(&v1::Secret) -> Option<bool>) -> Result<Vec<Candidate>> {
+        let (mut found, mut token) = (Vec::new(), String::new());
+        let prefix = format!("{}{OBJECTS}", self.store.folder.prefix);
+        loop {
+            let page = self.store.folder.page(OBJECTS, token).await?;
+            for secret in &page.secrets {
+                let exists = secret.deletion_unix_ms == 0 && !secret.current_version_id.is_empty();
+                let id = secret.name.strip_prefix(&prefix).and_then(Id::parse).filter(|_| exists);
+                if let (Some(id), verdict @ (None | Some(true))) = (id, verdict(secret)) {
+                    let created_unix_ms = secret.created_unix_ms;
+                    found.push(Candidate { created_unix_ms, id, is_sure: verdict.is_some() });
+                }
+            }
+            token = page.next_page_token;
+            if token.is_empty() {
+                break;
             }
         }
-        token = page.next_page_token;
-        if token.is_empty() {
-            break;
-        }
+        found.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(found)
     }
-    found.sort_unstable();
-    Ok((found.into_iter().rev().map(|(_, id)| id).collect(), is_sure))
+
+    async fn select(
+        &self,
+        candidates: Vec<Candidate>,
+        matches: &(impl Fn(Id, &Object) -> bool + Sync),
+    ) -> Result<Vec<Id>> {
+        let mut ids = Vec::with_capacity(candidates.len());
+        for chunk in candidates.chunks(PARALLEL_READS) {
+            let reads: Vec<_> = chunk.iter().map(|one| self.confirm(one, matches)).collect();
+            ids.extend(try_join_all(reads).await?.into_iter().flatten());
+        }
+        Ok(ids)
+    }
+
+    async fn confirm(
+        &self,
+        &Candidate { id, is_sure, .. }: &Candidate,
+        matches: &(impl Fn(Id, &Object) -> bool + Sync),
+    ) -> Result<Option<Id>> {
+        let is_match =
+            is_sure || self.store.read(id).await?.is_some_and(|(object, _)| matches(id, &object));
+        Ok(is_match.then_some(id))
+    }
 }
 
 /// Tells whether a secret matches a filter, if its summary shows that.
 fn verdict(secret: &v1::Secret, filter: &Attribute) -> Option<bool> {
     let stored = |key: &str| secret.custom_metadata.iter().find(|entry| entry.key == key);
     // An administrator may have cleared the metadata.
-    stored(OBJECT_TYPE).filter(|_| SUMMARIZED.contains(&filter.name.as_str()))?;
-    let value = stored(&filter.name).map_or("", |entry| entry.value.as_str());
-    Some(text(&filter.value).as_deref() == Some(value))
+    stored(OBJECT_TYPE)?;
+    let is_same =
+        Some(stored(&filter.name).map(|entry| &entry.value) == text(&filter.value).as_ref());
+    match filter.name.as_str() {
+        OBJECT_TYPE => is_same,
+        OBJECT_GROUP if !secret.current_version_id.starts_with(REGROUPED) => {
+            text(&filter.value).and(is_same)
+        }
+        _ => None,
+    }
+}
+
+/// Returns a value as custom metadata, if it can be that.
+fn text(value: &Value) -> Option<String> {
+    let text = match value {
+        Value::Text(text) => text.as_str(),
+        other => match ObjectType::of(other.get()?)? {
+            ObjectType::SymmetricKey => "Symmetric Key",
+            ObjectType::SecretData => "Secret Data",
+            ObjectType::Template => "Template",
+        },
+    };
+    let fits = (1..=SUMMARY_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
+    fits.then(|| text.to_owned())
 }

@@ -6,17 +6,21 @@
 //! | [`pin`]        | pinned client certificates, and their dates    |
 //! | [`tls`]        | the handshake                                  |
 //! | [`connection`] | framing, and the limits of connections         |
+//! | [`budget`]     | the memory that connections share              |
 //! | [`caller`]     | one client's batches and operations            |
 //! | [`locate`]     | searches                                       |
-//! | [`store`]      | objects and unique names                       |
+//! | [`store`]      | objects                                        |
+//! | [`names`]      | unique names                                   |
 //! | [`folder`]     | calls to the cluster, with that client's token |
 //! | [`probe`]      | the calls that decide a client's readiness     |
 
+mod budget;
 mod caller;
 mod config;
 mod connection;
 mod folder;
 mod locate;
+mod names;
 mod pin;
 mod probe;
 mod store;
@@ -32,6 +36,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use twinkeep_pki::supplied::SuppliedCertificate;
 
+use self::budget::Budget;
 use self::caller::{CONNECTIONS_MAX, Caller, label};
 pub(crate) use self::config::Config;
 use self::pin::Pins;
@@ -166,6 +171,10 @@ impl Module for Kmip {
             let open = CONNECTIONS_MAX - caller.connections.available_permits();
             out.sample(&[("client", caller.name.as_str())], open);
         }
+        out.gauge("kmip_reserved_bytes", "Memory reserved for a KMIP client's requests.");
+        for caller in &self.callers {
+            out.sample(&[("client", caller.name.as_str())], caller.budget.reserved_bytes());
+        }
         out.counter(
             "kmip_failed_connections_total",
             "KMIP connections that were refused or broke.",
@@ -202,7 +211,7 @@ fn callers(
     purpose: Purpose,
 ) -> anyhow::Result<Vec<Arc<Caller>>> {
     let mut callers = Vec::new();
-    for entry in &config.clients {
+    for (entry, budget) in config.clients.iter().zip(Budget::shared()) {
         let client = match &entry.login {
             Some(name) => logins.client(name),
             None => cluster
@@ -215,7 +224,7 @@ fn callers(
                     format!("cannot use kmip.client.token-file of {:?}", entry.name)
                 })?,
         };
-        callers.push(Arc::new(Caller::new(entry, &client)));
+        callers.push(Arc::new(Caller::new(entry, &client, budget)));
     }
     Ok(callers)
 }

@@ -1,36 +1,31 @@
-//! Objects and their names, as secrets (ADR 103).
-//!
-//! | secret         | value                                                  |
-//! |----------------|--------------------------------------------------------|
-//! | `objects/ID`   | the object; none if its creation was fenced            |
-//! | `names/SHA256` | a claim: the id of the object that last took this name |
-//!
-//! If an object has a name, the name's claim points to that object. A writer therefore sets the
-//! claim first, and commits by writing the object. A claim alone means nothing.
+//! Objects, as the secrets `objects/ID` (ADR 103). A secret without a value only reserves its id.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
+use twinkeep_kmip::attribute::{Attribute, OBJECT_GROUP};
+use twinkeep_kmip::id::Id;
 use twinkeep_kmip::object::Object;
-use twinkeep_kmip::spec::{Operation, Reason, State};
+use twinkeep_kmip::spec::{Operation, Reason, State, Tag};
 use twinkeep_kmip::ttlv::{Fields, Item};
 use twinkeep_kmip::{Error, Result, require};
 
-use super::folder::{Entry, Folder};
+use super::budget::Pool;
+use super::folder::{Entry, Folder, Stamp};
 use super::{locate, now_unix};
 
 pub(super) const OBJECTS: &str = "objects/";
-const ID_BYTES: usize = 16;
 const ATTEMPTS_MAX: u32 = 8;
 
 pub(super) struct Store {
     pub(super) folder: Folder,
+    pub(super) scans: Arc<Pool>,
 }
 
 impl Store {
-    /// Returns an object and its revision. Only "not found" needs a quorum.
-    pub(super) async fn get(&self, id: &str) -> Result<(Object, u64)> {
+    /// Returns an object. Only "not found" needs a quorum.
+    pub(super) async fn get(&self, id: Id) -> Result<(Object, Stamp)> {
         if let Some(found) = self.read(id).await? {
             return Ok(found);
         }
@@ -38,12 +33,10 @@ impl Store {
     }
 
     /// Stores a new object, and returns its id.
-    pub(super) async fn create(&self, object: &Object) -> Result<String> {
+    pub(super) async fn create(&self, object: &Object) -> Result<Id> {
         for attempt in 0..ATTEMPTS_MAX {
-            let (id, value) = (hex::encode(random()?), Bytes::from_owner(object.encode()));
-            if self.claim(object.names(), &id).await?
-                && self.folder.create(&path(&id), value, locate::summary(object)).await?
-            {
+            let id = Id(random()?);
+            if self.claim(object.names(), id).await? && self.insert(id, object).await? {
                 return Ok(id);
             }
             back_off(attempt).await?;
@@ -54,18 +47,23 @@ impl Store {
     /// Applies an operation to the latest state of an object.
     pub(super) async fn change(
         &self,
-        id: &str,
+        id: Id,
         operation: Operation,
         payload: Fields<'_>,
     ) -> Result<Option<Item>> {
+        // A restored object may store the name that the request gives it, but lack the claim.
+        let given = payload.optional(Tag::Attribute)?.map(Attribute::parse).transpose()?;
+        let given = given.and_then(|given| given.as_unique_name().map(str::to_owned));
         for attempt in 0..ATTEMPTS_MAX {
-            let (old, revision) = self.get_latest(id).await?;
+            let (old, stamp) = self.get_latest(id).await?;
             let (new, response) = old.changed(operation, payload, now_unix())?;
             let mut names = new.names();
-            names.retain(|name| !old.names().contains(name));
+            names.retain(|name| given.as_deref() == Some(name));
+            let is_regrouped = old.values(OBJECT_GROUP).ne(new.values(OBJECT_GROUP));
+            drop(old);
             // Written even if nothing changed, so that the cluster authorizes and audits the
             // operation.
-            if self.claim(names, id).await? && self.write(id, &new, revision).await? {
+            if self.claim(names, id).await? && self.write(id, &new, &stamp, is_regrouped).await? {
                 return Ok(response);
             }
             back_off(attempt).await?;
@@ -73,106 +71,83 @@ impl Store {
         Err(conflict())
     }
 
+    /// Creates the replacement of a key, and moves the key's names to it. Each name finds one of
+    /// the two keys at every step, and an interruption leaves at most a nameless new key.
+    pub(super) async fn rekey(&self, id: Id, payload: Fields<'_>) -> Result<Id> {
+        let (mut old, stamp) = self.get_latest(id).await?;
+        self.remove_lost_names(id, &mut old, &stamp).await?;
+        let (new, new_id) = (old.replacement(id, payload, now_unix())?, Id(random()?));
+        old.link_to(new_id, now_unix())?;
+        let is_done = self.claim(old.names(), id).await?
+            && self.insert(new_id, &new).await?
+            && self.write(id, &old, &stamp, false).await?
+            && self.hand_over(new.names(), id, new_id).await?;
+        if !is_done {
+            return Err(conflict());
+        }
+        // The names have moved, so a failure to tidy up the old key changes no result.
+        if let Ok(Some((mut old, stamp))) = self.read(id).await
+            && self.remove_lost_names(id, &mut old, &stamp).await.is_ok()
+        {
+            drop(self.write(id, &old, &stamp, false).await);
+        }
+        Ok(new_id)
+    }
+
     /// Deletes an object. Its claims stay, so that restoring the secret also restores its names.
-    pub(super) async fn destroy(&self, id: &str) -> Result<()> {
+    pub(super) async fn destroy(&self, id: Id) -> Result<()> {
         let state = self.get_latest(id).await?.0.state();
         require!(state != State::Active, PermissionDenied, "the object is Active; revoke it first");
         self.folder.delete(&path(id)).await
     }
 
-    pub(super) async fn read(&self, id: &str) -> Result<Option<(Object, u64)>> {
-        if !is_id(id) {
-            return Ok(None);
-        }
-        let Entry::Value { bytes, revision } = self.folder.read(&path(id)).await? else {
+    pub(super) async fn read(&self, id: Id) -> Result<Option<(Object, Stamp)>> {
+        let Entry::Value(bytes, stamp) = self.folder.read(&path(id)).await? else {
             return Ok(None);
         };
         let decoded = Object::decode(&bytes, now_unix());
         twinkeep_client::wipe(bytes);
         let object = decoded.map_err(|_| self.unusable(&path(id), "is not a KMIP object"))?;
-        Ok(Some((object, revision)))
+        Ok(Some((object, stamp)))
     }
 
-    /// Returns the id of the only object that may have a name, and the claim's revision.
-    pub(super) async fn claimant(&self, name: &str) -> Result<Option<(String, u64)>> {
-        self.folder.catch_up().await?;
-        let path = claim_path(name);
-        match self.folder.read(&path).await? {
-            Entry::Value { bytes, revision } => match str::from_utf8(&bytes) {
-                Ok(id) if is_id(id) => Ok(Some((id.to_owned(), revision))),
-                _ => Err(self.unusable(&path, "does not hold an object's id")),
-            },
-            Entry::Missing => Ok(None),
-            Entry::PendingDeletion => Err(self.unusable(&path, "is pending deletion; restore it")),
-        }
+    /// Replaces an object. Returns `false` after a conflict.
+    pub(super) async fn write(
+        &self,
+        id: Id,
+        object: &Object,
+        stamp: &Stamp,
+        is_regrouped: bool,
+    ) -> Result<bool> {
+        let (value, version_id) = (object.encode(), locate::next_version_id(stamp, is_regrouped));
+        self.folder.replace(&path(id), Bytes::from_owner(value), stamp.revision, version_id).await
     }
 
-    async fn get_latest(&self, id: &str) -> Result<(Object, u64)> {
-        self.folder.catch_up().await?;
-        self.read(id).await?.ok_or_else(|| Reason::ItemNotFound.error("no object has this id"))
-    }
-
-    async fn write(&self, id: &str, object: &Object, revision: u64) -> Result<bool> {
-        self.folder.replace(&path(id), Bytes::from_owner(object.encode()), revision).await
-    }
-
-    /// Points names to an object that is about to be written. Returns `false` after a conflict.
-    async fn claim(&self, names: Vec<&str>, id: &str) -> Result<bool> {
-        for name in names {
-            let (path, value) = (claim_path(name), Bytes::from(id.to_owned()));
-            let is_claimed = match self.claimant(name).await? {
-                None => self.folder.create(&path, value, Vec::new()).await?,
-                // The object's own old claim is written again, since another writer may be taking
-                // it.
-                Some((claimant, revision)) => {
-                    (claimant == id || self.fence(&claimant, name).await?)
-                        && self.folder.replace(&path, value, revision).await?
-                }
-            };
-            if !is_claimed {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// Checks that a claimant does not have the name. Its writer may be slow rather than dead, so
-    /// this makes that writer's commit fail. Returns `false` after a conflict.
-    async fn fence(&self, claimant: &str, name: &str) -> Result<bool> {
-        let mut found = self.read(claimant).await?;
-        if found.is_none() && !self.folder.create(&path(claimant), Bytes::new(), Vec::new()).await?
-        {
-            self.folder.catch_up().await?;
-            found = self.read(claimant).await?;
-        }
-        let Some((object, revision)) = found else { return Ok(true) };
-        require!(
-            !object.names().contains(&name),
-            InvalidField,
-            "object {claimant} already has this Name"
-        );
-        self.write(claimant, &object, revision).await
-    }
-
-    fn unusable(&self, path: &str, problem: &str) -> Error {
+    pub(super) fn unusable(&self, path: &str, problem: &str) -> Error {
         Reason::GeneralFailure.error(format!("secret {}{path} {problem}", self.folder.prefix))
     }
+
+    async fn insert(&self, id: Id, object: &Object) -> Result<bool> {
+        let value = Bytes::from_owner(object.encode());
+        self.folder.create(&path(id), value, locate::summary(object)).await
+    }
+
+    async fn get_latest(&self, id: Id) -> Result<(Object, Stamp)> {
+        self.folder.catch_up().await?;
+        self.read(id).await?.ok_or_else(not_found)
+    }
 }
 
-pub(super) fn is_id(text: &str) -> bool {
-    text.len() == 2 * ID_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+pub(super) fn not_found() -> Error {
+    Reason::ItemNotFound.error("no object has this id")
 }
 
-fn path(id: &str) -> String {
+pub(super) fn path(id: Id) -> String {
     format!("{OBJECTS}{id}")
 }
 
-fn claim_path(name: &str) -> String {
-    format!("names/{}", hex::encode(digest(&SHA256, name.as_bytes())))
-}
-
-fn random() -> Result<[u8; ID_BYTES]> {
-    let mut bytes = [0; ID_BYTES];
+fn random() -> Result<[u8; 16]> {
+    let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes)
         .map_err(|_| Reason::CryptographicFailure.error("the random number generator failed"))?;
     Ok(bytes)

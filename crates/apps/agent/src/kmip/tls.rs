@@ -18,6 +18,9 @@ use twinkeep_pki::supplied::SuppliedCertificate;
 use super::caller::Caller;
 use super::pin::{Fingerprint, parse};
 
+/// The chain stays in memory, even before the peer proves that it has the key.
+const ISSUERS_MAX: usize = 64;
+
 pub(super) fn acceptor(
     certificate: Arc<SuppliedCertificate>,
     callers: Vec<Arc<Caller>>,
@@ -57,9 +60,12 @@ impl ClientCertVerifier for Verifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
+        issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if issuers.len() > ISSUERS_MAX {
+            return Err(Error::General(format!("the chain has over {ISSUERS_MAX} issuers")));
+        }
         let fingerprint = Fingerprint::of(certificate);
         let Some(pin) = self.callers.iter().find_map(|caller| caller.pin(&fingerprint)) else {
             return Err(Error::General(format!(

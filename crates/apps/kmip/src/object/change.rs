@@ -29,6 +29,9 @@ impl Object {
     ) -> Result<(Self, Option<Item>)> {
         let (mut new, mut repeated) = (self.clone(), None);
         match operation {
+            Operation::Activate | Operation::Revoke if self.is_template() => {
+                return Err(Reason::IllegalOperation.error("a template has no state"));
+            }
             Operation::Activate => new.activate(now_unix)?,
             Operation::Revoke => new.revoke(payload, now_unix)?,
             Operation::AddAttribute => repeated = Some(new.add_attribute(payload)?),

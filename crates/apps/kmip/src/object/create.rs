@@ -1,28 +1,37 @@
 //! Create and Register.
 
+use std::ops::RangeInclusive;
+
 use zeroize::Zeroizing;
 
-use super::Object;
+use super::{Kind, Object};
 use crate::attribute::{
     ALGORITHM, Attribute, INITIAL_DATE, LAST_CHANGE_DATE, LENGTH, OBJECT_TYPE, STATE,
+    STORAGE_STATUS_MASK,
 };
 use crate::spec::{AES, KeyFormat, ObjectType, Reason, State, Tag};
 use crate::ttlv::{Fields, Value};
 use crate::{Result, require};
 
+/// The Cryptographic Algorithms HMAC-SHA1 to HMAC-SHA512, whose keys FortiGate creates.
+const HMACS: RangeInclusive<u32> = 7..=11;
+
 impl Object {
-    /// Generates the AES key of a Create request.
+    /// Generates the key of a Create request.
     pub fn create(payload: Fields<'_>, now_unix: i64) -> Result<Self> {
-        let mut object = Self {
-            secret_type: None,
-            format: KeyFormat::Raw,
-            key_block: Vec::new(),
-            attributes: Vec::new(),
-        };
+        payload.only(&[Tag::ObjectType, Tag::TemplateAttribute])?;
+        let mut object = Self::empty(Kind::SymmetricKey);
         object.add_template(payload)?;
-        require!(object.value(ALGORITHM) == Some(AES), InvalidField, "{ALGORITHM} must be AES");
         let bits: i32 = object.value(LENGTH).unwrap_or(0);
-        require!(matches!(bits, 128 | 192 | 256), InvalidField, "{LENGTH} must be 128, 192 or 256");
+        if object.value(ALGORITHM).is_some_and(|algorithm: u32| HMACS.contains(&algorithm)) {
+            let is_valid = (128..=1024).contains(&bits) && bits % 8 == 0;
+            require!(is_valid, InvalidField, "{LENGTH} must be a multiple of 8 from 128 to 1024");
+        } else {
+            let is_aes = object.value(ALGORITHM) == Some(AES);
+            require!(is_aes, InvalidField, "{ALGORITHM} must be AES, or HMAC with SHA-1 or SHA-2");
+            let is_valid = matches!(bits, 128 | 192 | 256);
+            require!(is_valid, InvalidField, "{LENGTH} must be 128, 192 or 256");
+        }
         let mut key = Zeroizing::new(vec![0; bits as usize / 8]);
         aws_lc_rs::rand::fill(&mut key).map_err(|_| {
             Reason::CryptographicFailure.error("the random number generator failed")
@@ -33,9 +42,20 @@ impl Object {
 
     /// Reads the object of a Register request.
     pub fn register(payload: Fields<'_>, now_unix: i64) -> Result<Self> {
-        let is_supported = ObjectType::of(payload.one(Tag::ObjectType)?).is_some();
-        require!(is_supported, InvalidField, "ObjectType must be SymmetricKey or SecretData");
-        let mut object = Self::from_content(payload)?;
+        let content = match ObjectType::of(payload.one(Tag::ObjectType)?) {
+            Some(ObjectType::SymmetricKey) => Tag::SymmetricKey,
+            Some(ObjectType::SecretData) => Tag::SecretData,
+            Some(ObjectType::Template) => Tag::Template,
+            None => {
+                let message = "ObjectType must be SymmetricKey, SecretData or Template";
+                return Err(Reason::InvalidField.error(message));
+            }
+        };
+        payload.only(&[Tag::ObjectType, Tag::TemplateAttribute, content])?;
+        let mut object = match content {
+            Tag::Template => Self::from_template(payload)?,
+            _ => Self::from_content(payload)?,
+        };
         object.add_template(payload)?;
         object.complete(now_unix)
     }
@@ -44,8 +64,7 @@ impl Object {
         let template: Fields<'_> = payload.optional(Tag::TemplateAttribute)?.unwrap_or_default();
         template.only(&[Tag::Attribute])?;
         for attribute in Attribute::all(template)? {
-            // MySQL Enterprise sends this field of Locate as an attribute.
-            if attribute.name != "Storage Status Mask" && !self.attributes.contains(&attribute) {
+            if attribute.name != STORAGE_STATUS_MASK && !self.attributes.contains(&attribute) {
                 self.add(attribute)?;
             }
         }
@@ -60,16 +79,14 @@ impl Object {
         if self.object_type() == ObjectType::SymmetricKey {
             self.reconcile(ALGORITHM, Tag::CryptographicAlgorithm)?;
             self.reconcile(LENGTH, Tag::CryptographicLength)?;
-            // The lengths of other algorithms, such as DES, leave out parity bits.
-            let bits = self.material()?.len() as i32 * 8;
-            let is_right = self.value(ALGORITHM) != Some(AES) || self.value(LENGTH) == Some(bits);
-            require!(
-                is_right,
-                InvalidField,
-                "{LENGTH} differs from the {bits} bits of KeyMaterial"
-            );
+            // Rook registers a passphrase of 128 bytes as an Opaque AES key of 256 bits.
+            if self.format == KeyFormat::Raw {
+                self.check_length()?;
+            }
         }
-        self.set(STATE, State::PreActive);
+        if !self.is_template() {
+            self.set(STATE, State::PreActive);
+        }
         self.set(INITIAL_DATE, now_unix);
         self.set(LAST_CHANGE_DATE, now_unix);
         self.check_limits()?;

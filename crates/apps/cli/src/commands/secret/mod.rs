@@ -194,6 +194,7 @@ impl Secret {
             Self::Restore(which) => {
                 let response =
                     client.restore_secret(about!(which, RestoreSecretRequest {})).await?;
+                response.secret.iter().for_each(warn_of_kmip_names);
                 Changed {
                     effect: effect!(response),
                     ..Changed::of(response.secret, response.durability)?
@@ -209,5 +210,16 @@ impl Secret {
         };
         instance_names::load(&client, format).await;
         show(format, &changed)
+    }
+}
+
+/// The agent's KMIP server marks its objects with this metadata. Their names are in the value.
+fn warn_of_kmip_names(secret: &v1::Secret) {
+    let is_marked = secret.custom_metadata.iter().any(|entry| entry.key == "Object Type");
+    if is_marked && secret.name.contains("/objects/") {
+        eprintln!(
+            "warning: if a newer KMIP object has taken this object's Name, the newer object keeps \
+             it; rename or destroy that object to give the Name back"
+        );
     }
 }
