@@ -12,8 +12,10 @@ import instances
 import languages
 import lists
 import logins
+import mistakes
 import overview
 import resources
+import two_zones
 from rig import User, started
 
 # Each step uses what earlier ones created.
@@ -64,7 +66,8 @@ def named(name):
     module, _, function = name.partition(".")
     if function:
         return [getattr(importlib.import_module(module), function)]
-    found = [step for step in STEPS + SLOW_STEPS + LAST_STEPS if step.__module__ == module]
+    every = STEPS + SLOW_STEPS + LAST_STEPS + two_zones.STEPS + mistakes.STEPS
+    found = [step for step in every if step.__module__ == module]
     return found or parser.error(f"no step is in the module {module}")
 
 
@@ -73,13 +76,14 @@ parser.add_argument("program")
 parser.add_argument("names", nargs="*", metavar="MODULE[.STEP]", help="run only these steps")
 parser.add_argument("--slow", action="store_true", help="run the steps of the full tier")
 parser.add_argument("--software", action="store_true", help="start no HSM and no XKS proxy")
+parser.add_argument("--topology", default="2+2+1", help="as for `twinkeep dev up`")
 options = parser.parse_intermixed_args()
 steps = [step for name in options.names for step in named(name)]
 steps = steps or STEPS + (SLOW_STEPS if options.slow else LAST_STEPS)
 
 backends = ["software"] if options.software else ["software", "hsm", "external"]
 
-with started(options.program, backends) as (cluster, browser):
+with started(options.program, backends, ["--topology", options.topology]) as (cluster, browser):
     user = User(browser)
     if steps[0] is not guards.link_works_once:
         user.sign_in(cluster.link())

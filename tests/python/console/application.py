@@ -69,7 +69,6 @@ def application_gets_only_the_chosen_access(cluster, user):
 def admin_gets_from_nothing_to_a_first_call(cluster, user):
     assert json.loads(cluster.cli("instance", "list", "--output", "json"))["instances"] == []
     instances.create(user, "shop", "Software")
-    user.follow("Enable")
     user.submit("Enable instance")
     user.follow("Connect an application")
     user.follow("Get access")

@@ -89,7 +89,7 @@ def checklist_leads_to_a_backup_and_a_first_call(cluster, user):
 def refused_call_shows_its_cause_and_fix(cluster, user):
     go(user, "Instances")
     user.follow("shop")
-    user.follow("Restrict to a VPC")
+    user.follow("Enable in a VPC")
     user.submit("Enable instance", {"Confirm": "shop"})
     user.follow("Connect an application")
     connect(cluster, user, {"Key": "alias/orders", "Caller": "ingest", "Encrypt only": True}, "ingest.token")

@@ -58,7 +58,7 @@ def dead_proxy_is_shown(cluster, user):
     proxy = cluster.call("DescribeExternal", instanceId="external")["proxy"]
     secret = (cluster.home / "callers/xks.secret").read_text()
     user.open("instances/create?type=External")
-    user.submit("Create instance", {"Name": "remote"})
+    user.submit("Create instance", {"Name": "remote", "Callers from any network": True})
     user.send("Connect", {"Endpoint service": True})
     user.sees("No endpoint service allows this instance")
     user.inspect("no-endpoint-service")

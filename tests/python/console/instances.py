@@ -11,8 +11,8 @@ def create(user, name, kind, values=None):
     user.open("instances")
     user.follow(f"{kind} Key Management")
     user.follow("Create instance")
-    user.submit("Create instance", {"Name": name, "Restrict to a VPC": True, **(values or {})})
-    user.sees("Not enabled")
+    user.submit("Create instance", {"Name": name, **(values or {})})
+    user.sees("Enable it next")
 
 
 def status(user, text):
@@ -45,7 +45,6 @@ def networks_are_recorded(cluster, user):
 def software_instance_is_enabled_upgraded_and_renewed(cluster, user):
     year = datetime.date.today().year + 2
     create(user, "payments", "Software", {"Keys": "5", "End date": f"{year}-03-15"})
-    user.follow("Enable")
     [home] = {vpc["name"] for vpc in cluster.call("DescribeNetwork")["vpcs"]} - {"partner"}
     assert user.field("VPC").input_value() == home
     user.fill({"VPC": "partner"})
@@ -58,16 +57,16 @@ def software_instance_is_enabled_upgraded_and_renewed(cluster, user):
     changes = {"partner": True, "Tags": "team=payments", "Vault KV mounts": "secret, team/kv"}
     user.submit("Save instance", changes)
     user.sees("team/kv", user.fact("Vault mounts"))
-    user.follow("Change quotas")
+    user.follow("Upgrade")
     user.refused(
-        "Change quotas and end date",
+        "Upgrade instance",
         {"Keys": "2000", "Associated VPCs": "1"},
         "Associated VPCs",
         "already uses 2",
     )
     expect(user.field("Associated VPCs")).to_be_focused()
     user.inspect("form-error")
-    user.submit("Change quotas and end date", {"Associated VPCs": "4"})
+    user.submit("Upgrade instance", {"Associated VPCs": "4"})
     user.sees("0 of 2,000", user.card("Quotas"))
     user.follow("Renew")
     user.refused("Renew instance", {"Months": "500"}, "Months", "Months is 500")
@@ -113,7 +112,6 @@ def hardware_instance_is_enabled_disconnected_and_reconnected(cluster, user):
     password = (cluster.home / "hsm/password").read_text()
     domain, upload = (cluster.home / "hsm/security-domain.pem").read_text(), "Security domain certificate"
     create(user, "signing", "Hardware")
-    user.follow("Enable")
     expect(user.field("User")).to_have_value("kmsuser")
     values = {"Zone a: hsm-a": True, "Zone b: hsm-b": True, "Password": "wrong-password"}
     user.refused("Enable instance", {**values, upload: domain.encode("utf-16")}, upload, "UTF-16")
@@ -149,7 +147,6 @@ def external_instance_is_enabled_by_hand_and_from_a_file(cluster, user):
     proxy = cluster.call("DescribeExternal", instanceId="external")["proxy"]
     secret = (cluster.home / "callers/xks.secret").read_text()
     create(user, "sovereign", "External")
-    user.follow("Enable")
     values = {
         "Domain name": cluster.nodes()[0]["https-address"],
         "Path": proxy["path"],

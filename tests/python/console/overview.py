@@ -10,9 +10,9 @@ EFFECTS = re.compile("Nodes are unreachable|One more failure|only one zone")
 
 def frame_has_regions_themes_and_keyboard_use(cluster, user):
     page = user.page
+    cluster.call("SetRegion", "admin", region="cn-hangzhou")
     user.open("instances")
-    region = cluster.call("DescribeNetwork")["region"]
-    page.get_by_text(f"Region {region} · Context dev").click()
+    page.get_by_text("Region cn-hangzhou · Context dev").click()
     user.follow("west", page)
     expect(page.locator(".caller")).to_have_text("admin")
 

@@ -64,7 +64,7 @@ class Cluster:
 
         def settle():
             def applied():
-                return [int(post(node, "GetStatus", {})["appliedIndex"]) for node in range(4)]
+                return [int(post(node, "GetStatus", {})["appliedIndex"]) for node in range(len(self.nodes()))]
 
             newest = max(applied())
             eventually(lambda: min(applied()) >= newest)
@@ -186,12 +186,12 @@ class User:
 
 
 @contextlib.contextmanager
-def started(program, backends=("hsm", "external")):
+def started(program, backends=("hsm", "external"), flags=()):
     with tempfile.TemporaryDirectory(prefix="twinkeep-console-") as folder, sync_playwright() as playwright:
         cluster = Cluster(program, Path(folder))
         try:
             for backend in backends:
-                cluster.cli("dev", "up", "--backend", backend)
+                cluster.cli("dev", "up", "--backend", backend, *flags)
             files = cluster.home / "callers"
             cluster.cli(
                 *("context", "set", "west", "--root", files / "endpoint-root.pem"),

@@ -21,6 +21,8 @@ use crate::{Console, Mode, pages};
 const FORM_BYTES_MAX: usize = 512 << 10;
 /// Set by the script: `poll` for a refresh, `submit` for a form.
 const SCRIPT: &str = "twinkeep-request";
+/// What a cluster reports until an admin names its region.
+const UNNAMED_REGION: &str = "local";
 
 pub(crate) fn html(status: StatusCode, page: &impl Template) -> Result<Response> {
     let text = page
@@ -134,7 +136,13 @@ impl Console {
                     is_post,
                     builder: &|| self.builder(context, session.login.as_ref()),
                 };
-                pages::route(path, &request).await.map_err(|problem| request.located(problem))
+                match pages::route(path, &request).await {
+                    Ok(Reply::Done(next, notice)) => {
+                        let notice = pages::with_zone_warning(&request, *notice).await;
+                        Ok(Reply::Done(next, Box::new(notice)))
+                    }
+                    reply => reply.map_err(|problem| request.located(problem)),
+                }
             }
             Err(problem)
                 if problem.status == StatusCode::UNAUTHORIZED && self.mode != Mode::Personal =>
@@ -173,7 +181,12 @@ impl Console {
                 session.notice.lock().take()
             },
             caller: connection.as_ref().map_or("", |connection| &connection.identity.caller),
-            region: connection.as_ref().map_or("", |connection| &connection.identity.region),
+            region: connection.as_ref().map_or("", |connection| {
+                match connection.identity.region.as_str() {
+                    UNNAMED_REGION => "",
+                    region => region,
+                }
+            }),
             section: path.split('/').next().unwrap_or_default(),
             here,
             csrf: &session.csrf,

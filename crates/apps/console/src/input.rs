@@ -68,9 +68,9 @@ impl Input {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.to_string()).collect()
     }
 
-    /// Splits a field at commas and white space.
+    /// Splits a field at white space and commas, including those of a Chinese keyboard.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
-        let items = self.raw(name).split(|c: char| c == ',' || c.is_whitespace());
+        let items = self.raw(name).split(|c: char| ",，、".contains(c) || c.is_whitespace());
         items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
@@ -204,6 +204,11 @@ mod tests {
         for bad in ["2030", "2030-01-3", "2030-02-30", "1970-01-01", "31.01.2030"] {
             assert_eq!(one(bad).unix_ms("x").unwrap_err().field, "x", "{bad}");
         }
+    }
+
+    #[test]
+    fn lists_are_split_at_any_comma() {
+        assert_eq!(one("a, b，c、d\u{3000}e").list("x"), ["a", "b", "c", "d", "e"]);
     }
 
     #[test]

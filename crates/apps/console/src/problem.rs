@@ -3,6 +3,7 @@
 use http::StatusCode;
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{Error, Outcome};
+use twinkeep_core::id::InstanceId;
 
 use crate::need::Need;
 
@@ -17,11 +18,14 @@ pub(crate) struct Problem {
     pub(crate) reason: Option<ErrorReason>,
     /// The permission that would avoid it.
     pub(crate) need: Option<Box<Need>>,
+    /// The id of an instance that does not serve, whose page has the remedy.
+    pub(crate) stopped_instance: Option<String>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), field: String::new(), reason: None, need: None }
+        let (message, field) = (message.into(), String::new());
+        Self { status, message, field, reason: None, need: None, stopped_instance: None }
     }
 
     pub(crate) fn field(field: &str, message: impl Into<String>) -> Self {
@@ -40,6 +44,11 @@ impl Problem {
         Self::new(StatusCode::NOT_FOUND, t!("problem-no-page"))
     }
 
+    /// Returns a common English message in the user's language, if that is another.
+    pub(crate) fn translated(&self) -> Option<String> {
+        crate::i18n::mistakes::translate(&self.message)
+    }
+
     pub(crate) fn title(&self) -> &'static str {
         match self.status {
             StatusCode::UNAUTHORIZED => t!("problem-credential"),
@@ -49,6 +58,27 @@ impl Problem {
             _ => t!("problem-failed"),
         }
     }
+}
+
+/// Returns the id of the instance that a node refuses to use, and the remedy in the console's
+/// terms. The node's own message names a command.
+fn stopped(reason: ErrorReason, message: &str) -> Option<(String, &'static str)> {
+    let has = |words| message.contains(words);
+    let text = match reason {
+        ErrorReason::InstanceExpired => t!("problem-expired"),
+        ErrorReason::InstanceNotEnabled => t!("problem-not-enabled"),
+        ErrorReason::InstanceReleased if has("is pending release") => t!("problem-pending-release"),
+        ErrorReason::InstanceState
+            if ["is not connected", "is DISCONNECTED", "is UNINITIALIZED", "is ERROR"]
+                .into_iter()
+                .any(has) =>
+        {
+            t!("problem-disconnected")
+        }
+        _ => return None,
+    };
+    let id = message.split(' ').find(|word| word.parse::<InstanceId>().is_ok())?;
+    Some((id.to_owned(), text))
 }
 
 impl From<Error> for Problem {
@@ -69,6 +99,8 @@ impl From<Error> for Problem {
             let code = reason.as_str_name().trim_start_matches("ERROR_REASON_");
             message = message.replace(&format!(" [{code}]"), "");
         }
+        let (stopped_instance, text) = reason.and_then(|reason| stopped(reason, &message)).unzip();
+        message = text.map_or(message, str::to_owned);
         if let Some(id) = error.approval_id() {
             message = t!("approvals-needed", id = id);
         }
@@ -83,6 +115,6 @@ impl From<Error> for Problem {
             _ => String::new(),
         };
         let need = Need::named_in(&message).filter(|_| status == StatusCode::FORBIDDEN);
-        Self { status, message, field, reason, need: need.map(Box::new) }
+        Self { status, message, field, reason, need: need.map(Box::new), stopped_instance }
     }
 }

@@ -111,6 +111,11 @@ problem-not-found = Not found
 problem-unavailable = Cluster unavailable
 problem-failed = Request failed
 problem-no-such = There is no such { $what }.
+problem-expired = The instance has expired, and keeps its keys. An admin can renew it on its page.
+problem-not-enabled = The instance is not enabled. An admin can enable it on its page.
+problem-disconnected = The instance is not connected to its HSM or key manager. An admin can connect it on its page.
+problem-pending-release = The instance is pending deletion. An admin can cancel that on its page.
+problem-open-instance = Open instance
 problem-no-page = There is no such page.
 problem-maybe-applied = { $error }. The change may have been applied: check before you try again
 needs-policy = Needs the permission { $permission }, which comes with a policy such as secret-admin.
@@ -119,6 +124,7 @@ needs-role = Needs the permission { $permission }, which comes with the role { $
 needs-or = or
 pending-nodes = Not every node has confirmed it.
 pending-zone = Zone { $zone } may use the earlier state until { $time }.
+pending-one-zone = Zone { $zone } is unreachable. Until it has caught up, changes are not stored in both zones.
 
 ## Choosing an instance
 

@@ -139,6 +139,7 @@ keys-state = State
 keys-no-keys-yet = No keys yet
 keys-no-keys-next = Create a key to encrypt or sign with.
 keys-search-text = ID, alias or description
+keys-lookup-text = ID or alias
 keys-all-but-destroyed = All but destroyed
 keys-search-tag = Tag (key or key=value)
 keys-unreadable =

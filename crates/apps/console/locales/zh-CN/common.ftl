@@ -53,7 +53,7 @@ frame-context = 上下文
 frame-sections = 栏目
 frame-theme = 切换浅色或深色主题
 frame-sign-out = 退出登录
-frame-translation = 中文翻译由模型生成。节点返回的消息以英文显示。
+frame-translation = 中文翻译由模型生成。节点返回的部分消息以英文显示。
 
 ## Script
 
@@ -89,6 +89,33 @@ form-base64 = 内容不是 Base64 编码。请粘贴完整的值。
 form-too-many = 请求的字段超过 { $count } 个。
 form-repeated = 字段 { $name } 有多个值。请只发送一次。
 
+## Typing mistakes, whose English text is the node's own
+
+MISTAKE_NAME = 请输入 1 至 { $a } 个字符，可包含小写字母、数字、短划线、点号和下划线，且以字母或数字开头。
+MISTAKE_TAKEN = 该名称已存在，请使用其他名称。
+MISTAKE_ALIAS = 别名为 1 至 255 个字符，可包含英文字母、数字和 `- _ . /`。
+MISTAKE_SECRET_NAME = 凭据名称为 1 至 { $a } 个字节，可包含字母、数字、空格和 `_ / + = . @ - : , *`。
+MISTAKE_TAG_KEY = 标签键为 1 至 128 个字符，可包含文字、数字、空格和 `_ . : / + - @`。
+MISTAKE_TAG_VALUE = 标签值最多 256 个字符，可包含文字、数字、空格和 `_ . : / + - @ =`。
+MISTAKE_QUOTA = 请输入不小于 { $a } 的数字，或留空表示不限。
+MISTAKE_END_DATE = 到期日期须晚于今天，且早于 10000 年。
+MISTAKE_NO_END_DATE = 开启自动续费前，请先设置到期日期。
+MISTAKE_CIDR = 请输入 CIDR 格式的网段，例如 `10.1.0.0/16` 或 `fd00:1::/64`。
+MISTAKE_HOST_BITS = `{ $a }` 的主机位不为 0，请改为 `{ $b }`。
+MISTAKE_OVERLAP = `{ $a }` 与已有网段 `{ $b }` 重叠，请选择其他网段。
+MISTAKE_OUTSIDE_VPC = `{ $a }` 不在专有网络 `{ $b }` 的网段之内。请先为专有网络添加包含它的网段。
+MISTAKE_ADDRESSES = 交换机 `{ $a }` 还缺少 { $b } 个可用 IP，请选择其他交换机。
+MISTAKE_ENDPOINT = 请输入主机名或地址，可带端口，不含路径，例如 `xks.example.com` 或 `10.1.0.7:8443`。
+MISTAKE_HTTPS = 只能通过 HTTPS 连接代理。
+MISTAKE_PATH = 路径须以 `{ $a }` 结尾。
+MISTAKE_ACCESS_KEY_ID = AccessKey ID 为 { $a } 至 { $b } 个字符，可包含 `A-Z` 和 `2-7`。
+MISTAKE_ACCESS_KEY_SECRET = AccessKey Secret 为 { $a } 至 { $b } 个字符，可包含英文字母、数字和 `/ + =`。
+MISTAKE_FINGERPRINT = 请输入 64 位十六进制的 SHA-256 指纹，或粘贴 `openssl x509 -noout -fingerprint -sha256 -in CERTIFICATE` 的输出。
+MISTAKE_SECURITY_DOMAIN = 请选择密码机集群所有者的根证书。文件须为 PEM 格式，且只含一个当前有效的证书。
+MISTAKE_BUCKET = 格式为 `s3://BUCKET/PREFIX?region=REGION`、`oss://BUCKET/PREFIX?region=REGION` 或 `file:///DIRECTORY`。
+MISTAKE_RANGE = 请输入 { $a } 至 { $b } 之间的数字。
+MISTAKE_RANGE_OR_ZERO = 请输入 { $a } 至 { $b } 之间的数字，或输入 0。
+
 ## Errors and notices
 
 problem-credential = 身份凭证无效
@@ -97,6 +124,11 @@ problem-not-found = 未找到
 problem-unavailable = 集群不可用
 problem-failed = 请求失败
 problem-no-such = 该{ $what }不存在。
+problem-expired = 实例已到期，密钥仍然保留。管理员可在实例页面续费。
+problem-not-enabled = 实例尚未启用。管理员可在实例页面启用。
+problem-disconnected = 实例未连接密码机或外部密钥管理器。管理员可在实例页面连接。
+problem-pending-release = 实例处于待删除状态。管理员可在实例页面取消删除。
+problem-open-instance = 打开实例
 problem-no-page = 该页面不存在。
 problem-maybe-applied = { $error }。变更可能已生效，重试前请先确认。
 needs-policy = 需要 { $permission } 权限，可通过 secret-admin 等权限策略获得。
@@ -105,6 +137,7 @@ needs-role = 需要 { $permission } 权限，可通过 { $roles } 角色获得�
 needs-or = 或
 pending-nodes = 部分节点尚未确认。
 pending-zone = 可用区 { $zone } 在 { $time } 之前可能仍使用原状态。
+pending-one-zone = 可用区 { $zone } 不可达。在其恢复同步之前，变更不会同时存储在两个可用区。
 
 ## Choosing an instance
 

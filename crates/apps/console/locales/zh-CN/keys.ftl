@@ -129,6 +129,7 @@ keys-state = 状态
 keys-no-keys-yet = 暂无密钥
 keys-no-keys-next = 创建密钥，用于加密或签名。
 keys-search-text = ID、别名或描述
+keys-lookup-text = ID 或别名
 keys-all-but-destroyed = 全部（已销毁除外）
 keys-search-tag = 标签（key 或 key=value）
 keys-unreadable = { $warning }这将导致 { $count } 个凭据无法读取。

@@ -16,6 +16,7 @@ macro_rules! t {
 }
 
 mod language;
+pub(crate) mod mistakes;
 #[cfg(test)]
 mod tests;
 

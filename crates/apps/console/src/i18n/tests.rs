@@ -81,6 +81,10 @@ fn every_catalog_has_the_same_messages_and_variables() {
             assert!(english.contains_key(format!("FINDING_{code}").as_str()), "{id}");
             continue;
         }
+        // So are the nodes' messages.
+        if id.starts_with("MISTAKE_") {
+            continue;
+        }
         assert_eq!(english.get(id), chinese.get(id), "{id}");
     }
 }

@@ -79,16 +79,21 @@ impl<'a> Listing<'a> {
         self.instance.as_deref().map_or(On::Any, On::Instance)
     }
 
-    /// Returns the search bar's fields: the instance, the filters and the order.
-    pub(super) fn fields(&self, filters: impl IntoIterator<Item = Field>) -> Vec<Field> {
+    fn instance_field(&self) -> Field {
         let instances = [Choice::new(ALL, t!("list-all-instances"))]
             .into_iter()
             .chain(self.directory.choices());
-        let instance = self
-            .directory
-            .field(None)
-            .choices(instances)
-            .value(self.instance.as_deref().unwrap_or(ALL));
+        self.directory.field(None).choices(instances).value(self.instance.as_deref().unwrap_or(ALL))
+    }
+
+    /// Returns the search bar of a user who cannot list, and looks one entry up by its name.
+    pub(super) fn lookup_fields(&self, search: Field) -> Vec<Field> {
+        let has_choice = self.directory.0.len() != 1;
+        has_choice.then(|| self.instance_field()).into_iter().chain([search]).collect()
+    }
+
+    /// Returns the search bar's fields: the instance, the filters and the order.
+    pub(super) fn fields(&self, filters: impl IntoIterator<Item = Field>) -> Vec<Field> {
         let orders = [
             (ListOrder::Newest, t!("list-newest")),
             (ListOrder::Oldest, t!("list-oldest")),
@@ -97,7 +102,7 @@ impl<'a> Listing<'a> {
         ];
         let orders = orders.map(|(order, label)| Choice::new(order as i32, label));
         let order = Field::select("order", t!("list-order"), orders).value(self.order);
-        [instance].into_iter().chain(filters).chain([order]).collect()
+        [self.instance_field()].into_iter().chain(filters).chain([order]).collect()
     }
 
     /// Returns the query's page. `fetch` calls the RPC that needs `permission`.

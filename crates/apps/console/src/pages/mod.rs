@@ -19,11 +19,22 @@ use futures::future::{BoxFuture, ready};
 
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request};
+use crate::view::{Block, Tone};
 
 /// Rows of a list.
 const PAGE_SIZE: u32 = 50;
 /// How long a page waits for each node when it asks all of them.
 const NODE_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Adds to the notice of a change that a zone is down, because changes are then in one zone only.
+pub(crate) async fn with_zone_warning(r: &Request<'_>, notice: Block) -> Block {
+    let Block::Note(Tone::Good | Tone::Warn, heading, text) = &notice else { return notice };
+    let Ok(Some(zone)) = tokio::time::timeout(NODE_TIME_MAX, networks::lost_zone(r)).await else {
+        return notice;
+    };
+    let warning = t!("pending-one-zone", zone = zone);
+    Block::Note(Tone::Warn, heading.clone(), format!("{text} {warning}"))
+}
 
 pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<Reply>> {
     match path {
@@ -38,7 +49,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "instances/ca" => instances::details::ca(r).boxed(),
         "instances/application" => application::setup::show(r).boxed(),
         "instances/examples" => application::examples::show(r).boxed(),
-        "instances/enable" => instances::connect::enable(r).boxed(),
+        "instances/enable" => instances::enable::show(r).boxed(),
         "instances/assign" => instances::connect::assign(r).boxed(),
         "instances/connect" => instances::connect::reconnect(r).boxed(),
         "instances/disconnect" => instances::connect::disconnect(r).boxed(),

@@ -314,7 +314,11 @@ impl Form {
         for field in &mut self.fields {
             field.refill(input);
             field.error = match &self.confirmation {
-                Some(name) if field.name == "confirm" && input.text("confirm") != *name => {
+                Some(name)
+                    if field.name == "confirm"
+                        && input.has("confirm")
+                        && input.text("confirm") != *name =>
+                {
                     Some(t!("form-mismatch").to_owned())
                 }
                 _ if !field.is_shown(input) => None,
@@ -358,9 +362,8 @@ impl Form {
         // The label replaces the API's name of the field.
         let rest =
             problem.message.strip_prefix(&problem.field).filter(|_| !problem.field.is_empty());
-        field.error = Some(sentence(
-            &rest.map_or_else(|| problem.message.clone(), |rest| format!("{}{rest}", field.label)),
-        ));
+        let own = rest.map_or_else(|| problem.message.clone(), |rest| field.label.clone() + rest);
+        field.error = Some(problem.translated().unwrap_or_else(|| sentence(&own)));
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Layout<'a> {
     pub(crate) base: &'a str,
     pub(crate) here: &'a str,
     pub(crate) section: &'a str,
-    /// Empty if the node does not report it.
+    /// Empty if it has no name, or the node does not report it.
     pub(crate) region: &'a str,
     pub(crate) context: &'a str,
     pub(crate) contexts: &'a [String],
@@ -235,7 +235,11 @@ impl Block {
 
 impl From<&Problem> for Block {
     fn from(problem: &Problem) -> Self {
-        let text = sentence(&problem.message);
+        let text = problem.translated().unwrap_or_else(|| sentence(&problem.message));
+        if let Some(instance) = problem.stopped_instance.as_deref() {
+            let href = url("instances/view", &[("instance", instance)]);
+            return Self::Remedy(Tone::Bad, text, Action::link(t!("problem-open-instance"), href));
+        }
         let remedy = match (&problem.need, problem.reason) {
             (Some(need), _) => Action::link(t!("get-access"), need.href()),
             (_, Some(ErrorReason::ApprovalRequired)) => {

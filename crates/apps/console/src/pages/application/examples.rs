@@ -91,7 +91,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
 }
 
 /// Uses a node's address, because the instance's DNS name resolves only once forwarding is set up.
-fn https_address(
+pub(crate) fn https_address(
     described: &v1::DescribeInstanceResponse,
     nodes: &[v1::Endpoint],
 ) -> Option<String> {

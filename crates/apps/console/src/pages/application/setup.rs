@@ -11,6 +11,9 @@ use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
 use crate::view::{Card, Choice, Field, Form, sentence};
 
+/// The description of the key that nodes create for secrets. Applications should not share it.
+const SECRETS_KEY: &str = "Default key for secrets";
+
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     r.require(P::CreateToken, On::Cluster)?;
     let (instance, back) = instances::load(r).await?;
@@ -40,7 +43,7 @@ async fn key_fields(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Fiel
         ..Default::default()
     };
     let listed = r.client.list_keys(request).await?.keys;
-    let usable = listed.iter().filter(|key| is_usable(key));
+    let usable = listed.iter().filter(|key| is_usable(key) && key.description != SECRETS_KEY);
     let mut named: Vec<_> =
         usable.map(|key| (key.aliases.first().unwrap_or(&key.key_id), &key.key_id)).collect();
     named.sort();

@@ -3,9 +3,12 @@
 use twinkeep_client::v1::{self, InstanceState, InstanceStatus, InstanceType};
 use twinkeep_core::access::Permission as P;
 
-use super::{Verdict, actions, describe, external, href, hsm, remaining, status, tab};
+use super::{
+    Verdict, actions, awaits_enable, describe, external, href, hsm, remaining, status, tab,
+};
+use crate::pages::application::examples::https_address;
 use crate::pages::audit::delivery;
-
+use crate::pages::networks::data_nodes;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
 use crate::view::{
@@ -15,8 +18,8 @@ use crate::view::{
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let described = describe(r).await?;
     let instance = &described.instance.clone().unwrap_or_default();
-    let (storage, audit) =
-        tokio::join!(storage(r, instance), delivery::card(r, &instance.instance_id),);
+    let (storage, audit, nodes) =
+        tokio::join!(storage(r, instance), delivery::card(r, &instance.instance_id), data_nodes(r));
     let Verdict { tone, label, reason } = Verdict::of(instance, described.health);
     let mut page = Page::new(&instance.name, "");
     (page.parent, page.badge, page.is_live) =
@@ -58,9 +61,9 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         ),
     }
     page.cards.extend([
-        basics(r, &described, instance),
-        quotas(&described, instance),
         network(r, &described, instance),
+        quotas(&described, instance),
+        basics(r, &described, instance, &nodes.unwrap_or_default()),
     ]);
     page.cards.extend(storage);
     page.cards.push(audit);
@@ -71,6 +74,7 @@ fn basics(
     r: &Request<'_>,
     described: &v1::DescribeInstanceResponse,
     instance: &v1::Instance,
+    nodes: &[v1::Endpoint],
 ) -> Card {
     let renewal = match instance.auto_renew_months {
         0 => t!("off").to_owned(),
@@ -100,7 +104,11 @@ fn basics(
         (t!("tags"), Cell::Chips(tag_texts(&instance.tags))),
     ];
     let ca = Action::link(t!("instances-ca"), href("ca", instance));
-    Card::new(t!("details"), [facts]).with([
+    let mut blocks = vec![facts];
+    blocks.extend(https_address(described, nodes).map(|address| {
+        Block::note(Tone::Info, t!("instances-dns-note", url = format!("https://{address}")))
+    }));
+    Card::new(t!("details"), blocks).with([
         ca,
         r.action(
             t!("edit"),
@@ -139,28 +147,33 @@ fn network(
     instance: &v1::Instance,
 ) -> Card {
     let line = |zone: &v1::InstanceZone| {
-        let tone = match zone.healthy_nodes {
+        // The nodes count their own health, whatever the instance's state.
+        let serving =
+            if instance.state() == InstanceState::Enabled { zone.healthy_nodes } else { 0 };
+        let tone = match serving {
             0 => Tone::Bad,
             healthy if healthy < zone.nodes => Tone::Warn,
             _ => Tone::Good,
         };
         row![
             &zone.zone,
+            Cell::badge(tone, t!("count-of", count = serving, total = zone.nodes)),
             &zone.vswitch,
             Cell::Chips(zone.addresses.clone()),
-            Cell::badge(tone, t!("count-of", count = zone.healthy_nodes, total = zone.nodes))
         ]
     };
     let zones = Block::table(
         &[
             t!("zone"),
+            t!("instances-nodes-serving"),
             t!("networks-vswitch"),
             t!("instances-addresses"),
-            t!("instances-nodes-serving"),
         ],
         described.zones.iter().map(line),
     );
+    let place = |label| r.action(label, href("enable", instance), P::EnableInstance, On::Cluster);
     let card = if !instance.vpc.is_empty() {
+        let can_move = !awaits_enable(instance) && instance.release_unix_ms == 0;
         Card::new(
             t!("instances-network"),
             [
@@ -169,18 +182,15 @@ fn network(
                     (t!("instances-vpcs"), Cell::Chips(instance.associated_vpcs.clone()))
                 ],
                 zones,
+                Block::note(Tone::Info, t!("instances-records-note")),
             ],
         )
+        .with(can_move.then(|| place(t!("instances-move"))))
     } else if !described.zones.is_empty()
         && !matches!(instance.state(), InstanceState::Failed | InstanceState::NotEnabled)
     {
         Card::new(t!("instances-network"), [Block::note(Tone::Info, t!("instances-open")), zones])
-            .with([r.action(
-                t!("instances-restrict"),
-                href("enable", instance),
-                P::EnableInstance,
-                On::Cluster,
-            )])
+            .with([place(t!("instances-restrict"))])
     } else {
         Card::new(
             t!("instances-network"),

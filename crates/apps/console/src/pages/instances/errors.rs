@@ -33,9 +33,34 @@ pub(crate) fn plain(error: &str) -> String {
     sentence(&text)
 }
 
+/// Returns the field at fault and its message, where a reason has causes in several fields.
+fn cause(problem: &Problem) -> Option<(&'static str, String)> {
+    let has = |words| problem.message.contains(words);
+    let (field, message) = match problem.reason? {
+        ErrorReason::HsmRejected if has("another security domain") => {
+            ("security_domain_pem", t!("hsm-wrong-domain"))
+        }
+        ErrorReason::HsmRejected => ("password", login_problem(&problem.message)?),
+        ErrorReason::NetworkConflict if has("does not accept connections") => {
+            ("endpoint_service", t!("xks-no-acceptance"))
+        }
+        ErrorReason::NetworkConflict if has("does not allow instance") => {
+            ("endpoint_service", t!("xks-service-hint"))
+        }
+        ErrorReason::NetworkConflict if has("use an endpoint service in") => {
+            ("endpoint_service", t!("xks-other-zones"))
+        }
+        _ => return None,
+    };
+    Some((field, message.to_owned()))
+}
+
 pub(super) fn refusal(error: twinkeep_client::Error) -> Problem {
     let is_certain = error.outcome() != twinkeep_client::Outcome::Unknown;
     let problem = Problem::from(error);
+    if let Some((field, message)) = cause(&problem) {
+        return Problem { field: field.to_owned(), message, ..problem };
+    }
     let error = plain(&problem.message);
     let message = match problem.reason {
         Some(ErrorReason::ExternalProxyTlsFailed) => t!("xks-untrusted", error = error),

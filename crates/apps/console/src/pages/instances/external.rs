@@ -145,7 +145,9 @@ pub(super) async fn request(
         path: file.path.unwrap_or_else(|| form.text("path")),
         access_key_id: file.access_key_id.unwrap_or_else(|| form.text("access_key_id")),
         fingerprints: if file.fingerprints.is_empty() {
-            form.list("fingerprints")
+            // OpenSSL prints `sha256 Fingerprint=…`.
+            let words = form.list("fingerprints").into_iter();
+            words.filter(|word| !word.eq_ignore_ascii_case("sha256")).collect()
         } else {
             file.fingerprints
         },

@@ -1,15 +1,19 @@
 //! The HSM cluster of a hardware instance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twinkeep_client::v1::{self, ErrorReason};
 
 use super::errors::plain;
+use crate::input::Input;
 use crate::pages::NODE_TIME_MAX;
 use crate::pages::networks::data_zones;
 use crate::problem::{Problem, Result};
 use crate::request::Request;
 use crate::view::{Block, Cell, Choice, Field, Kind, Tone, date, facts, node_label, row};
+
+/// The fields for endpoints that cannot be listed, in the order of the data zones.
+const TYPED: [&str; 2] = ["endpoints1", "endpoints2"];
 
 /// Returns what each node knows, and the most recent of those responses.
 async fn survey(
@@ -35,7 +39,7 @@ fn login_fields(
     nodes: &[(v1::Endpoint, Option<v1::DescribeHsmResponse>)],
     before: &v1::HsmAssignment,
     assigned: &[v1::HsmZone],
-) -> [Field; 2] {
+) -> Vec<Field> {
     // The selected ones come first, which keeps their order of preference.
     let mut offered: Vec<_> = endpoints(&before.zones).collect();
     for endpoint in endpoints(assigned) {
@@ -64,16 +68,22 @@ fn login_fields(
     let choices = offered.iter().map(|(zone, name)| {
         Choice::new(format!("{zone}={name}"), t!("hsm-endpoint-choice", zone = zone, name = name))
     });
-    [
-        Field::new(Kind::Checks, "zones", t!("hsm-endpoint"))
-            .choices(choices)
-            .values(endpoints(&before.zones).map(|(zone, name)| format!("{zone}={name}")))
-            .hint(hint)
-            .reasons(&[ErrorReason::NotAssigned, ErrorReason::InUse]),
-        Field::text("user", t!("hsm-user"))
-            .value(if before.user.is_empty() { "kmsuser" } else { before.user.as_str() })
-            .required(),
-    ]
+    let listed = Field::new(Kind::Checks, "zones", t!("hsm-endpoint"))
+        .choices(choices)
+        .values(endpoints(&before.zones).map(|(zone, name)| format!("{zone}={name}")))
+        .hint(hint)
+        .reasons(&[ErrorReason::NotAssigned, ErrorReason::InUse]);
+    let zones: BTreeSet<_> = nodes.iter().map(|(node, _)| &node.zone).collect();
+    let is_silent =
+        |zone: &String| nodes.iter().all(|(node, seen)| node.zone != *zone || seen.is_none());
+    let typed = zones.into_iter().zip(TYPED).filter(|(zone, _)| is_silent(zone));
+    let typed = typed.map(|(zone, name)| {
+        Field::text(name, &t!("hsm-typed", zone = zone)).hint(t!("hsm-typed-hint", zone = zone))
+    });
+    let user = Field::text("user", t!("hsm-user"))
+        .value(if before.user.is_empty() { "kmsuser" } else { before.user.as_str() })
+        .required();
+    [listed].into_iter().chain(typed).chain([user]).collect()
 }
 
 /// Returns each endpoint's zone and name.
@@ -84,7 +94,7 @@ fn endpoints(zones: &[v1::HsmZone]) -> impl Iterator<Item = (&String, &String)> 
 pub(super) async fn assignment_fields(
     r: &Request<'_>,
     instance: &v1::Instance,
-) -> Result<[Field; 2]> {
+) -> Result<Vec<Field>> {
     let (nodes, newest) = survey(r, instance).await?;
     Ok(login_fields(&nodes, &newest.assignment.unwrap_or_default(), &[]))
 }
@@ -96,21 +106,20 @@ pub(super) async fn fields(r: &Request<'_>, instance: &v1::Instance) -> Result<V
         Some(v1::HsmCluster { zones, user, .. }) => v1::HsmAssignment { zones, user },
         None => assigned.clone(),
     };
-    let [zones, user] = login_fields(&nodes, &before, &assigned.zones);
+    let mut fields = login_fields(&nodes, &before, &assigned.zones);
+    let zones = fields.remove(0).required();
+    fields.splice(..0, [Field::heading(t!("hsm-cluster")), zones]);
     let domain = Field::new(Kind::File, "security_domain_pem", t!("hsm-domain-file"));
-    Ok(vec![
-        Field::heading(t!("hsm-cluster")),
-        zones.required(),
-        user,
+    fields.extend([
         Field::new(Kind::Password, "password", t!("hsm-password"))
             .hint(t!("hsm-password-hint"))
-            .required()
-            .reasons(&[ErrorReason::HsmRejected]),
+            .required(),
         match is_first {
             true => domain.hint(t!("hsm-domain-hint")).required(),
             false => domain.hint(t!("instances-replace-hint")),
         },
-    ])
+    ]);
+    Ok(fields)
 }
 
 pub(super) async fn request(
@@ -121,7 +130,13 @@ pub(super) async fn request(
     for (zone, name) in form.all("zones").iter().filter_map(|chosen| chosen.split_once('=')) {
         zones.entry(zone.to_owned()).or_default().push(name.to_owned());
     }
-    if zones.len() == 1 && data_zones(r).await?.len() > 1 {
+    let data_zones = data_zones(r).await?;
+    for (zone, field) in data_zones.iter().zip(TYPED).filter(|(_, field)| form.has(field)) {
+        let names = zones.entry(zone.clone()).or_default();
+        let (added, _) = Input::changes(form.list(field), names);
+        names.extend(added);
+    }
+    if zones.len() == 1 && data_zones.len() > 1 {
         return Err(Problem::field("zones", t!("hsm-one-zone")));
     }
     Ok(v1::ConnectHsmRequest {

@@ -2,6 +2,7 @@
 
 pub(super) mod connect;
 pub(super) mod details;
+pub(super) mod enable;
 pub(super) mod errors;
 mod external;
 pub(super) mod health;
@@ -87,12 +88,17 @@ fn remaining(instance: &v1::Instance) -> Cell {
     }
 }
 
-/// Enable, Upgrade and Renew, as far as they apply.
+/// Tells whether the instance has never served, so that Enable is its next step.
+fn awaits_enable(instance: &v1::Instance) -> bool {
+    instance.state() == InstanceState::NotEnabled
+        || (instance.state() == InstanceState::Failed && instance.vpc.is_empty())
+}
+
+/// Upgrade and Renew, after Enable if that applies.
 fn actions(r: &Request<'_>, instance: &v1::Instance) -> Vec<Action> {
     let action =
         |label, page, permission| r.action(label, href(page, instance), permission, On::Cluster);
-    let awaits = instance.state() == InstanceState::NotEnabled
-        || (instance.state() == InstanceState::Failed && instance.vpc.is_empty());
+    let awaits = awaits_enable(instance);
     let is_disconnected =
         !awaits && matches!(instance.state(), InstanceState::Disabled | InstanceState::Failed);
     let connect = if instance.r#type() == InstanceType::External {
@@ -106,8 +112,7 @@ fn actions(r: &Request<'_>, instance: &v1::Instance) -> Vec<Action> {
             .then(|| r.action(t!("enable"), href("connect", instance), connect, on).primary()),
         awaits.then(|| action(t!("enable"), "enable", P::EnableInstance).primary()),
         Some(action(t!("instances-upgrade"), "upgrade", P::UpgradeInstance)),
-        (instance.expires_unix_ms > 0)
-            .then(|| action(t!("instances-renew"), "renew", P::RenewInstance)),
+        Some(action(t!("instances-renew"), "renew", P::RenewInstance)),
     ];
     all.into_iter().flatten().filter(|_| instance.release_unix_ms == 0).collect()
 }
@@ -120,6 +125,8 @@ pub(super) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
     all.retain(|(one, _)| one.name.contains(&text) || one.instance_id == text);
     all.retain(|(one, _)| !r.query.has("type") || one.r#type() == kind);
     all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+    // A type's tab has the QPS quota instead of the type. Both would not fit a laptop's screen.
+    let is_one_type = r.query.has("type");
     let line = |(one, health): &(v1::Instance, Option<v1::InstanceHealth>)| {
         let Verdict { tone, label, reason } = Verdict::of(one, *health);
         let manage = r.action(
@@ -128,21 +135,18 @@ pub(super) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
             P::DescribeInstance,
             On::Instance(&one.instance_id),
         );
-        let quotas = one.specification.unwrap_or_default();
-        let limit = |quota: Option<i32>| {
-            quota.map_or_else(
-                || t!("instances-no-limit").to_owned(),
-                |limit| number(limit.unsigned_abs().into()),
-            )
+        let qps = one.specification.and_then(|quotas| quotas.qps);
+        let detail = match qps {
+            _ if !is_one_type => words(one.r#type().as_str_name(), "INSTANCE_TYPE_"),
+            Some(limit) => number(limit.unsigned_abs().into()),
+            None => t!("instances-no-limit").to_owned(),
         };
         row![
             Cell::name(&one.name, &one.instance_id, &href("view", one)),
             Cell::Explained(tone, label, reason),
             status(one),
-            words(one.r#type().as_str_name(), "INSTANCE_TYPE_"),
             networks(one),
-            limit(quotas.qps),
-            limit(quotas.keys),
+            detail,
             remaining(one),
             Cell::Actions([vec![manage], actions(r, one)].concat()),
         ]
@@ -163,10 +167,8 @@ pub(super) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
             t!("instance"),
             t!("health"),
             t!("status"),
-            t!("type"),
-            t!("networks-vpcs"),
-            "QPS",
-            t!("instances-key-quota"),
+            t!("networks-vpc"),
+            if is_one_type { "QPS" } else { t!("type") },
             t!("instances-remaining"),
             t!("actions"),
         ],

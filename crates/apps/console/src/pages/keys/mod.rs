@@ -177,8 +177,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
             words(KeyState::try_from(number).ok()?.as_str_name(), "KEY_STATE_"),
         ))
     });
-    let filter = Form::filter(
-        r,
+    let fields = if r.may(P::ListKeys, listing.on()) {
         listing.fields([
             Field::text("search", t!("keys-search-text")),
             Field::select(
@@ -187,8 +186,11 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
                 [Choice::new("", t!("keys-all-but-destroyed"))].into_iter().chain(states),
             ),
             Field::text("tags", t!("keys-search-tag")),
-        ]),
-    );
+        ])
+    } else {
+        listing.lookup_fields(Field::text("search", t!("keys-lookup-text")))
+    };
+    let filter = Form::filter(r, fields);
     let found = find(r, &listing).await.map(|found| results(r, &listing, &found));
     let link = |path| url(path, &[("instance", listing.instance.as_deref().unwrap_or(""))]);
     page.actions = vec![

@@ -4,7 +4,7 @@ pub(super) mod edit;
 
 use std::collections::BTreeSet;
 
-use twinkeep_client::v1;
+use twinkeep_client::{Client, v1};
 use twinkeep_core::access::Permission as P;
 
 use super::directory::Directory;
@@ -12,14 +12,21 @@ use crate::problem::Result;
 use crate::request::{On, Reply, Request};
 use crate::view::{Block, Card, Cell, Page, number, row, url};
 
+async fn topology(client: &Client) -> Result<v1::WatchTopologyResponse> {
+    Ok(client.watch_topology(Default::default()).await?.next().await?.unwrap_or_default())
+}
+
 pub(super) async fn data_nodes(r: &Request<'_>) -> Result<Vec<v1::Endpoint>> {
-    Ok(r.client
-        .watch_topology(Default::default())
-        .await?
-        .next()
-        .await?
-        .unwrap_or_default()
-        .endpoints)
+    Ok(topology(r.client).await?.endpoints)
+}
+
+/// Returns a data zone of which the leader reaches no node. Other nodes do not know that.
+pub(super) async fn lost_zone(r: &Request<'_>) -> Option<String> {
+    let known = topology(r.client).await.ok()?;
+    let leader = known.endpoints.iter().find(|node| node.node_id == known.leader_node_id)?;
+    let nodes = topology(&r.client.at(&leader.address)?).await.ok()?.endpoints;
+    let is_up = |zone: &str| nodes.iter().any(|node| node.zone == zone && node.reachable);
+    nodes.iter().find(|node| !is_up(&node.zone)).map(|node| node.zone.clone())
 }
 
 pub(super) async fn data_zones(r: &Request<'_>) -> Result<Vec<String>> {

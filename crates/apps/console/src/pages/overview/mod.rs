@@ -78,6 +78,10 @@ fn states(zone: &Zone) -> impl Iterator<Item = State> {
     zone.nodes.iter().filter(|node| node.role != Role::Witness).map(|node| node.state)
 }
 
+fn is_lost(zone: &Zone) -> bool {
+    states(zone).next().is_some() && states(zone).all(|state| state == State::Unreachable)
+}
+
 fn is_sealed(health: &Health) -> bool {
     health.findings.iter().any(|one| one.code == "all-sealed")
 }
@@ -137,6 +141,8 @@ fn summary(health: &Health) -> Card {
     let replication = match health.replication {
         _ if health.is_single_zone => Cell::from(t!("overview-single-zone")),
         "" => Cell::from(t!("unknown")),
+        // The leader records the loss of a zone only after a few seconds.
+        "SYNC" if health.zones.iter().any(is_lost) => Cell::from(t!("unknown")),
         "SYNC" => Cell::badge(Tone::Good, t!("REPLICATION_SYNC")),
         other => Cell::badge(Tone::Warn, words(&format!("REPLICATION_{other}"), "REPLICATION_")),
     };

@@ -105,7 +105,9 @@ impl Instances {
                     as u32,
             }
         };
-        let has_zones = !instance.is_released() && instance.status != InstanceStatus::Uninitialized;
+        // An external instance is placed before it is connected.
+        let has_zones = !instance.is_released()
+            && (instance.status != InstanceStatus::Uninitialized || placement.is_some());
         zones.into_iter().filter(|_| has_zones).map(shown).collect()
     }
 }

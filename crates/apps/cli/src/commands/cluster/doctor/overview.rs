@@ -1,5 +1,7 @@
 //! The doctor's report in the form that the console shows.
 
+use std::time::Duration;
+
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::Client;
 use twinkeep_console::health::{Backup, Finding, Health, Loss, Lost, Node, Role, State, Zone};
@@ -9,7 +11,19 @@ use super::super::status::{self, Status};
 use super::collect;
 use crate::commands::audit::values;
 
+/// Peers report a node as reachable for a second after it has died.
+const SETTLE_TIME: Duration = Duration::from_millis(1500);
+
 pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
+    let health = Box::pin(survey(client)).await?;
+    if health.findings.iter().all(|one| one.code != "node-deaf") {
+        return Ok(health);
+    }
+    tokio::time::sleep(SETTLE_TIME).await;
+    Box::pin(survey(client)).await
+}
+
+async fn survey(client: &Client) -> anyhow::Result<Health> {
     let status = Status::of(client, false).await?;
     let (facts, diagnoses) = collect::facts(client, &status, None).await?;
     let Report { survives, findings, service, .. } = Report::of(&facts);

@@ -82,8 +82,18 @@ pub(super) async fn connect(session: &Session<'_>, params: &Params<'_>) -> Reply
     }
     let network = rpc!(session, DescribeNetworkRequest {})?;
     let vswitches = placement(vswitches(&network, &vpc)?, &zones, &params.list("VSwitchIds")?)?;
-    let out = rpc!(session, EnableInstanceRequest { instance_id, vpc, vswitches })?;
-    Ok(revoked(out.effective_everywhere))
+    let out = rpc!(session, EnableInstanceRequest { instance_id, vpc, vswitches });
+    Ok(revoked(out.map_err(explain_hardware)?.effective_everywhere))
+}
+
+/// Replaces the request for an HSM's password, for which ConnectKmsInstance has no parameter.
+fn explain_hardware(error: Error) -> Error {
+    if !error.message.contains("password is missing") {
+        return error;
+    }
+    let message = "ConnectKmsInstance cannot connect a hardware instance to its HSM; enable the \
+                   instance in the console, or with `twinkeep instance enable`";
+    Error { message: message.to_owned(), ..error }
 }
 
 pub(super) async fn get(session: &Session<'_>, params: &Params<'_>) -> Reply {
