@@ -5,8 +5,6 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/twinkeep/target
 RUNS ?= 100
 MINUTES ?= 3
-# CPU minutes of `make run` with an empty target directory, on 2 GHz cores. The build keeps at most eight cores busy.
-BUILD_CPU_MINUTES := 25
 BIN := $(CARGO_TARGET_DIR)/release
 DEV := $(CARGO_TARGET_DIR)/debug
 IS_DEV := $(filter dev,$(PROFILE))
@@ -15,7 +13,7 @@ PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-sy
 SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
-.PHONY: help build optimized programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
+.PHONY: help build optimized programs testbed-programs run console down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
 	test lint test-system test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix docs screenshots package test-package
 
 help: ## Lists the commands
@@ -23,8 +21,15 @@ help: ## Lists the commands
 
 run: programs ## Builds and starts a local five-node cluster with a first key and the console; BACKEND=hsm puts the key in SoftHSM, BACKEND=external behind an XKS proxy
 	@$(if $(filter hsm,$(BACKEND)),scripts/setup hsm)
-	@$(DEV)/twinkeep dev up --sdk-credentials $(if $(BACKEND),--backend $(BACKEND))
-	@echo && $(DEV)/twinkeep dev console
+	@$(DEV)/twinkeep dev up --quick-start --sdk-credentials $(if $(BACKEND),--backend $(BACKEND))
+	@printf '\n%-27s %s' 'make console' 'prints another link' \
+		'make run BACKEND=hsm' 'adds a hardware instance, on SoftHSM' \
+		'make run BACKEND=external' 'adds an external instance, behind an XKS proxy' \
+		'make down' 'stops the cluster and keeps its keys'
+	@printf '\n\nContinue with docs/guides/tutorial.md.\n'
+
+console: ## Prints a new sign-in link for the local cluster's console
+	@$(DEV)/twinkeep dev console
 
 down: ## Stops the local cluster and keeps its keys
 	@$(DEV)/twinkeep dev down
@@ -65,9 +70,7 @@ test-package: package ## Installs each package in a clean container and encrypts
 
 programs:
 	@scripts/setup
-	@[ -e $(DEV)/twinkeepd ] || { cores=$$(nproc); busy=$$((cores < 8 ? cores : 8)); \
-		echo "The first build takes about $$((($(BUILD_CPU_MINUTES) + busy - 1) / busy)) minutes on $$cores cores of 2 GHz. Later builds compile only what changed."; }
-	@cargo build --locked $(PROGRAMS)
+	@scripts/build-programs $(PROGRAMS)
 
 testbed-programs:
 	@scripts/setup testbed

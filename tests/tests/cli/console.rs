@@ -36,6 +36,21 @@ fn slow_browser_guides_every_role_on_a_bootstrapped_cluster() -> anyhow::Result<
     browse("first_use.py", &[])
 }
 
+#[test]
+fn slow_browser_enables_each_instance_type_in_both_languages() -> anyhow::Result<()> {
+    browse("", &["--topology", "1+1+1", "two_zones"])
+}
+
+#[test]
+fn slow_browser_explains_mistakes() -> anyhow::Result<()> {
+    browse("", &["--topology", "1+1+1", "mistakes"])
+}
+
+#[test]
+fn make_run_ends_with_lines_that_work() -> anyhow::Result<()> {
+    browse("make_run.py", &[])
+}
+
 fn browse(script: &str, flags: &[&str]) -> anyhow::Result<()> {
     let cli = program("twinkeep")?;
     if !in_private_network(&["chromium", "openssl", "pkcs11-tool"])? {

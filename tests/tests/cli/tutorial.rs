@@ -25,7 +25,7 @@ cd checkout
 make() {
     [ . -ef ~/checkout ]
     case $1 in
-    run) "$PROGRAMS/twinkeep" dev up --sdk-credentials ;;
+    run) "$PROGRAMS/twinkeep" dev up --quick-start --sdk-credentials ;;
     down) "$PROGRAMS/twinkeep" dev down ;;
     *) false ;;
     esac

@@ -13,6 +13,8 @@ use crate::layout::Layout;
 
 /// Shell variables for the programs in `examples/`. It is written last.
 pub(super) const ENV_FILE: &str = "alibaba/env";
+/// Replaces that file's AccessKey with the admin's, for calls that manage instances.
+const ADMIN_ENV_FILE: &str = "alibaba/admin-env";
 const ACCESS_POINT: &str = "sdk-app";
 
 /// Writes the credentials unless they exist.
@@ -53,6 +55,22 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
         ("CLIENT_KEY_PASSWORD", password),
     ];
     env_file::write(&layout.path(ENV_FILE), "KMS", &variables)
+}
+
+/// Writes an AccessKey of the admin unless its file exists.
+pub(super) async fn write_admin_credentials(layout: &Layout) -> anyhow::Result<()> {
+    let _lock = process::lock(&layout.path(""))?;
+    let path = layout.path(ADMIN_ENV_FILE);
+    if path.exists() || !layout.path(ENV_FILE).exists() {
+        return Ok(());
+    }
+    let request = v1::CreateAccessKeyRequest { caller: ADMIN.to_owned(), ..Default::default() };
+    let created = client(layout, ADMIN)?.create_access_key(request).await?;
+    let variables = [
+        ("ACCESS_KEY_ID", created.access_key.unwrap_or_default().access_key_id),
+        ("ACCESS_KEY_SECRET", created.secret_access_key),
+    ];
+    env_file::write(&path, "KMS", &variables)
 }
 
 async fn create(

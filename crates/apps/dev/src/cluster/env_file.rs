@@ -17,8 +17,12 @@ pub(super) fn https_endpoint(layout: &Layout) -> Option<SocketAddr> {
 pub(super) fn write(path: &Path, prefix: &str, variables: &[(&str, String)]) -> anyhow::Result<()> {
     std::fs::create_dir_all(path.with_file_name(""))
         .context("cannot create the credentials' directory")?;
-    let lines = variables.iter().map(|(name, value)| {
-        format!("export {prefix}_{name}='{}'\n", value.replace('\'', r"'\''"))
-    });
+    let lines =
+        variables.iter().map(|(name, value)| format!("export {prefix}_{name}={}\n", quoted(value)));
     write_private(path, lines.collect::<String>().as_bytes())
+}
+
+/// Returns a text as one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -12,6 +12,7 @@ mod hung_disk;
 pub(crate) mod load;
 pub(crate) mod loss;
 pub(crate) mod process;
+mod quick_start;
 mod removed;
 pub(crate) mod sync_fault;
 pub(crate) mod up;
@@ -95,6 +96,10 @@ struct Up {
     /// and `vault/` in the cluster's directory.
     #[arg(long)]
     sdk_credentials: bool,
+    /// Prepare the cluster for a first try, as `make run` does: enable a new first instance in the
+    /// nodes' VPC, name a new cluster's nodes, start the console, and print commands to paste.
+    #[arg(long, conflicts_with = "foreground")]
+    quick_start: bool,
     /// Keep running, and stop the cluster on Ctrl-C or SIGTERM.
     #[arg(long)]
     foreground: bool,
@@ -135,6 +140,9 @@ impl Dev {
         let home = &std::path::absolute(&self.home)?;
         let done = match self.command {
             Command::Up(up) if up.foreground => return foreground::run(home, *up, format).await,
+            Command::Up(up) if up.quick_start => {
+                return Box::pin(quick_start::run(home, *up, format)).await;
+            }
             Command::Up(up) => {
                 let (layout, took) = (*up).start(home).await?;
                 return show(format, &Ready::of(&layout, took));

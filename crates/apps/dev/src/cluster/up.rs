@@ -26,6 +26,8 @@ const READY_MAX: Duration = Duration::from_secs(60);
 pub(crate) const CALLER: &str = "app";
 /// The operators who hold the recovery bundle and approve admissions.
 const OPERATORS: [&str; 2] = ["operator-1", "operator-2"];
+/// The nodes' VPC.
+pub(super) const VPC: &str = "vpc-dev";
 /// The administrator.
 pub(crate) const ADMIN: &str = "admin";
 
@@ -114,7 +116,7 @@ pub(super) async fn allow_secrets(admin: &Client, caller: &str) -> anyhow::Resul
 /// enabled there.
 async fn cover_loopback(layout: &Layout, admin: &Client) -> anyhow::Result<()> {
     let request = v1::UpdateVpcRequest {
-        vpc: "vpc-dev".to_owned(),
+        vpc: VPC.to_owned(),
         add_cidrs: vec![layout.vpc_cidr()],
         ..Default::default()
     };

@@ -34,7 +34,7 @@ struct Process {
 #[derive(Debug, Serialize)]
 pub(super) struct Ready {
     home: PathBuf,
-    first_key: String,
+    pub(super) first_key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     hardware_instance: Option<String>,
     /// The key at the proxy that the external instance uses.
