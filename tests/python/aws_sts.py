@@ -85,6 +85,12 @@ for name in ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN"]:
 write_jwt_and_keys()
 for_pods, for_callers = re.findall(r"```sh\n(twinkeep .*?)```", GUIDE, re.S)
 role = re.search(r"arn:aws:iam:\S+", admin(for_pods.replace("--ttl 1h", f"--ttl {TTL_S}s")))[0]
+statements = [
+    {"Effect": "Allow", "Principal": {"AWS": principal}, "Action": action, "Resource": "*"}
+    for principal, action in [(f"arn:aws:iam::{ACCOUNT}:root", "kms:*"), (role, "kms:*crypt")]
+]
+Path("policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+admin(f"twinkeep access put-policy --key {KEY} --file policy.json")
 
 # AssumeRole through a profile.
 access_key = re.search(r"TK[A-Z2-7]+", admin(for_callers))[0]

@@ -249,6 +249,7 @@ fn diagnose(world: &World) -> Report {
         root_key_created_unix: None,
         root: None,
         access_changes: Ok(Vec::new()),
+        key_policy_warnings: Ok(Vec::new()),
         now_unix: 0,
     })
 }

@@ -56,6 +56,21 @@ def check_policy_denies_a_context_key_in_any_case():
         fails("AccessDenied", KMS.Decrypt, CiphertextBlob=encrypt(key, **context), **context)
 
 
+def check_policy_that_locks_its_author_out_needs_the_bypass():
+    text, key = policy(statement("Deny", "*", "kms:*")), new_key()
+    before = KMS.ListKeys(Limit=1000)["Keys"]
+    fails("MalformedPolicyDocument", KMS.CreateKey, Policy=text)
+    fails("MalformedPolicyDocument", KMS.PutKeyPolicy, KeyId=key, Policy=text)
+    assert KMS.ListKeys(Limit=1000)["Keys"] == before
+    KMS.PutKeyPolicy(KeyId=key, Policy=policy(statement("Deny", "user/other", "kms:*")))
+    KMS.PutKeyPolicy(KeyId=key, Policy=text, BypassPolicyLockoutSafetyCheck=True)
+
+    line = ["twinkeep", "--as", "admin", "doctor"]
+    doctor = subprocess.run(line, capture_output=True, text=True, check=False)
+    assert "hides the key from lists" in " ".join(doctor.stdout.split()), doctor
+    KMS.PutKeyPolicy(KeyId=key, Policy=policy())
+
+
 def check_policy_limits():
     key = new_key()
     fails("LimitExceeded", KMS.PutKeyPolicy, KeyId=key, Policy=policy().ljust(32_769))

@@ -170,6 +170,8 @@ def client_of(caller):
 def is_reported(policy, decision, warnings):
     """Tells whether a warning is about an Allow that applies at AWS, or about a Deny."""
     denies = {index for index, one in enumerate(policy["Statement"]) if one["Effect"] == "Deny"}
+    # No request here changes the key or the context, rotates a key or imports one.
+    warnings = [text for text in warnings if not re.search("stops ReEncrypt to another|also needs", text)]
     reported = {int(re.match(r"Statement\[(\d+)\]", text)[1]) for text in warnings}
     return bool(reported & (denies | set(decision.allows)))
 

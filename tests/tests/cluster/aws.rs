@@ -2,6 +2,7 @@
 //! recipes of the guide.
 
 use anyhow::{Context as _, ensure};
+use twinkeep_testkit::tier::sized;
 use twinkeep_tests::agent::Agent;
 use twinkeep_tests::{Cluster, eventually, in_private_network, tools};
 
@@ -101,6 +102,16 @@ async fn boto3_and_the_encryption_sdk_see_what_aws_documents() -> anyhow::Result
         ensure!(clients.run(&format!("python {file}"))?.trim() == PLAINTEXT, "{heading}");
     }
     print!("{}", clients.run(&format!("python -B '{TESTS}/python/aws_kms'"))?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_policies_agree_with_a_reference_evaluator_of_aws() -> anyhow::Result<()> {
+    let Some(clients) = Clients::start(&[PYTHON]).await? else { return Ok(()) };
+    let seed: u64 = std::env::var("TWINKEEP_SEED").map_or(Ok(1), |text| text.parse())?;
+    let (python, cases) = (format!("python -B '{TESTS}/python/aws_policies'"), sized(300, 2000));
+    clients.run(&format!("{python}/examples.py"))?;
+    print!("{}", clients.run(&format!("{python}/compare.py {seed} {cases}"))?);
     Ok(())
 }
 

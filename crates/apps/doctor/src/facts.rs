@@ -51,6 +51,8 @@ pub struct Facts {
     pub root: Option<twinkeep_client::v1::DescribeRootResponse>,
     /// What `raise-version` would change for callers, or why that is unknown.
     pub access_changes: Result<Vec<twinkeep_client::v1::AccessChange>, String>,
+    /// The first AWS key policies with warnings, or why they are unknown.
+    pub key_policy_warnings: Result<Vec<twinkeep_client::v1::KeyPolicyWarning>, String>,
     /// The time, unix seconds.
     pub now_unix: u64,
 }

@@ -59,6 +59,7 @@ pub mod machine;
 pub mod membership;
 pub mod mount;
 pub mod name;
+pub mod namesakes;
 pub mod network;
 pub mod outcome;
 mod pattern;

@@ -134,6 +134,35 @@ pub fn rule_defaults(state: &(impl Read + ?Sized)) -> Result<RuleDefaults, Fault
     Ok(JwtIssuers::load(state, &())?.map(|all| all.defaults()).unwrap_or_default())
 }
 
+/// Tells whether access in `granted`, from an instance's admin, would give a second instance to a
+/// caller without a default. [Local](crate::namesakes) access does not count.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn is_second_instance(
+    state: &dyn Read,
+    caller: &CallerName,
+    granted: &BTreeSet<InstanceId>,
+) -> Result<bool, Fault> {
+    let (homes, binding) = match Binding::load(state, caller)? {
+        Some(binding) if !binding.attached.defaults.instances.is_empty() => return Ok(false),
+        Some(one) => (&one.attached.homes | &one.named_by_cluster_policies(state)?, one),
+        None => (
+            FormerCaller::load(state, caller)?.map(|one| one.homes).unwrap_or_default(),
+            Binding::empty(caller.clone()),
+        ),
+    };
+    let mut new = Vec::new();
+    for id in granted.difference(&homes) {
+        new.extend((!binding.gets_local_access(state, *id)?).then_some(*id));
+    }
+    if new.is_empty() || homes.is_empty() && new.len() == 1 {
+        return Ok(false);
+    }
+    let (rules, name) = (rule_defaults(state)?, caller.as_str());
+    Ok(!rules.cover(name) && !new.iter().all(|id| rules.assign(name, *id)))
+}
+
 /// Returns the first callers that get a default instance from neither their binding nor a JWT rule.
 ///
 /// # Errors
@@ -186,6 +215,18 @@ impl Binding {
             }
         }
         Ok(scopes)
+    }
+
+    /// Returns the instances that the resources of its cluster-wide Allows name.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn named_by_cluster_policies(
+        &self,
+        state: &(impl Read + ?Sized),
+    ) -> Result<BTreeSet<InstanceId>, Fault> {
+        let scopes = self.cluster_policy_scopes(state)?.into_keys();
+        Ok(scopes.filter(|scope| *scope != InstanceId::CLUSTER).collect())
     }
 
     /// Returns a revision that only changes in these scopes raise; `None` before the first one.

@@ -9,6 +9,7 @@
 //! signed bytes must stay compatible: `tests/golden.rs` holds them for both crates.
 
 pub mod apply;
+pub mod arn_conditions;
 pub mod command;
 pub mod idempotency;
 pub mod recovery;

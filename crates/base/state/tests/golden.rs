@@ -66,6 +66,20 @@ fn check_bytes(name: &str, bytes: &[u8]) {
 }
 
 #[test]
+fn account_names_keep_their_bytes() {
+    use twinkeep_core::policy::{Arn, Glob, Test};
+    let mut binding = twinkeep_core::record::Binding::empty(caller());
+    binding.attached.local.insert(new_key().instance);
+    let arn = |role| vec![Arn { resource: Glob::new("role/a"), role }];
+    let tests = [
+        Test::Principal(arn(Some(twinkeep_core::id::TokenId::from_bytes([2; 16])))),
+        Test::PrincipalArn(arn(None)),
+        Test::Account(vec![Glob::new("1*")]),
+    ];
+    check("account-names", &(binding, tests));
+}
+
+#[test]
 fn trimmed_outcomes_and_the_secret_journal_keep_their_bytes() {
     use twinkeep_core::secret::{JournalEntry, VersionState};
     use twinkeep_state::idempotency::{SecretSummary, StoredOutcome, VersionSummary};
@@ -2138,6 +2152,7 @@ fn logins_keep_their_encoding() {
         token_cidrs: cidrs(),
         allows_children: false,
         policy_names: vec!["p".into()],
+        aws_name: None,
         description: Default::default(),
     });
     let role = LoginRole {
@@ -2199,6 +2214,9 @@ fn logins_keep_their_encoding() {
     let rows = [role.own_row(), secret.own_row(), token.own_row(), usage.own_row()];
     let session =
         Claims { aws_session: Some(name("pod")), ..login(Via::AccessKey(name(&"A".repeat(20)))) };
+    let mut named = role.clone();
+    named.settings.aws_name = Some(name("a/B"));
+    check("login-aws-name", &(named.caller_row(), named));
     check("sts", &(Method::Callers(vec![caller()]), session));
     check("logins", &(commands.map(Command::from), role, token, usage, rows));
 }

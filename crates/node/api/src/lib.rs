@@ -6,5 +6,5 @@ mod handlers;
 
 pub use handlers::{
     ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary,
-    Namespace, NamespaceError, Operations, Rpc, XksStatus, maintenance,
+    Namespace, NamespaceError, Operations, PolicyDraft, Rpc, XksStatus, maintenance,
 };

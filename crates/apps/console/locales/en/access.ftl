@@ -130,6 +130,7 @@ access-your-access = Your access
 access-caller-hint = The name of a person or application, such as `billing`.
 access-credential = Credential
 access-source-address = Source address
+access-local-instances = Login roles only
 access-default-instances = Default instances
 access-credential-id = Credential ID
 access-role = Role

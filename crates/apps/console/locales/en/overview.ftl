@@ -134,6 +134,7 @@ FINDING_LINK_BROKEN = A link between nodes is broken
 FINDING_LINKS_UNKNOWN = Older nodes do not probe their links
 FINDING_LONE_VOTER = A zone has only one data node
 FINDING_ACCESS_CHANGES = Raising the cluster version changes the access of some callers
+FINDING_KEY_POLICY_WARNINGS = An AWS key policy has warnings
 FINDING_NO_DEFAULT_INSTANCE = Some callers have no default instance
 FINDING_NO_LEADER = The cluster has no leader
 FINDING_NO_MAJORITY = Too few nodes are up for a quorum

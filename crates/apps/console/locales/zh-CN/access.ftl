@@ -124,6 +124,7 @@ access-your-access = 我的权限
 access-caller-hint = 人员或应用的名称，例如 `billing`。
 access-credential = 身份凭证
 access-source-address = 来源地址
+access-local-instances = 仅限登录角色
 access-default-instances = 默认实例
 access-credential-id = 身份凭证 ID
 access-role = 角色

@@ -7,10 +7,11 @@ use super::{Finding, note};
 
 /// Describes a change of one caller's access.
 pub fn access_change(
-    AccessChange { caller, policy, instance_id, change, .. }: &AccessChange,
+    AccessChange { caller, policy, instance_id, change, cluster_version, .. }: &AccessChange,
 ) -> String {
     let scope = if instance_id.is_empty() { "the cluster" } else { instance_id };
-    format!("from cluster version 22, {caller} {change} (policy {policy} in {scope})")
+    let version = if *cluster_version == 0 { 22 } else { *cluster_version };
+    format!("from cluster version {version}, {caller} {change} (policy {policy} in {scope})")
 }
 
 /// Notes, because the change is usually what the policy's author meant.
@@ -19,7 +20,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     match &facts.access_changes {
         Ok(changes) => changes.iter().map(|one| finding(access_change(one), &one.fix)).collect(),
         Err(error) => vec![finding(
-            format!("cannot list the callers whose access changes at cluster version 22: {error}"),
+            format!("cannot list the callers whose access changes at `raise-version`: {error}"),
             "run `twinkeep cluster raise-version` without `--yes`, which only lists them",
         )],
     }

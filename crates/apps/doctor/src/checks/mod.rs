@@ -10,6 +10,7 @@ mod expiring;
 mod external;
 mod hsms;
 mod jobs;
+pub(crate) mod key_policies;
 mod progress;
 mod rate_limits;
 mod root_age;
@@ -71,6 +72,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
     all.extend(access_changes::findings(facts));
+    all.extend(key_policies::findings(facts));
     all.extend(rotation::findings(facts));
     all.extend(jobs::findings(facts));
     all.extend(rate_limits::finding(facts));

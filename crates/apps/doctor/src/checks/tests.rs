@@ -107,6 +107,7 @@ pub(in super::super) fn two_two_one() -> Vec<Node> {
 pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     Facts {
         access_changes: Ok(Vec::new()),
+        key_policy_warnings: Ok(Vec::new()),
         leader: Some(1),
         survey: Default::default(),
         is_single_zone: false,

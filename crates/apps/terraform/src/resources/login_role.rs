@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use twinkeep_client::v1;
-use twinkeep_core::login::{AuthMount, RoleId, RoleName, TTL_S_MAX};
+use twinkeep_core::login::{AuthMount, AwsName, RoleId, RoleName, TTL_S_MAX};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Cidr;
 
@@ -89,11 +89,14 @@ impl Resource for LoginRole {
                 "On the mount `sts`, the callers whose AccessKeys can assume it.",
             )
             .check(checks::parses::<CallerName>),
+            optional("aws_name", Text, "The path and name in its ARN, such as `apps/Billing`.")
+                .check(exact::<AwsName>),
             output(
                 "aws_arn",
                 Text,
                 "On the mount `sts`, the ARN with which AWS clients assume it.",
-            ),
+            )
+            .mode(Mode::Output(&["aws_name"])),
             output("id", Text, "`INSTANCE_ID/MOUNT/NAME`."),
         ];
         Schema {
@@ -159,6 +162,7 @@ impl Resource for LoginRole {
             expire_with_jwt: jwt.tokens_expire_with_jwt,
             max_jwt_age_seconds: limit(jwt.max_age_s),
             source_callers: role.source_callers,
+            aws_name: role.aws_name,
             aws_arn: role.aws_arn,
         }))
     }
@@ -226,6 +230,7 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
         policy_names: wanted["policy_names"].strings(),
         description: wanted["description"].string(),
         source_callers: wanted["source_callers"].strings(),
+        aws_name: wanted["aws_name"].string(),
         ..Default::default()
     };
     Ok(v1::PutLoginRoleRequest { role: Some(role), create_only, ..Default::default() })

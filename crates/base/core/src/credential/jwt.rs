@@ -127,6 +127,11 @@ impl RuleDefaults {
         self.0.iter().filter(move |(callers, _)| callers.matches(caller)).map(|(_, id)| *id)
     }
 
+    /// Tells whether a rule can name the caller.
+    pub fn name(&self, caller: &str) -> bool {
+        self.of(caller).next().is_some()
+    }
+
     /// Tells whether a rule can name the caller, and every such rule has a default instance.
     pub fn cover(&self, caller: &str) -> bool {
         let mut defaults = self.of(caller).peekable();

@@ -1,11 +1,13 @@
 //! Login roles, their secret ids, and short-lived tokens (ADR 96). Needs cluster version 24.
 
+mod identity;
 mod role;
 mod room;
 mod secret;
 mod sts;
 mod token;
 
+pub use self::identity::{AwsName, RoleIdentity};
 pub use self::role::{
     AppRole, AuthMount, JwtRole, LoginRole, Method, RoleId, RoleKey, RoleName, RoleSettings,
     Selector,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::AwsName;
 use crate::checked_text::checked_text;
 use crate::cidr::Cidr;
 use crate::clock::UnixMs;
@@ -134,6 +135,9 @@ pub struct RoleSettings {
     /// What it is for.
     #[n(8)]
     pub description: Description,
+    /// The path and name in the ARN of its tokens. Needs cluster version 26.
+    #[n(9)]
+    pub aws_name: Option<AwsName>,
 }
 
 /// The proofs that a role accepts.

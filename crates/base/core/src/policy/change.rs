@@ -45,9 +45,9 @@ pub enum PolicyRefusal {
     /// An instance's admin would give a second instance to a caller that has no default.
     #[error(
         "caller {0} has no default instance, and this would be its second instance, counting \
-         those where its access has ended; ask a cluster admin to run `twinkeep access \
-         set-default-instances {0} --instance NAME`, or to name a default instance in its JWT \
-         issuer's rule"
+         those where its access has ended; if it signs in through a login role, create that role \
+         first; otherwise ask a cluster admin to run `twinkeep access set-default-instances {0} \
+         --instance NAME`, or to name a default instance in its JWT issuer's rule"
     )]
     #[n(4)]
     SecondInstance(#[n(0)] CallerName),

@@ -53,8 +53,10 @@ impl Request<'_> {
             Test::Source(ranges) => self
                 .source
                 .is_some_and(|address| ranges.iter().any(|range| range.contains(address))),
-            // `Statement::names` tests it together with the principals.
-            Test::Caller(_) => return true,
+            // `Sender::is_named` tests these together with the principals.
+            Test::Caller(_) | Test::Principal(_) | Test::PrincipalArn(_) | Test::Account(_) => {
+                return true;
+            }
         };
         condition.negated != matches
     }

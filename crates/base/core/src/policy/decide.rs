@@ -4,11 +4,12 @@ use std::net::IpAddr;
 
 use super::condition::Names;
 use super::{
-    CallerPolicy, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
-    Test, VaultRequest,
+    CallerPolicy, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Sender,
+    Statement, Test, VaultRequest,
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
+use crate::login::RoleIdentity;
 use crate::name::alias::AliasName;
 use crate::record::{Binding, KeyRecord};
 use crate::secret::{Secret, SecretName};
@@ -114,6 +115,10 @@ pub struct Request<'a> {
     pub context: &'a [(&'a [u8], &'a [u8])],
     /// Its source address.
     pub source: Option<IpAddr>,
+    /// See [`Sender::role`].
+    pub role: Option<&'a RoleIdentity>,
+    /// See [`Sender::rule_default`].
+    pub rule_default: Option<InstanceId>,
     /// For ReEncrypt, the instance of the destination key.
     pub destination: Option<InstanceId>,
     /// `None` for a real call. Otherwise conditions on the call are assumed to hold in statements
@@ -182,6 +187,8 @@ impl<'a> Request<'a> {
             decrypts: false,
             context: &[],
             source,
+            role: None,
+            rule_default: None,
             destination: None,
             favors: None,
             vault: None,
@@ -241,8 +248,14 @@ impl<'a> Request<'a> {
             }
         }
         if let Some((holder, policy)) = subject.policy().filter(|_| has_resource) {
-            let names_caller =
-                |statement: &Statement| counts(statement) && statement.names(&binding.caller);
+            let sender = Sender { binding, role: self.role, rule_default: self.rule_default };
+            let is_namesake = self.role.is_none()
+                && subject.instance().is_some_and(|id| binding.attached.local.contains(&id));
+            let names_caller = |statement: &Statement| {
+                counts(statement)
+                    && !(is_namesake && statement.effect == Effect::Allow)
+                    && sender.is_named(statement, policy)
+            };
             request.apply(holder, policy, names_caller, &mut decision);
         }
         decision
@@ -406,10 +419,11 @@ pub(super) fn may_match(statement: &Statement, subject: Subject<'_>, names: Name
 impl Binding {
     /// Tells whether new tags or aliases would widen the caller's own access to a key or secret: an
     /// Allow starts to match, or a Deny stops. A caller that could get the same by setting a policy
-    /// is exempt.
+    /// is exempt. `roles` are the caller's login roles in the instance.
     #[must_use]
     pub fn would_gain(
         &self,
+        roles: &[RoleIdentity],
         before: Subject<'_>,
         after: Subject<'_>,
         version: ClusterVersion,
@@ -466,8 +480,16 @@ impl Binding {
                 } else {
                     Names::of(policy)
                 };
+                // The command does not say which of the caller's credentials has sent it.
+                let may_name =
+                    |statement: &Statement| {
+                        let mut senders = (roles.iter().map(Some).chain([None]))
+                            .map(|role| Sender { binding: self, role, rule_default: None });
+                        statement.names(&self.caller)
+                            || senders.any(|sender| sender.is_named(statement, policy))
+                    };
                 policy.compiled().any(|(statement, set)| {
-                    statement.names(&self.caller) && gains(resource, statement, set, names)
+                    may_name(statement) && gains(resource, statement, set, names)
                 })
             })
     }

@@ -61,6 +61,9 @@ pub struct PolicyLocation {
 }
 
 impl PolicyLocation {
+    /// The start of every row.
+    pub const PREFIX: &[u8] = b"policy/";
+
     /// Reads the policy, and the revision of the record that holds it.
     ///
     /// # Errors
@@ -102,7 +105,7 @@ impl PolicyLocation {
     /// Returns what the rows of one scope, or of all, start with.
     #[must_use]
     pub fn prefix(scope: Option<InstanceId>) -> Vec<u8> {
-        [b"policy/".as_slice(), scope.as_ref().map_or(&[], |scope| scope.as_bytes())].concat()
+        [Self::PREFIX, scope.as_ref().map_or(&[], |scope| scope.as_bytes())].concat()
     }
 }
 

@@ -47,6 +47,7 @@ impl Request<'_> {
         let favored = self.favors?;
         let varies = match condition.test {
             Test::Tag(..) | Test::Vault(_) | Test::Caller(_) => false,
+            Test::Principal(_) | Test::PrincipalArn(_) | Test::Account(_) => false,
             Test::Context(..) | Test::ContextKeys(_) => self.permission.takes_context(),
             Test::Source(_) => true,
             Test::Destination(_) => self.permission == Permission::ReEncrypt,

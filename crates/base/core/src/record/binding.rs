@@ -91,6 +91,10 @@ pub struct Attachments {
     /// Its names resolve only if there is exactly one.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub homes: BTreeSet<InstanceId>,
+    /// From cluster version 26, the instances in which its access is only for the tokens of their
+    /// own login roles. See [`crate::namesakes`].
+    #[cbor(n(6), with = "crate::cbor::omit_default", has_nil)]
+    pub local: BTreeSet<InstanceId>,
 }
 
 /// The instances in which a caller's unqualified names resolve. See [`crate::tenancy`].

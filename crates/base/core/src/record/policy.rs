@@ -6,7 +6,7 @@ use super::vault_acl::VaultAcl;
 use crate::access::{Class, Permission, PermissionSet};
 use crate::cidr::Cidr;
 use crate::closed_set::closed_set;
-use crate::id::InstanceId;
+use crate::id::{InstanceId, TokenId};
 use crate::name::CallerName;
 use crate::pattern::{Glob, ResourcePattern};
 
@@ -72,6 +72,15 @@ impl Policy {
             .compiled
             .get_or_init(|| self.statements.iter().map(Statement::permissions).collect());
         self.statements.iter().zip(sets)
+    }
+
+    /// Returns the ARNs that gain from it: those in an Allow, and the exceptions to a Deny.
+    pub fn favored_arns(&self) -> impl Iterator<Item = &Arn> {
+        self.statements.iter().flat_map(|statement| {
+            let is_deny = statement.effect == Effect::Deny;
+            let favored = statement.conditions.iter().filter(move |one| one.negated == is_deny);
+            favored.filter_map(|one| one.test.arns()).flatten()
+        })
     }
 
     /// Returns the callers that an Allow statement names, possibly several times.
@@ -202,6 +211,48 @@ pub enum Test {
     /// The caller's name, in a key's policy. Needs cluster version 25.
     #[n(7)]
     Caller(#[n(0)] Vec<Glob>),
+    /// The credential's ARN, as a principal of an AWS key policy. Needs cluster version 26.
+    #[n(8)]
+    Principal(#[n(0)] Vec<Arn>),
+    /// The credential's ARN, as `aws:PrincipalArn`. Needs cluster version 26.
+    #[n(9)]
+    PrincipalArn(#[n(0)] Vec<Arn>),
+    /// The credential's account number. Needs cluster version 26.
+    #[n(10)]
+    Account(#[n(0)] Vec<Glob>),
+}
+
+impl Test {
+    /// Returns the ARNs that it compares the credential's with, if it is such a test.
+    #[must_use]
+    pub fn arns(&self) -> Option<&[Arn]> {
+        if let Self::Principal(arns) | Self::PrincipalArn(arns) = self { Some(arns) } else { None }
+    }
+}
+
+/// A user or role of the key's account, or a pattern of them.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Arn {
+    /// The end of the ARN, such as `role/apps/Billing`; or `*`.
+    #[n(0)]
+    pub resource: Glob,
+    /// The id of the STS role that had the name when the policy was set.
+    #[n(1)]
+    pub role: Option<TokenId>,
+}
+
+impl Arn {
+    /// Tells whether it has a wildcard.
+    #[must_use]
+    pub fn is_pattern(&self) -> bool {
+        self.resource.as_str().contains('*')
+    }
+
+    /// Returns the part after its kind and path.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.resource.as_str().rsplit('/').next().unwrap_or_default()
+    }
 }
 
 /// The values that a text is compared with.

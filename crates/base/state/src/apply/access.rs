@@ -120,6 +120,9 @@ impl Apply<'_> {
         let is_sponsored = self.is_sponsored(actor)?;
         if is_sponsored {
             self.check_home(&binding.caller, &granted)?;
+            let mut before = old.clone().unwrap_or_else(|| Binding::empty(binding.caller.clone()));
+            granted.iter().try_for_each(|instance| self.mark_granted(&mut before, *instance))?;
+            binding.attached.local = before.attached.local;
         }
         if cluster.version < ClusterVersion::SECRETS {
             if old.is_none()
@@ -140,9 +143,9 @@ impl Apply<'_> {
         }
         // The outcome is kept for a day with its idempotency token, so it has no policies.
         let binding = Binding::load(self.state, &binding.caller)?.unwrap_or(binding);
-        let Attachments { defaults, mut revisions, .. } = binding.attached;
+        let Attachments { defaults, mut revisions, local, .. } = binding.attached;
         revisions.retain(|scope, _| scopes.contains(scope));
-        let attached = Attachments { defaults, revisions, ..Attachments::default() };
+        let attached = Attachments { defaults, revisions, local, ..Attachments::default() };
         Ok(Applied::Binding(Box::new(Binding { attached, ..binding })))
     }
 
@@ -297,6 +300,7 @@ impl Apply<'_> {
             self.state.put(Table::Cluster, &row, binding.own_row());
         }
         if tenancy::is_enabled(self.state)? {
+            self.end_marks(binding)?;
             self.update_homes(binding, found.is_none())?;
             self.store_binding(binding);
         } else {

@@ -194,6 +194,11 @@ impl Apply<'_> {
         {
             self.await_first_approval();
         }
+        if cluster.version < ClusterVersion::ACCOUNT_NAMES && to >= ClusterVersion::ACCOUNT_NAMES {
+            // Last, because it reads and writes records by the rules of the new version.
+            ClusterRecord { version: to, ..cluster.clone() }.store(self.state);
+            self.upgrade_account_names()?;
+        }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);

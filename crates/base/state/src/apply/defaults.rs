@@ -66,7 +66,9 @@ impl Apply<'_> {
     /// Stores a binding from cluster version 15 on, with its row in the index.
     pub(super) fn store_binding(&mut self, binding: &Binding) {
         let row = no_defaults_row(&binding.caller);
-        if binding.lacks_defaults() {
+        let has_only_local_access =
+            !binding.attached.local.is_empty() && binding.attached.homes.is_empty();
+        if binding.lacks_defaults() && !has_only_local_access {
             self.state.put(Table::Cluster, &row, binding.own_row());
         } else {
             self.state.delete(Table::Cluster, &row);
@@ -95,9 +97,10 @@ impl Apply<'_> {
         Ok(())
     }
 
+    /// Returns the instances that give access to the caller's cluster-wide credentials.
     pub(super) fn accessible(&self, binding: &Binding) -> Result<Vec<InstanceId>, Fault> {
         let mut accessible = Vec::new();
-        for id in binding.instances(self.state)? {
+        for id in &binding.instances(self.state)? - &binding.attached.local {
             let instance = InstanceRecord::load(self.state, &id)?;
             accessible.extend(instance.filter(|instance| !instance.is_released()).map(|_| id));
         }

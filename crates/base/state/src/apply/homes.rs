@@ -8,7 +8,7 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::PolicyRefusal;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::state::Fault;
-use twinkeep_core::tenancy::{FormerCaller, rule_defaults};
+use twinkeep_core::tenancy::{FormerCaller, is_second_instance};
 
 use super::{Apply, Stop};
 
@@ -20,24 +20,10 @@ impl Apply<'_> {
         caller: &CallerName,
         granted: &BTreeSet<InstanceId>,
     ) -> Result<(), Stop> {
-        if granted.is_empty() || !self.tracks_homes()? {
-            return Ok(());
+        if self.tracks_homes()? && is_second_instance(&*self.state, caller, granted)? {
+            return Err(Refusal::from(PolicyRefusal::SecondInstance(caller.clone())).into());
         }
-        let homes = match Binding::load(self.state, caller)? {
-            Some(binding) if !binding.attached.defaults.instances.is_empty() => return Ok(()),
-            Some(binding) => &binding.attached.homes | &self.named_by_cluster_policies(&binding)?,
-            None => {
-                FormerCaller::load(self.state, caller)?.map(|one| one.homes).unwrap_or_default()
-            }
-        };
-        if granted.is_subset(&homes) || homes.is_empty() && granted.len() == 1 {
-            return Ok(());
-        }
-        let (rules, name) = (rule_defaults(self.state)?, caller.as_str());
-        if rules.cover(name) || granted.difference(&homes).all(|id| rules.assign(name, *id)) {
-            return Ok(());
-        }
-        Err(Refusal::from(PolicyRefusal::SecondInstance(caller.clone())).into())
+        Ok(())
     }
 
     /// Updates the homes of a binding that is about to be stored.
@@ -103,14 +89,9 @@ impl Apply<'_> {
         let accessible = self.accessible(binding)?;
         binding.attached.homes.extend(accessible);
         if binding.attached.homes.is_empty() {
-            binding.attached.homes = self.named_by_cluster_policies(binding)?;
+            binding.attached.homes = binding.named_by_cluster_policies(self.state)?;
         }
         Ok(())
-    }
-
-    fn named_by_cluster_policies(&self, binding: &Binding) -> Result<BTreeSet<InstanceId>, Fault> {
-        let scopes = binding.cluster_policy_scopes(self.state)?.into_keys();
-        Ok(scopes.filter(|scope| *scope != InstanceId::CLUSTER).collect())
     }
 
     fn tracks_homes(&self) -> Result<bool, Fault> {

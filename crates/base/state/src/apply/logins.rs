@@ -171,6 +171,7 @@ impl Apply<'_> {
         }
         role.store(self.state);
         role.index_rows().for_each(|row| self.state.put(Table::Cluster, &row, role.own_row()));
+        self.follow_role(old.as_ref(), &role)?;
         self.count_logins(instance, |usage| usage.roles += u64::from(old.is_none()))?;
         Ok(self.next_login_revision(instance)?)
     }
@@ -184,7 +185,7 @@ impl Apply<'_> {
             .iter()
             .try_for_each(|secret| self.replace_secret_id(Some(secret), None))?;
         role.index_rows()
-            .chain([role.own_row()])
+            .chain([role.own_row(), role.caller_row()])
             .for_each(|row| self.state.delete(Table::Cluster, &row));
         Stamp::Revoked.set(self.state, &role.id, self.signed_ms)?;
         self.count_logins(role.key.instance, |usage| usage.roles = usage.roles.saturating_sub(1))?;

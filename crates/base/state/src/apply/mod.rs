@@ -35,6 +35,7 @@ mod logins;
 mod material;
 mod members;
 mod membership;
+mod namesakes;
 mod policies;
 mod release;
 mod replication;

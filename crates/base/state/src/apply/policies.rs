@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use twinkeep_core::access::Scope;
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::LifecycleRefusal;
+use twinkeep_core::login::LoginRole;
 use twinkeep_core::name::{CallerName, PolicyName};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::{
@@ -18,6 +20,7 @@ use twinkeep_core::secret::{Secret, SecretRefusal};
 use twinkeep_core::state::Fault;
 
 use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use crate::arn_conditions;
 
 pub(super) fn size(policy: &Policy) -> u64 {
     twinkeep_core::record::to_bytes(policy).len() as u64
@@ -31,7 +34,13 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::SECRETS)?;
-        let PolicyChange { place, policy, expected, origin } = change;
+        let PolicyChange { place, mut policy, expected, origin } = change;
+        // The proposer has done this too, unless the version was raised meanwhile.
+        if let Some(policy) = &mut policy
+            && cluster.version >= ClusterVersion::ACCOUNT_NAMES
+        {
+            *policy = arn_conditions::add(&*self.state, place.scope, policy)?;
+        }
         self.check_unmanaged(&place)?;
         let check = |found| {
             if found == expected {
@@ -125,6 +134,7 @@ impl Apply<'_> {
         sponsor: Option<InstanceId>,
     ) -> Result<(), Stop> {
         let mut binding = old.clone().unwrap_or_else(|| Binding::empty(caller.clone()));
+        sponsor.into_iter().try_for_each(|instance| self.mark_granted(&mut binding, instance))?;
         binding.set_policy(scope, name, policy);
         if binding.attached.policies.iter().filter(|attached| attached.scope == scope).count()
             > CallerPolicy::MAX
@@ -182,6 +192,9 @@ impl Apply<'_> {
         let old = Binding::load(self.state, caller)?;
         let found: Option<Revision> = old.as_ref().map(|old| old.revision);
         let mut binding = old.unwrap_or_else(|| Binding::empty(caller.clone()));
+        if sponsor.is_some() && change > 0 {
+            self.mark_granted(&mut binding, instance)?;
+        }
         let count = binding.attached.shared.entry(instance).or_default();
         *count = count.saturating_add_signed(change);
         binding.attached.shared.retain(|_, count| *count > 0);
@@ -236,12 +249,26 @@ impl Apply<'_> {
         after: Subject<'_>,
     ) -> Result<(), Stop> {
         let version = ClusterRecord::load(self.state, &())?.ok_or(Refusal::Unsigned)?.version;
-        match actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten() {
-            Some(binding) if binding.would_gain(before, after, version) => {
-                Err(Refusal::from(PolicyRefusal::OwnGain).into())
-            }
-            _ => Ok(()),
+        let binding = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
+        let Some(binding) = binding else { return Ok(()) };
+        let mut roles = Vec::new();
+        if let Subject::Key(key) = before
+            && key.lifecycle.policy.is_some()
+        {
+            let all = LoginRole::of_caller(&*self.state, key.instance, &binding.caller, usize::MAX);
+            roles.extend(all?.iter().filter_map(LoginRole::identity));
         }
+        // A cluster-wide credential is not exempt because its local namesake is an admin.
+        let cluster_wide = Some(binding.without_local_access(&*self.state)?).filter(|own| {
+            own.grants.iter().any(|grant| grant.scope == Scope::Cluster)
+                || own.attached.allowing_scopes().any(|scope| scope == InstanceId::CLUSTER)
+        });
+        if binding.would_gain(&roles, before, after, version)
+            || cluster_wide.is_some_and(|own| own.would_gain(&[], before, after, version))
+        {
+            return Err(Refusal::from(PolicyRefusal::OwnGain).into());
+        }
+        Ok(())
     }
 
     /// Updates the indexes and the usage, given the policy's size before and after. A new policy

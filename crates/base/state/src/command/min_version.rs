@@ -358,7 +358,9 @@ impl MinVersion for Method {
 impl MinVersion for LoginChange {
     fn min_version(&self) -> V {
         match self {
-            Self::PutRole { settings, .. } => settings.method.min_version(),
+            Self::PutRole { settings, .. } => {
+                highest!(settings.method, settings.aws_name.as_ref().map(|_| V::ACCOUNT_NAMES))
+            }
             Self::Extend(claims, _) | Self::Revoke(claims) => {
                 highest!(V::LOGINS, claims.aws_session.as_ref().map(|_| V::AWS_APPLICATIONS))
             }
@@ -531,6 +533,7 @@ impl MinVersion for Condition {
             Test::Vault(_) => V::VAULT_MIGRATION,
             Test::ContextKeys(values) => highest!(V::AWS_APPLICATIONS, values),
             Test::Caller(_) => V::AWS_APPLICATIONS,
+            Test::Principal(_) | Test::PrincipalArn(_) | Test::Account(_) => V::ACCOUNT_NAMES,
         }
     }
 }

@@ -143,6 +143,7 @@ fn set_connection_details(connection: &mut DatabaseConnection, from: Option<Data
 }
 
 fn set_binding_details(binding: &mut Binding, from: Option<Binding>) {
-    (binding.grants, binding.attached.defaults) =
-        from.map(|from| (from.grants, from.attached.defaults)).unwrap_or_default();
+    (binding.grants, binding.attached.defaults, binding.attached.local) = from
+        .map(|from| (from.grants, from.attached.defaults, from.attached.local))
+        .unwrap_or_default();
 }

@@ -28,6 +28,7 @@ fn replay_of_any_earlier_change_leaves_the_state_unchanged() {
         token_cidrs: Vec::new(),
         allows_children: true,
         policy_names: Vec::new(),
+        aws_name: None,
         description: Default::default(),
     };
     let secret = SecretId {

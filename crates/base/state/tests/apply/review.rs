@@ -56,6 +56,7 @@ fn store_role(node: &mut Node, method: Method) {
             token_cidrs: Vec::new(),
             allows_children: false,
             policy_names: Vec::new(),
+            aws_name: None,
             description: Default::default(),
         },
         is_default: false,

@@ -336,6 +336,7 @@ impl Access {
                 }
             });
             binding.attached.defaults.instances.retain(|id| call.sees(Resource::Instance(*id)));
+            binding.attached.local.retain(|id| call.sees(Resource::Instance(*id)));
         }
         if !sees_whole_revision(call) {
             // The outcome has the revisions of the changed scopes only.

@@ -7,12 +7,18 @@ use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::arn::{Account, KeyUuid};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::lifecycle::Fingerprint;
+use twinkeep_core::login::{LoginRole, RoleKey, STS_MOUNT};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin, Record as _};
+use twinkeep_core::policy::{
+    Condition, PolicyLocation, PolicyRefusal, Request, Sender, Subject, Target, Test,
+};
+use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Origin, Record as _};
+use twinkeep_core::tenancy::is_second_instance;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::{Peer, home_instance};
 
 use super::Directory;
+use super::policies::PolicyKey;
 
 /// Far more keys than share the first 48 bits of their random ids.
 const SAME_PREFIX_MAX: usize = 16;
@@ -28,7 +34,63 @@ pub struct Home {
     pub puts_policies: bool,
 }
 
+/// What would happen if a caller set a key policy.
+#[derive(Clone, Debug)]
+pub struct PolicyDraft {
+    /// Whether it denies the caller every action, whatever the call.
+    pub denies_all: bool,
+    /// Why the policy would be refused on a new key.
+    pub refusal: Option<PolicyRefusal>,
+}
+
 impl Directory<'_> {
+    /// Checks a key policy for the sender of an AWS request; `None` unless the sender may set it.
+    /// The error is a mistake in the document.
+    pub fn draft_key_policy(
+        &self,
+        peer: &Peer,
+        name: &CallerName,
+        (instance, key): (InstanceId, KeyId),
+        document: &str,
+    ) -> Option<Result<PolicyDraft, String>> {
+        let (records, view) = (&self.caches.records, self.ports.control.view());
+        let caller = records.caller_in(name, peer.token_instance()).ok()?;
+        let put = Request::new(Permission::PutPolicy, Subject::Instance(instance), None);
+        if !caller.decide(&put).is_allowed() || peer.instance.is_some_and(|id| id != instance) {
+            return None;
+        }
+        let place = PolicyLocation { scope: instance, target: Target::Key(key) };
+        let policy = match PolicyKey::of(records, &place).ok()??.parse(document).ok()? {
+            Ok((policy, _)) => policy,
+            Err(problem) => return Some(Err(problem)),
+        };
+        // Only a session of an STS role is confined to an instance.
+        let role = match peer.token_instance() {
+            Some(instance) => {
+                let (mount, name) = (STS_MOUNT.parse().ok()?, name.as_str().parse().ok()?);
+                LoginRole::load(&*view, &RoleKey { instance, mount, name }).ok()??.identity()
+            }
+            None => None,
+        };
+        let sender = Sender { binding: &caller.binding, role: role.as_ref(), rule_default: None };
+        let is_on_sender = |one: &Condition| {
+            one.test.arns().is_some() || matches!(one.test, Test::Caller(_) | Test::Account(_))
+        };
+        let denies_all = policy.source().is_some()
+            && policy.compiled().any(|(statement, permissions)| {
+                permissions.contains(Permission::PutPolicy)
+                    && statement.conditions.iter().all(is_on_sender)
+                    && sender.is_named(statement, &policy)
+            });
+        let is_guarded = !caller.binding.is_cluster_admin()
+            && records.cluster_version().ok()? >= ClusterVersion::ACCESS_RULES;
+        let is_second = |one: &CallerName| {
+            is_guarded && is_second_instance(&*view, one, &[instance].into()).unwrap_or(false)
+        };
+        let refusal = policy.grantees().find(is_second).map(PolicyRefusal::SecondInstance);
+        Some(Ok(PolicyDraft { denies_all, refusal }))
+    }
+
     /// Returns the instance of an authenticated caller, if it has exactly one.
     #[must_use]
     pub fn home_of(&self, peer: &Peer, caller: &CallerName) -> Option<Home> {

@@ -222,6 +222,7 @@ pub(crate) fn binding(binding: &Binding) -> v1::RoleBinding {
         revision: binding.revision.get(),
         default_instance_ids: default_instances(binding),
         default_instances_pinned: binding.attached.defaults.pinned,
+        local_instance_ids: binding.attached.local.iter().map(ToString::to_string).collect(),
     }
 }
 

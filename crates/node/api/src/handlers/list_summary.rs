@@ -61,7 +61,7 @@ impl Directory<'_> {
             ListKind::Keys | ListKind::Aliases => List::Keys(instance),
             ListKind::Secrets => List::Secrets(instance),
         };
-        let caller = self.caches.records.caller(signed.caller()).ok()?;
+        let caller = self.caches.records.caller_in(signed.caller(), None).ok()?;
         let mut version = DefaultHasher::new();
         self.ports.control.changed_at(list.mark()).hash(&mut version);
         // Grants in other instances matter only for the list of instances.

@@ -34,7 +34,7 @@ mod sorted;
 pub use self::crypto::Crypto;
 pub use self::operations::{Directory, EncodedRpc, EncodedStreamRpc, Operations, Rpc};
 pub use access_points::ClientKeyError;
-pub use accounts::Home;
+pub use accounts::{Home, PolicyDraft};
 pub use external::XksStatus;
 pub use list_summary::{ListKind, ListSummary};
 pub use mounts::{Namespace, NamespaceError};

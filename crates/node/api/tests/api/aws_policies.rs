@@ -25,7 +25,13 @@ pub(crate) fn iam(resource: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
-    aws_policy::parse(text, ACCOUNT, &ACCOUNT.key_arn("eu-west-1", KeyId::from_bytes([1; 16])))
+    parse_at(text, ClusterVersion::NEWEST)
+}
+
+fn parse_at(text: &str, version: ClusterVersion) -> Result<(Policy, Vec<String>), String> {
+    let arn = ACCOUNT.key_arn("eu-west-1", KeyId::from_bytes([1; 16]));
+    let parsed = aws_policy::parse(text, ACCOUNT, &arn, version);
+    parsed.map(|(policy, warnings)| (policy, aws_policy::limit_warnings(warnings)))
 }
 
 /// A node with one key, which `ann`, `bob` and `ci-1` may use and manage by their roles.
@@ -81,13 +87,11 @@ fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
     for (element, value) in [
         ("Principal", json!({"AWS": foreign})),
         ("Principal", json!({"AWS": iam("user/bob@example.com")})),
-        ("Principal", json!({"AWS": iam("user/b*")})),
-        ("Principal", json!({"AWS": iam("group/bob")})),
         ("Principal", json!({"AWS": format!("arn:aws:sts::{ACCOUNT}:assumed-role/bob/one")})),
         ("Principal", json!({"Service": "s3.amazonaws.com"})),
         ("Principal", json!({"Federated": iam("user/bob")})),
         ("NotPrincipal", json!({"AWS": foreign})),
-        ("NotAction", json!("kms:Decrypt")),
+        ("NotAction", json!("kms:De?rypt")),
         ("Action", json!("kms:Put*")),
         ("Action", json!("kms:Decrpyt")),
         ("Action", json!("kms:ReEncryptTo")),
@@ -99,7 +103,7 @@ fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
             "Condition",
             json!({"NumericLessThan": {"kms:ScheduleKeyDeletionPendingWindowInDays": 9}}),
         ),
-        ("Condition", json!({"StringNotEquals": {"kms:CallerAccount": ACCOUNT.to_string()}})),
+        ("Condition", json!({"ForAllValues:StringLike": {"kms:ResourceAliases": "alias/a*"}})),
         ("Condition", json!({"StringNotLike": {"aws:ResourceTag/a": "a?"}})),
         ("Condition", json!({"StringNotEquals": {"aws:ResourceTag/a": "${aws:username}"}})),
         ("Condition", json!({"Null": {"kms:EncryptionContext:a": "yes"}})),
@@ -117,6 +121,79 @@ fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
 }
 
 #[test]
+fn what_aws_refuses_is_refused_in_an_allow_too() {
+    let all_values = |key: &str| json!({"ForAllValues:StringEquals": {key: "acme"}});
+    for (element, value, words) in [
+        ("Condition", all_values("kms:EncryptionContext:tenant"), "OverlyPermissiveCondition"),
+        ("Condition", all_values("AWS:requesttag/team"), "OverlyPermissiveCondition"),
+        ("Condition", json!({"StringEqual": {"kms:ViaService": "a"}}), "no such operator"),
+        ("Condition", json!({"NullIfExists": {"kms:ViaService": true}}), "no such operator"),
+        ("Principal", json!({"AWS": iam("user/b*")}), "wildcard"),
+        ("Principal", json!({"AWS": iam("group/bob")}), "invalid principal"),
+        ("Principal", json!({"AWS": "bob"}), "invalid principal"),
+    ] {
+        let error = parse(&policy_with(&json!({element: value}))).unwrap_err();
+        assert!(error.starts_with(&format!("Statement[1].{element}")), "{error}");
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn action_that_needs_describe_key_is_reported() {
+    for action in ["kms:RotateKeyOnDemand", "kms:UpdateKeyDescription"] {
+        let warnings = |actions| parse(&policy_with(&json!({"Action": actions}))).unwrap().1;
+        assert!(warnings(json!(action)).concat().contains("kms:DescribeKey"));
+        assert_eq!(warnings(json!([action, "kms:DescribeKey"])), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn not_action_and_resource_aliases_allow_what_aws_allows() {
+    let setup = Setup::start().await;
+    let (node, dev) = (&setup.node, json!({"AWS": iam("user/dev")}));
+    for (excluded, encrypts, describes) in [
+        ("kms:Decrypt", true, true),
+        ("kms:*crypt", false, true),
+        ("kms:ListResourceTags", true, false),
+        ("kms:En?rypt", false, false),
+    ] {
+        setup.put(json!({"Principal": dev, "NotAction": excluded})).await;
+        assert_eq!(setup.encrypts("dev", &[]).await, encrypts, "{excluded}");
+        let described = node.reason("dev", "DescribeKey", json!({"keyId": setup.key})).await;
+        assert_eq!(described == "OK", describes, "{excluded}");
+    }
+    node.ok("ann", "CreateAlias", json!({"alias": "alias/pay-eu", "keyId": setup.key})).await;
+    for (operator, alias, encrypts) in [
+        ("ForAnyValue:StringLike", "alias/pay-*", true),
+        ("ForAnyValue:StringEquals", "alias/pay-eu", true),
+        ("ForAnyValue:StringEquals", "alias/pay-*", false),
+        ("ForAnyValue:StringLike", "alias/hr-*", false),
+    ] {
+        let condition = json!({operator: {"kms:ResourceAliases": alias}});
+        setup.put(json!({"Principal": dev, "Condition": condition})).await;
+        assert_eq!(setup.encrypts("dev", &[]).await, encrypts, "{condition}");
+    }
+}
+
+#[tokio::test]
+async fn deny_of_decrypt_is_named_when_it_stops_re_encrypt() {
+    let setup = Setup::start().await;
+    let (node, other) = (&setup.node, setup.node.key(KeySpec::Aes256).await.key_id);
+    let encrypt = async |key| node.ok("bob", "Encrypt", json!({"keyId": key})).await;
+    let (own, others) = (encrypt(&setup.key).await, encrypt(&other).await);
+    let to = |from: &Value, key| json!({"ciphertext": from["ciphertext"], "destinationKeyId": key});
+    setup.put(json!({"Effect": "Deny", "Action": "kms:Decrypt"})).await;
+    node.fails("bob", "ReEncrypt", to(&own, &other), "PERMISSION_DENIED", "kms:Decrypt").await;
+    node.ok("bob", "ReEncrypt", to(&own, &setup.key)).await;
+
+    setup.put(json!({"Effect": "Deny", "Action": ["kms:Decrypt", "kms:ReEncryptFrom"]})).await;
+    for key in [&other, &setup.key] {
+        assert_eq!(node.reason("bob", "ReEncrypt", to(&own, key)).await, "PERMISSION_DENIED");
+    }
+    node.ok("bob", "ReEncrypt", to(&others, &setup.key)).await;
+}
+
+#[test]
 fn pattern_is_not_denied_in_part() {
     let deny = |action: Value| parse(&policy_with(&json!({"Effect": "Deny", "Action": action})));
     assert!(deny(json!(["kms:Get*", "kms:DescribeKey"])).unwrap_err().contains("kms:GetKeyPolicy"));
@@ -124,13 +201,20 @@ fn pattern_is_not_denied_in_part() {
     assert!(deny(json!("kms:CreateGrant")).unwrap().1.is_empty());
 }
 
+/// Later versions enforce these.
 #[test]
-fn deny_with_a_pattern_does_not_silently_miss_a_path() {
-    let deny = policy_with(&deny_if(json!({"ArnLike": {"aws:PrincipalArn": iam("role/app*")}})));
-    assert!(parse(&deny).unwrap().1[0].contains("no path"));
-    for (role, is_refused) in
-        [("role/apps/Bob", true), ("role/apps/app1", false), ("role/ops/Bob", false)]
-    {
+fn deny_whose_pattern_would_miss_a_path_is_refused_before_cluster_version_26() {
+    let parse = |text: &str| parse_at(text, ClusterVersion::AWS_APPLICATIONS);
+    for (operator, role, is_refused) in [
+        ("ArnLike", "role/apps/Bob", true),
+        ("ArnLike", "role/apps/app1", false),
+        ("ArnLike", "role/ops/Bob", false),
+        ("ArnNotLike", "role/batch/app1", true),
+        ("ArnNotLike", "user/app1", true),
+        ("ArnNotLike", "role/app1", false),
+    ] {
+        let deny = policy_with(&deny_if(json!({operator: {"aws:PrincipalArn": iam("role/app*")}})));
+        assert!(!parse(&deny).unwrap().1.is_empty());
         let mut document: Value = serde_json::from_str(&deny).unwrap();
         document["Statement"][0]["Principal"]["AWS"] = json!([iam("root"), iam(role)]);
         let error = parse(&document.to_string()).err();
@@ -149,8 +233,8 @@ fn two_principals_cannot_become_one_caller() {
         ] {
             assert!(parse(&policy_with(&members)).unwrap_err().contains("both the caller bob"));
         }
-        let (_, warnings) =
-            parse(&policy_with(&json!({"Principal": {"AWS": iam(other)}}))).unwrap();
+        let text = policy_with(&json!({"Principal": {"AWS": iam(other)}}));
+        let (_, warnings) = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
         assert!(warnings[0].contains("means the caller bob"), "{warnings:?}");
     }
 }
@@ -257,7 +341,7 @@ async fn context_conditions_agree_with_iam_and_another_case_never_adds_access() 
         for (effect, is_on_keys) in
             [("Allow", false), ("Deny", false), ("Allow", true), ("Deny", true)]
         {
-            if is_on_keys && operator.starts_with("String") {
+            if operator.starts_with(if is_on_keys { "String" } else { "ForAllValues" }) {
                 continue;
             }
             let name =

@@ -16,6 +16,8 @@ use twinkeep_pipeline::ports::Freshness;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::access_rules::set_version;
+use crate::aws::policy_with;
+use crate::aws_policies::iam;
 use crate::front_ends::signed_v4;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, on_instance};
@@ -122,6 +124,25 @@ async fn session_needs_all_three_of_its_parts() {
         let reason = node.reason(&format!("Bearer {token}"), "GetCallerIdentity", json!({})).await;
         assert_eq!(reason, "INVALID_CREDENTIAL");
     }
+}
+
+#[tokio::test]
+async fn policy_that_names_another_tenants_caller_leaves_no_key_behind() {
+    let (node, _, session) = start().await;
+    node.bind("web", &[Role::Admin, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
+    node.bind("eve", &[on_instance(Role::Admin, OTHER)]);
+    let grants = json!([{"role": "ROLE_KEY_USER", "instanceId": "other"}]);
+    node.ok("eve", "GrantRoles", json!({"caller": "orders", "grants": grants})).await;
+    let policy = policy_with(&json!({"Principal": {"AWS": iam("role/Orders")}}));
+    let create =
+        async || session.kms(&node, "us-east-1", "CreateKey", json!({"Policy": policy})).await;
+    let before = session.list(&node).await;
+    has(&create().await, "create that role first");
+    assert_eq!(session.list(&node).await, before);
+
+    let name = json!({"instanceId": "main", "mount": "sts", "name": "orders"});
+    node.ok("admin", "PutLoginRole", role(json!({"name": name, "caller": "orders"}))).await;
+    has(&create().await, "KeyMetadata");
 }
 
 #[tokio::test]

@@ -20,6 +20,7 @@ macro_rules! call {
 mod access;
 mod access_points;
 mod access_rules;
+mod account_names;
 mod aliases;
 mod alibaba_lists;
 mod approval_rules;

@@ -75,6 +75,35 @@ fn later_script() -> Vec<Value> {
     steps
 }
 
+fn login_role(instance: &str, caller: &str) -> Value {
+    let name = json!({"instanceId": instance, "mount": "approle", "name": caller});
+    json!({"role": {"name": name, "caller": caller, "appRole": {"roleId": caller}}})
+}
+
+fn key_user(instance: &str, caller: &str) -> Value {
+    json!({"caller": caller, "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}]})
+}
+
+/// More steps, for a login role whose caller's name the other tenant already uses.
+fn namesake_script() -> Vec<Value> {
+    let (role, secret) = (login_role("main", "orders"), "0123456789abcdef");
+    let (key, denied) = (json!({"keyId": "alias/payroll"}), "PERMISSION_DENIED");
+    let proof = json!({"instanceId": "main", "roleId": "orders", "secretId": secret});
+    vec![
+        json!(["bob", "CreateKey", {"spec": "KEY_SPEC_AES_256"}, "OK"]),
+        json!(["bob", "CreateAlias", {"alias": "alias/payroll", "keyId": "$keyId"}, "OK"]),
+        json!(["bob", "PutLoginRole", role, "OK"]),
+        json!(["bob", "CreateSecretId", {"role": role["role"]["name"], "secretId": secret}, "OK"]),
+        json!(["orders", "Login", proof, "OK"]),
+        json!(["orders", "Encrypt", key, denied]),
+        json!(["bob", "GrantRoles", key_user("main", "orders"), "OK"]),
+        json!(["orders", "Encrypt", key, "OK"]),
+        json!(["orders", "GetCallerIdentity", {}, "OK"]),
+        json!(["bob", "RevokeRoles", key_user("main", "orders"), "OK"]),
+        json!(["orders", "Encrypt", key, denied]),
+    ]
+}
+
 /// Prepares the later steps, and returns the bearer tokens of callers.
 async fn onboard(node: &Json, version: ClusterVersion) -> BTreeMap<&'static str, String> {
     let signer = Signer::new("one");
@@ -297,6 +326,14 @@ impl Eve {
         node.ok("eve", "PutDatabaseConnection", connection("other", "pg", "shop")).await;
     }
 
+    /// Gives login roles the names of the tenant's callers, and gives those callers access.
+    async fn take_names(node: &Json) {
+        for caller in ["orders", "intern"] {
+            node.ok("eve", "PutLoginRole", login_role("other", caller)).await;
+            node.ok("eve", "GrantRoles", key_user("other", caller)).await;
+        }
+    }
+
     /// Makes some aimed calls, and tries up to `count` further RPCs.
     async fn act(&mut self, node: &Json, count: usize) {
         for _ in 0..3 {
@@ -351,6 +388,7 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                     "ciphertext",
                     "ciphertextCrc32c",
                     "policyPermissions",
+                    "token",
                 ];
                 !name.ends_with("UnixMs") && !varies.contains(&name.as_str())
             });
@@ -407,10 +445,15 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
     node.bind("shop", &[on_instance(Role::KeyUser, MAIN)]);
     node.template("shop", "main", "secret-reader", &[]).await;
     node.bind("intern", &[on_instance(Role::Auditor, MAIN)]);
-    let (bearers, has_later_steps) = (onboard(&node, version).await, version >= ClusterVersion(21));
+    let has_namesakes = version >= ClusterVersion::AWS_APPLICATIONS;
+    let (mut bearers, has_later_steps) =
+        (onboard(&node, version).await, version >= ClusterVersion(21));
     if let Some(eve) = &mut eve {
         if has_later_steps {
             eve.preempt(&node).await;
+        }
+        if has_namesakes {
+            Eve::take_names(&node).await;
         }
         eve.call(&node, "CreateKey", json!({"spec": "KEY_SPEC_AES_256", "instanceId": "other"}))
             .await;
@@ -419,6 +462,9 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
     let (script, mut saved, mut lines) = (script(), serde_json::Map::new(), Vec::new());
     let mut steps = script.as_array().unwrap().clone();
     let rpcs_per_step = method::ALL.len().div_ceil(steps.len());
+    if has_namesakes {
+        steps.extend(namesake_script());
+    }
     if has_later_steps {
         steps.extend(later_script());
     }
@@ -458,6 +504,9 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
             ("revision", &response["binding"]["revision"]),
         ] {
             saved.extend((!value.is_null()).then(|| (name.to_owned(), value.clone())));
+        }
+        if let ("Login", Some(token)) = (rpc, response["token"].as_str()) {
+            bearers.insert("orders", format!("Bearer {token}"));
         }
         normalize(&mut response, &foreign);
         lines.push(format!("{caller} {rpc}: {response}"));
@@ -509,6 +558,16 @@ async fn other_tenant_redirects_names_before_cluster_version_15() {
             || line.starts_with("shop GetSecretValue") && line.contains(r#""createdBy":"eve""#)
     };
     assert!(disturbed.iter().any(is_redirected), "{disturbed:#?}");
+}
+
+/// The negative control for equal names.
+#[tokio::test]
+async fn other_tenant_takes_a_roles_name_before_cluster_version_26() {
+    let disturbed = run(ClusterVersion::AWS_APPLICATIONS, Some(&mut Eve::new(0))).await;
+    let is_refused = |line: &String| {
+        line.starts_with("bob GrantRoles") && line.contains("caller orders has no default")
+    };
+    assert!(disturbed.iter().any(is_refused), "{disturbed:#?}");
 }
 
 /// The negative control for the later steps.

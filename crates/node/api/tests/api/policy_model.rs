@@ -323,6 +323,8 @@ proptest! {
             let request = Request {
                 permission: call.permission,
                 subject,
+                role: None,
+                rule_default: None,
                 decrypts: call.decrypts(),
                 destination: None,
                 favors: None,

@@ -278,7 +278,9 @@ pub fn template(
     policy(vec![statement], kind).map_err(printable)
 }
 
-pub(super) fn printable(problem: String) -> String {
+/// Shortens a message about a document, and removes its control characters.
+#[must_use]
+pub fn printable(problem: String) -> String {
     plain(&problem.chars().take(600).collect::<String>())
 }
 
@@ -580,6 +582,12 @@ pub fn render_statement(statement: &Statement) -> Value {
             Test::Context(name, values) => of(format!("{CONTEXT}{name}"), values),
             Test::ContextKeys(values) => of(CONTEXT_KEYS.to_owned(), values),
             Test::Caller(names) => of("caller".to_owned(), &Values::Like(names.clone())),
+            Test::Principal(arns) | Test::PrincipalArn(arns) => {
+                let key = if matches!(test, Test::Principal(_)) { "principal" } else { "arn" };
+                let resources = arns.iter().map(|arn| arn.resource.clone()).collect();
+                of(key.to_owned(), &Values::Like(resources))
+            }
+            Test::Account(accounts) => of("account".to_owned(), &Values::Like(accounts.clone())),
             Test::Destination(ids) => of(
                 DESTINATION.to_owned(),
                 &Values::Equals(ids.iter().map(ToString::to_string).collect()),

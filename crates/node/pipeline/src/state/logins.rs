@@ -8,7 +8,8 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::TokenId;
 use twinkeep_core::login::{
-    Claims, LoginRole, Method, RoleSettings, SecretId, Source, TokenState, Via, mac_key_id,
+    Claims, LoginRole, Method, RoleIdentity, RoleSettings, SecretId, Source, TokenState, Via,
+    mac_key_id,
 };
 use twinkeep_core::name::{CallerName, IssuerName};
 use twinkeep_core::record::{Digest, Record, RestoreRecord};
@@ -39,6 +40,8 @@ pub struct ShortLived {
     pub is_revoked: bool,
     /// Its role, unless that is revoked.
     pub role: Option<RoleSettings>,
+    /// Its role as key policies see it, if that belongs to an instance.
+    pub(crate) identity: Option<RoleIdentity>,
     /// The name under which limits count its calls.
     pub(crate) account: CallerName,
     /// The rows that the other fields depend on.
@@ -59,7 +62,14 @@ impl ShortLived {
             expires_ms = limit_ms.min(state.map_or(link.expires_ms, |state| state.expires_ms));
         }
         let account = account(&claims.caller, claims.instance());
-        Ok(Self { claims, expires_ms, limit_ms, is_revoked, role, account, rows: reader.rows })
+        let identity = match (&claims.source, &role) {
+            (Source::Role { key, version, .. }, Some(role)) => {
+                RoleIdentity::of(key, version.0, role)
+            }
+            _ => None,
+        };
+        let rows = reader.rows;
+        Ok(Self { claims, expires_ms, limit_ms, is_revoked, role, identity, account, rows })
     }
 
     /// Returns its id.

@@ -373,29 +373,44 @@ impl Records {
         Ok(caller.expect("every row gives a caller"))
     }
 
-    /// As [`Self::caller`], with only its access in an instance if its token is confined to one.
+    /// As [`Self::caller`], with only the access of one credential: that in an instance if it is
+    /// confined to one, and otherwise all that is not local.
     pub fn caller_in(
         &self,
         name: &CallerName,
         only: Option<InstanceId>,
     ) -> Result<Cached<Caller>, Fault> {
-        let Some(instance) = only else { return self.caller(name) };
+        if only.is_none() {
+            let whole = self.caller(name)?;
+            if whole.binding.attached.local.is_empty() {
+                return Ok(whole);
+            }
+        }
+        let instance = only.unwrap_or(InstanceId::CLUSTER);
         let id = (name.clone(), instance);
         if let Some(kept) = self.confined_callers.get(&id).filter(|kept| self.is_current(kept)) {
             return Ok(kept);
         }
         let whole = self.caller(name)?;
-        let value = whole.confined(instance, &*self.control.view())?;
+        let view = self.control.view();
+        let (value, tenant) = match only {
+            Some(instance) => (whole.confined(instance, &*view)?, Tenant::of(instance)),
+            None => {
+                let own = whole.binding.without_local_access(&*view)?;
+                let tenant = Tenant::of_caller(&own);
+                (Caller::of(own), tenant)
+            }
+        };
         let kept =
             Cached { shared: Arc::new(Shared { value, noted_in: AtomicU32::new(0) }), ..whole };
-        self.confined_callers.insert(id, kept.clone(), Tenant::of(instance));
+        self.confined_callers.insert(id, kept.clone(), tenant);
         Ok(kept)
     }
 
     /// Returns the tenant whose share of the caches a caller's credentials take. If the store
     /// fails, the call fails when it looks up the caller itself.
     pub(super) fn tenant_of(&self, name: &CallerName) -> Tenant {
-        self.caller(name).map_or(Tenant::NONE, |caller| Tenant::of_caller(&caller.binding))
+        self.caller_in(name, None).map_or(Tenant::NONE, |one| Tenant::of_caller(&one.binding))
     }
 
     fn tenant_of_credential(&self, credential: &Credential) -> Tenant {

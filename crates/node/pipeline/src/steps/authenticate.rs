@@ -8,6 +8,7 @@ use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers, Serial};
 use twinkeep_core::id::{ClusterId, InstanceId};
+use twinkeep_core::login::RoleIdentity;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::state::Fault;
 
@@ -176,6 +177,11 @@ impl Authenticated {
         if let Proof::ShortLived(token) = &self.proof { token.claims.instance() } else { None }
     }
 
+    /// Returns the login role of a credential that is confined to an instance.
+    pub(super) fn role(&self) -> Option<&RoleIdentity> {
+        if let Proof::ShortLived(token) = &self.proof { token.identity.as_ref() } else { None }
+    }
+
     /// Returns the name under which limits count the call.
     pub(super) fn account(&self) -> &CallerName {
         if let Proof::ShortLived(token) = &self.proof { &token.account } else { &self.name }
@@ -202,7 +208,7 @@ impl Authenticated {
                     let now = seen.current(records)?;
                     let [before, after] =
                         [seen, &now].map(|token| token.role.as_ref().map(|role| &role.token_cidrs));
-                    !now.is_revoked && before == after
+                    !now.is_revoked && before == after && seen.identity == now.identity
                 }
             }
             Proof::AccessKey(id) => records.active_access_key(id)?.is_some(),

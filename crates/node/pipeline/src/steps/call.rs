@@ -243,6 +243,8 @@ impl AdmittedCall {
         Request {
             vault,
             has_vault_denies,
+            role: self.authenticated.role(),
+            rule_default: self.rule_default(),
             ..Request::new(self.permission(), subject, self.audit_record.source())
         }
     }
@@ -285,7 +287,11 @@ impl AdmittedCall {
             _ if !decision.has_allow() => Err(CallError::Denied(request.permission)),
             Some(statement) => {
                 self.audit_record.annotate(|fields| fields.denied_by(statement));
-                Err(CallError::DeniedByPolicy(request.permission))
+                // A Deny of Decrypt also stops the other actions that decrypt.
+                let is_named = statement.statement.permissions().contains(request.permission);
+                let is_implied = request.decrypts && !is_named;
+                let denied = if is_implied { Permission::Decrypt } else { request.permission };
+                Err(CallError::DeniedByPolicy(denied))
             }
             None => {
                 self.audit_record.set_authorized(true);

@@ -79,6 +79,10 @@ pub(crate) struct Put {
     /// What it is for.
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
+    /// The path and name that key policies see in its ARN, such as apps/Billing. The last part is
+    /// the caller's name, in any case.
+    #[arg(long, value_name = "PATH/NAME", value_parser = not_empty)]
+    aws_name: Option<String>,
     /// The AppRole's role id. By default it keeps its own, or gets a random one.
     #[arg(long, value_parser = not_empty, conflicts_with = "issuer")]
     role_id: Option<String>,
@@ -192,6 +196,7 @@ impl Put {
             policy_names: self.policy_names,
             description: self.description,
             source_callers: self.source_callers,
+            aws_name: self.aws_name.unwrap_or_default(),
             ..Default::default()
         }
     }
@@ -202,9 +207,15 @@ impl Command {
         match self {
             Self::Put(put) => {
                 let limits_jwts = put.expire_with_jwt || put.max_jwt_age.is_some();
+                let has_aws_name = put.aws_name.is_some();
                 let request =
                     v1::PutLoginRoleRequest { role: Some(put.wire()), ..Default::default() };
                 let response = client.put_login_role(request).await?;
+                anyhow::ensure!(
+                    !has_aws_name || response.role.iter().any(|role| !role.aws_name.is_empty()),
+                    "the role was stored without --aws-name; {}",
+                    super::UPGRADE
+                );
                 let stored = response.role.as_ref().and_then(|role| role.jwt.as_ref());
                 anyhow::ensure!(
                     !limits_jwts
@@ -272,6 +283,7 @@ struct View {
     needs_instance: bool,
     source_callers: Vec<String>,
     aws_arn: String,
+    aws_name: String,
 }
 
 impl View {
@@ -304,6 +316,7 @@ impl View {
             needs_instance: role.needs_instance,
             source_callers: role.source_callers,
             aws_arn: role.aws_arn,
+            aws_name: role.aws_name,
         }
     }
 }
@@ -321,6 +334,7 @@ impl Show for View {
             ("instance", instance),
             ("caller", self.caller.clone()),
             ("AWS ARN", self.aws_arn.clone()),
+            ("AWS name", self.aws_name.clone()),
             ("assumed by", self.source_callers.join(", ")),
             ("description", self.description.clone()),
             (if self.periodic { "period" } else { "ttl" }, limit(self.ttl_s)),

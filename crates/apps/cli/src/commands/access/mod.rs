@@ -468,6 +468,8 @@ struct Binding {
     policy_count: Option<u32>,
     #[serde(flatten)]
     defaults: Defaults,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    local_instance_ids: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -487,6 +489,7 @@ impl Binding {
             policy_count: Some(binding.policy_count).filter(|count| *count != 0),
             grants: binding.grants.iter().map(Grant::of).collect(),
             defaults: Defaults::of(binding.default_instance_ids.clone()),
+            local_instance_ids: binding.local_instance_ids.clone(),
         }
     }
 
@@ -528,7 +531,11 @@ impl Binding {
             [self.caller.clone(), "default instance".to_owned(), instance_names::label(id)]
         });
         let row = |grant: &Grant| [self.caller.clone(), grant.role.to_owned(), grant.scope()];
-        self.grants.iter().map(row).chain(policies).chain(none).chain(defaults).collect()
+        let local = self.local_instance_ids.iter().map(|id| {
+            [self.caller.clone(), "login roles only".to_owned(), instance_names::label(id)]
+        });
+        let held = self.grants.iter().map(row).chain(policies).chain(none);
+        held.chain(defaults).chain(local).collect()
     }
 }
 
@@ -593,6 +600,7 @@ mod tests {
             grants,
             policy_count: None,
             defaults: Defaults::default(),
+            local_instance_ids: Vec::new(),
         }
     }
 

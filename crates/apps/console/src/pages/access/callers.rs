@@ -42,10 +42,16 @@ pub(crate) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
             Cell::Chips(one.grants.iter().map(role).collect()),
             number(one.policy_count.into()),
             directory.names(&one.default_instance_ids),
+            directory.names(&one.local_instance_ids),
         ]
     };
-    let headings =
-        [t!("caller"), t!("access-roles"), t!("access-policies"), t!("access-default-instances")];
+    let headings = [
+        t!("caller"),
+        t!("access-roles"),
+        t!("access-policies"),
+        t!("access-default-instances"),
+        t!("access-local-instances"),
+    ];
     let table = Block::table(&headings, found.iter().map(line));
     let table = match page_token.is_empty() {
         true => table.or_empty(t!("list-no-match"), t!("access-callers-next")),

@@ -144,6 +144,9 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     } else if role.needs_instance {
         details.push(Block::note(Tone::Info, t!("logins-needs-instance")));
     }
+    if !role.aws_name.is_empty() {
+        details.push(facts![(t!("logins-aws-name"), role.aws_name)]);
+    }
     if !role.source_callers.is_empty() {
         details.push(facts![(t!("logins-source-callers"), Cell::Chips(role.source_callers))]);
     }
@@ -216,6 +219,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             .when("method", "jwt"),
         Field::check("expire_with_jwt", t!("logins-expire-with-jwt"), false).when("method", "jwt"),
         Field::text("mount", t!("logins-mount")).hint(t!("logins-mount-hint")),
+        Field::text("aws_name", t!("logins-aws-name")).hint(t!("logins-aws-name-hint")),
         Field::new(Kind::Number, "ttl_s", t!("logins-seconds")).value(3600).required(),
         Field::new(Kind::Area, "token_cidrs", t!("logins-cidrs")),
     ]);
@@ -230,6 +234,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             app_role: (!is_jwt && !is_assumed).then(Default::default),
             source_callers: if is_assumed { r.form.list("source_callers") } else { Vec::new() },
             jwt: is_jwt.then(|| submitted_jwt(r)).transpose()?,
+            aws_name: r.form.text("aws_name"),
             ttl_s: r.form.count("ttl_s")?,
             token_cidrs: r.form.list("token_cidrs"),
             ..Default::default()

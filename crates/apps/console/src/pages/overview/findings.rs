@@ -155,7 +155,9 @@ fn page(r: &Request<'_>, code: &str) -> Option<Action> {
         "audit-backlog-full" | "audit-delivery-behind" => {
             (t!("findings-delivery"), "audit/delivery")
         }
-        "access-changes" | "no-default-instance" => (t!("access"), "access"),
+        "access-changes" | "key-policy-warnings" | "no-default-instance" => {
+            (t!("access"), "access")
+        }
         "credential-expires" => (t!("access-credentials"), "access/credentials"),
         _ if code.starts_with("backup-") => (t!("findings-backups"), "operations/backups"),
         _ if code.starts_with("root-") => (t!("findings-trust"), "operations/trust"),

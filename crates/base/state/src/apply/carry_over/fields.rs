@@ -80,6 +80,7 @@ compared! {
     Attachments {
         policies: access,
         defaults | homes: other "default instances",
+        local: access "local instances",
         shared | sponsor | revisions: ignored,
     }
     FormerCaller { homes: other "default instances", caller: ignored }
@@ -105,6 +106,7 @@ compared! {
     RoleSettings {
         caller | ttl_s | max_ttl_s | is_periodic | token_cidrs | allows_children: access,
         method: proofs "accepted proofs",
+        aws_name: access "AWS name",
         policy_names | description: other,
     }
     SecretId {

@@ -1,8 +1,9 @@
 //! A key's one policy, named `default`.
 
 use serde_json::{Value, json};
+use twinkeep_api::PolicyDraft;
 use twinkeep_core::arn::Account;
-use twinkeep_pipeline::parse::aws_policy;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_pipeline::parse::aws_policy::default_document;
 use twinkeep_pipeline::parse::policy_document::BYTES_MAX;
 use twinkeep_proto::v1;
@@ -12,6 +13,7 @@ use super::values::page_of;
 use super::{Code, Error, Params, Reply, Session, revoked};
 use crate::aws::key_name::NO_KEY;
 use crate::aws::params::check_length;
+use crate::aws::signature::Signer;
 
 const NAME: &str = "default";
 
@@ -52,11 +54,34 @@ pub(super) async fn for_new_key<'a>(
             // The RPC refuses this, and audits the attempt.
             set(session, NO_KEY.to_string(), document).await?;
         }
-        let region = session.region_of(&home.instance.to_string())?;
-        aws_policy::parse(document, account, &account.key_arn(&region, NO_KEY))
-            .map_err(|problem| Code::POLICY.with(format!("Policy: {problem}")))?;
+        if let Some(draft) = draft(session, (home.instance, NO_KEY), document) {
+            let draft = draft.map_err(|problem| Code::POLICY.with(format!("Policy: {problem}")))?;
+            check_lockout(params, &draft)?;
+            if let Some(refusal) = draft.refusal {
+                return Err(Code::DENIED.with(refusal.to_string()));
+            }
+        }
     }
     Ok(Some(document))
+}
+
+fn draft(
+    session: &Session<'_>,
+    key: (InstanceId, KeyId),
+    document: &str,
+) -> Option<Result<PolicyDraft, String>> {
+    let Signer { client, name, .. } = &session.signer;
+    client.operations().directory().draft_key_policy(client.peer(), name, key, document)
+}
+
+fn check_lockout(params: &Params, draft: &PolicyDraft) -> Result<(), Error> {
+    if !params.flag("BypassPolicyLockoutSafetyCheck")? && draft.denies_all {
+        return Err(Code::POLICY.with(
+            "Policy: the new key policy denies you kms:*, so at AWS you could not update it; \
+             exempt yourself, or set BypassPolicyLockoutSafetyCheck",
+        ));
+    }
+    Ok(())
 }
 
 pub(super) async fn set(
@@ -70,7 +95,13 @@ pub(super) async fn set(
 
 pub(super) async fn put(session: &Session<'_>, params: &Params) -> Reply {
     check_name(params)?;
-    let out = set(session, session.key("KeyId")?, document(params)?).await?;
+    let (key_id, document) = (session.key("KeyId")?, document(params)?);
+    let key = session.signer.client.operations().directory().locate_key(&key_id, None);
+    // The RPC reports every other problem.
+    if let Some(Ok(draft)) = key.and_then(|key| draft(session, key, document)) {
+        check_lockout(params, &draft)?;
+    }
+    let out = set(session, key_id, document).await?;
     Ok(revoked(json!({}), out.effective_everywhere))
 }
 

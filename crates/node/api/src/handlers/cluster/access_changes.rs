@@ -1,4 +1,4 @@
-//! ListAccessChanges: the callers for which cluster version 22 changes what a policy means.
+//! ListAccessChanges: the callers for which a new cluster version changes what a policy means.
 //!
 //! Roles keep their actions. The list errs on the side of naming a caller, because it cannot
 //! know which calls the caller makes.
@@ -12,7 +12,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::{
     Effect, Glob, PolicyLocation, ResourceKind, ResourcePattern, Statement, Target,
 };
-use twinkeep_core::record::Record as _;
+use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{PAGE_BYTES_MAX, check};
 use twinkeep_pipeline::parse::field;
@@ -21,7 +21,7 @@ use twinkeep_pipeline::state::records::Records;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::Cluster;
+use super::{Cluster, key_policy_changes};
 
 const PAGE_POLICIES: usize = 256;
 
@@ -75,7 +75,8 @@ impl Handle<op::ListAccessChanges> for Cluster {
             BASE64_URL_SAFE_NO_PAD.decode(text)
         })?;
         let mut page = v1::ListAccessChangesResponse::default();
-        if call.has_access_rules() {
+        let (records, mut roles) = (call.records(), key_policy_changes::Roles::default());
+        if !request.key_policy_warnings && records.cluster_version()? >= ClusterVersion::NEWEST {
             return Ok(page);
         }
         let prefix = PolicyLocation::prefix(None);
@@ -90,7 +91,14 @@ impl Handle<op::ListAccessChanges> for Cluster {
                 page.next_page_token = BASE64_URL_SAFE_NO_PAD.encode(place.own_row());
                 break;
             }
-            page.changes.extend(of_policy(call.records(), place)?);
+            if request.key_policy_warnings {
+                page.key_policy_warnings.extend(key_policy_changes::warning(records, place)?);
+            } else {
+                if !call.has_access_rules() {
+                    page.changes.extend(of_policy(records, place)?);
+                }
+                page.changes.extend(key_policy_changes::of_policy(records, &mut roles, place)?);
+            }
             tokio::task::yield_now().await;
         }
         Ok(page)
@@ -120,6 +128,7 @@ fn of_policy(
         instance_id: instance.map(|id| id.to_string()).unwrap_or_default(),
         change: change.to_owned(),
         fix: fix.to_owned(),
+        cluster_version: ClusterVersion::ACCESS_RULES.0,
     };
     Ok(found.into_iter().map(shown).collect())
 }

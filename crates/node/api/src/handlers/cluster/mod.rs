@@ -9,6 +9,7 @@ pub(super) mod expiring;
 pub(super) mod expiry;
 mod exposed_secret;
 mod exposure;
+mod key_policy_changes;
 mod members;
 mod old_callers;
 mod rate_limits;

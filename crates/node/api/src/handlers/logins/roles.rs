@@ -2,12 +2,14 @@
 
 use prost::Message as _;
 use twinkeep_core::access::Resource;
+use twinkeep_core::arn::{Account, role_name};
 use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::id::TokenId;
 use twinkeep_core::login::{
-    AppRole, AuthMount, JwtRole, LoginChange, LoginRole, Method, RoleId, RoleKey, RoleSettings,
-    TTL_S_MAX,
+    AppRole, AuthMount, AwsName, JwtRole, LoginChange, LoginRole, Method, RoleId, RoleKey,
+    RoleSettings, TTL_S_MAX,
 };
+use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{ClusterVersion, Record as _};
@@ -55,6 +57,20 @@ fn jwt_role(wire: &v1::JwtLogin) -> Result<JwtRole, CallError> {
     })
 }
 
+fn aws_name(wire: &v1::LoginRole, caller: &CallerName) -> Result<Option<AwsName>, Invalid> {
+    let name: Option<AwsName> = field::optional("aws_name", &wire.aws_name)?;
+    let problem = match &name {
+        Some(_) if wire.name.as_ref().is_some_and(|name| name.cluster_wide) => {
+            "only the role of an instance has an ARN".to_owned()
+        }
+        Some(name) if role_name(name.as_str()).as_ref() != Some(caller) => {
+            format!("its last part must be the caller's name, {caller}, in any case")
+        }
+        _ => return Ok(name),
+    };
+    Err(Invalid::Text { field: "aws_name", problem })
+}
+
 /// Validates a role. `role_id` is used if it is an AppRole without one.
 fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, CallError> {
     check("role", wire.encoded_len(), ROLE_BYTES_MAX, "give fewer patterns, CIDRs or names")?;
@@ -84,8 +100,10 @@ fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, Call
         let range = "it can be at most max_ttl_s, and at most 32 days (2764800 s)";
         return Err(Invalid::OutOfRange { field: "ttl_s", number: wire.ttl_s.into(), range }.into());
     }
+    let caller = field::parse("caller", &wire.caller)?;
     Ok(RoleSettings {
-        caller: field::parse("caller", &wire.caller)?,
+        aws_name: aws_name(wire, &caller)?,
+        caller,
         method,
         ttl_s: if wire.ttl_s == 0 { TTL_S_DEFAULT.min(longest_s) } else { wire.ttl_s },
         max_ttl_s,
@@ -98,7 +116,10 @@ fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, Call
 }
 
 fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRole {
-    let aws_arn = key.aws_arn().filter(|_| key.check_sts(&settings).is_ok());
+    let aws_arn = key.aws_arn().filter(|_| key.check_sts(&settings).is_ok()).map(|plain| {
+        let spelled = |name| format!("arn:aws:iam::{}:role/{name}", Account::of(key.instance));
+        settings.aws_name.as_ref().map_or(plain, spelled)
+    });
     let mut role = v1::LoginRole {
         name: Some(shown_name(&key)),
         caller: settings.caller.to_string(),
@@ -114,6 +135,7 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
         needs_instance: !is_default,
         source_callers: Vec::new(),
         aws_arn: aws_arn.unwrap_or_default(),
+        aws_name: settings.aws_name.map(|name| name.to_string()).unwrap_or_default(),
     };
     match settings.method {
         Method::Callers(all) => role.source_callers = strings(&all),
@@ -191,6 +213,9 @@ impl Handle<op::PutLoginRole> for Logins {
         if wire.jwt.as_ref().is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0) {
             self.changes.cluster_from(ClusterVersion::FINAL_LIFETIMES)?;
         }
+        if valid.aws_name.is_some() {
+            self.changes.cluster_from(ClusterVersion::ACCOUNT_NAMES)?;
+        }
         self.ensure_key(call).await?;
         let addition = Addition::default();
         let command = || {
@@ -199,7 +224,9 @@ impl Handle<op::PutLoginRole> for Logins {
             if request.create_only && old.is_some() {
                 return Err(Refusal::from(CredentialRefusal::LoginNameTaken).into());
             }
-            addition.set(old.is_none());
+            // A new role can take its caller's access from cluster-wide credentials.
+            let (view, held) = (self.ports.control.view(), call.records().caller(&valid.caller)?);
+            addition.set(old.is_none() && !held.binding.yields_to_role(&*view, key.instance)?);
             old.iter().try_for_each(|old| check_not_widened(call, old, &valid.method))?;
             let settings = match old.map(|old| old.settings.method) {
                 Some(Method::AppRole(old)) => settings(wire, &old.role_id)?,

@@ -116,11 +116,15 @@ impl Handle<op::ExplainAccess> for Policies {
         if destination.is_some() && call.has_access_rules() {
             asked.destination = destination;
         }
-        let (caller, sees_cluster) = (call.records().caller(&name)?, call.sees(Resource::Cluster));
+        let (view, sees_cluster) = (self.changes.control().view(), call.sees(Resource::Cluster));
+        let mut caller = Caller::of(call.records().caller(&name)?.binding.clone());
+        if let Some(instance) = subject.instance() {
+            caller = caller.with_roles(instance, &*view)?;
+        }
         let mounts = vault_paths::mounts(call, subject)?;
         let redacted = match subject.instance() {
             Some(instance) if !sees_cluster => {
-                redacted(&*self.changes.control().view(), &caller, instance, &mounts, &asked)?
+                redacted(&*view, &caller, instance, &mounts, &asked)?
             }
             _ => None,
         };
@@ -154,7 +158,7 @@ fn redacted(
     let policies = attached.policies.iter().filter(|one| one.scope == instance);
     binding.attached.policies.extend(policies.cloned());
     binding.attached.shared.extend(attached.shared.get_key_value(&instance));
-    let local = Caller::of(binding);
+    let local = Caller::of(binding).with_roles(instance, state)?;
     let reached = caller.binding.cluster_policy_scopes(state)?;
     let has_cluster_allow =
         [instance, InstanceId::CLUSTER].iter().any(|id| reached.contains_key(id));
@@ -182,6 +186,25 @@ fn explain_any_api(
     verdict
 }
 
+/// Says which credentials an Allow is for, unless it is for all.
+fn for_credentials(
+    caller: &Caller,
+    asked: &Request<'_>,
+    mut response: v1::ExplainAccessResponse,
+) -> v1::ExplainAccessResponse {
+    if let Some((cluster_wide, roles)) = caller.allowed_credentials(asked) {
+        let roles = roles.iter().map(|role| format!("the login role {role}"));
+        let all = cluster_wide.then(|| "cluster-wide credentials".to_owned());
+        let all: Vec<_> = all.into_iter().chain(roles).collect();
+        response.allowed = !all.is_empty();
+        response.explanation += &match all.is_empty() {
+            true => ", but only for this instance's login roles, and none has this caller".into(),
+            false => format!(", but only for {}", all.join(" and ")),
+        };
+    }
+    response
+}
+
 fn explain(sources: &Sources<'_>, asked: &Request<'_>) -> v1::ExplainAccessResponse {
     let (caller, permission) = (sources.caller, asked.permission);
     let (name, action) = (&caller.name, format!("kms:{}", permission.action()));
@@ -207,7 +230,7 @@ fn explain(sources: &Sources<'_>, asked: &Request<'_>) -> v1::ExplainAccessRespo
         return decided_by(false, sources.statement(asked, matched));
     }
     match sources.allowing(asked, &decision) {
-        Some(source) => decided_by(true, source),
+        Some(source) => for_credentials(caller, asked, decided_by(true, source)),
         None if permission.class() == Class::Basic && caller.holds(permission) => verdict(
             true,
             format!("{action} needs no resource, and comes with the other access of {name}"),

@@ -13,7 +13,7 @@ use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, all_warnings, place, scope, shown};
+use super::{Policies, place, scope, shown, warnings};
 
 impl Handle<op::ListPolicies> for Policies {
     async fn handle(
@@ -75,7 +75,7 @@ impl Handle<op::ListPolicies> for Policies {
             }
             let Some(policy) = place.stored(&*view)?.0 else { continue };
             if !filter.key_id.is_empty() || !filter.name.is_empty() {
-                page.warnings.extend(all_warnings(call, &place, &policy)?);
+                page.warnings.extend(warnings(call, &place, &policy)?);
             }
             let policy = shown(&place, &policy);
             bytes += prost::Message::encoded_len(&policy);

@@ -1,5 +1,6 @@
 //! Policies: `twinkeep.v1.PolicyService`.
 
+mod aws;
 mod explain;
 mod list;
 mod question;
@@ -8,7 +9,6 @@ mod validate;
 mod vault_paths;
 mod vault_warnings;
 
-use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::PolicyName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
@@ -18,12 +18,13 @@ use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::policy_document::Kind;
 use twinkeep_pipeline::parse::reference::InstanceRef;
-use twinkeep_pipeline::parse::{aws_policy, field, policy_document};
+use twinkeep_pipeline::parse::{field, policy_document};
 use twinkeep_pipeline::ports::{Ports, Reached};
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
+pub(super) use self::aws::PolicyKey;
 use super::convert::durability;
 
 /// `twinkeep.v1.PolicyService`.
@@ -158,44 +159,27 @@ fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     v1::Policy { target: Some(shown_target(place)), document }
 }
 
-/// Warnings are not stored, so this translates an AWS key policy again.
-fn warnings(place: &PolicyLocation, policy: &Policy, arn: Option<&str>) -> Vec<String> {
-    let translate = |(text, arn)| aws_policy::parse(text, Account::of(place.scope), arn);
-    match policy.source().zip(arn).map(translate) {
-        Some(Ok((_, warnings))) => warnings,
-        Some(Err(problem)) => vec![format!(
-            "an earlier release accepted this policy, but it cannot be set again: {problem}"
-        )],
-        None => Vec::new(),
-    }
-}
-
-/// Returns the warnings of any policy.
-fn all_warnings(
+/// Only AWS key policies and Vault's path rules have warnings.
+fn warnings(
     call: &AdmittedCall,
     place: &PolicyLocation,
     policy: &Policy,
 ) -> Result<Vec<String>, CallError> {
-    let mut all = warnings(place, policy, key_arn(call, place)?.as_deref());
+    let key = PolicyKey::of(call.records(), place)?;
+    let mut all = key.map_or(Ok(Vec::new()), |key| key.warnings(policy))?;
     all.extend(vault_warnings::of(call.records(), place, policy)?);
     Ok(all)
 }
 
-/// Returns the AWS ARN of a policy's key.
-fn key_arn(call: &AdmittedCall, place: &PolicyLocation) -> Result<Option<String>, CallError> {
-    let Target::Key(key) = place.target else { return Ok(None) };
-    Ok(call.records().instance(place.scope)?.map(|instance| instance.key_arn(key)))
-}
-
 /// Parses a document, or expands a template.
 fn content(
+    call: &AdmittedCall,
     place: &PolicyLocation,
-    arn: Option<&str>,
     document: &str,
     template: &str,
     resources: &[String],
     principals: &[String],
-) -> Result<Policy, Invalid> {
+) -> Result<Policy, CallError> {
     let kind = match place.target {
         Target::Caller(..) => Kind::Caller(place.scope),
         Target::Key(_) => Kind::Key,
@@ -206,12 +190,13 @@ fn content(
             document.is_empty(),
             template.is_empty() && resources.is_empty() && principals.is_empty(),
         ) {
-            (false, true) => field::parse_with("document", document, |text| match arn {
-                Some(arn) => {
-                    aws_policy::parse(text, Account::of(place.scope), arn).map(|(policy, _)| policy)
-                }
-                None => policy_document::parse(text, kind),
-            })?,
+            (false, true) => {
+                let parsed = match PolicyKey::of(call.records(), place)? {
+                    Some(key) => key.parse(document)?.map(|(policy, _)| policy),
+                    None => policy_document::parse(document, kind),
+                };
+                parsed.map_err(|problem| Invalid::Text { field: "document", problem })?
+            }
             (true, false) => field::parse_with("template", template, |name| {
                 policy_document::template(name, resources, principals, kind)
             })?,
@@ -219,14 +204,16 @@ fn content(
                 return Err(Invalid::Missing {
                     field: "document",
                     hint: "give a policy in JSON, or a template",
-                });
+                }
+                .into());
             }
             (false, false) => {
                 return Err(Invalid::Both {
                     one: "document",
                     other: "template, resources or principals",
                     hint: "give one of them",
-                });
+                }
+                .into());
             }
         },
     )
@@ -240,10 +227,9 @@ impl Handle<op::PutPolicy> for Policies {
     ) -> Result<v1::PutPolicyResponse, CallError> {
         let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
-        let arn = key_arn(call, &place)?;
-        let policy = content(&place, arn.as_deref(), document, template, resources, principals)?;
-        let warnings = all_warnings(call, &place, &policy)?;
-        let token = self.changes.token(call, request)?;
+        let policy = content(call, &place, document, template, resources, principals)?;
+        let (token, warnings) =
+            (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;
         Ok(v1::PutPolicyResponse {

@@ -174,8 +174,9 @@ impl Policies {
             let policies = &mut binding.attached.policies;
             policies.retain(|one| [instance, InstanceId::CLUSTER].contains(&one.scope));
             statements += policies.iter().map(|one| one.policy.statements().len()).sum::<usize>();
-            let entries =
-                entries(&Sources { caller: &Caller::of(binding), sees_cluster }, &mounts, actions);
+            let caller =
+                Caller::of(binding).with_roles(instance, &*self.changes.control().view())?;
+            let entries = entries(&Sources { caller: &caller, sees_cluster }, &mounts, actions);
             if !entries.is_empty() {
                 let access = v1::CallerAccess { caller: name.to_string(), entries };
                 bytes += access.encoded_len();

@@ -11,7 +11,7 @@ use twinkeep_pipeline::parse::policy_line::locate;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, all_warnings, content, place, shown};
+use super::{Policies, content, place, shown, warnings};
 
 /// Tells whether a statement's resource can match an action of a class.
 fn affects(
@@ -63,19 +63,18 @@ impl Handle<op::ValidatePolicy> for Policies {
         let v1::ValidatePolicyRequest { document, template, resources, principals, .. } = request;
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
         let mut response = v1::ValidatePolicyResponse::default();
-        let arn = super::key_arn(call, &place)?;
-        match content(&place, arn.as_deref(), document, template, resources, principals) {
+        match content(call, &place, document, template, resources, principals) {
             Ok(policy) => {
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();
                 response.policy = Some(shown(&place, &policy));
-                response.warnings = all_warnings(call, &place, &policy)?;
+                response.warnings = warnings(call, &place, &policy)?;
             }
-            Err(Invalid::Text { field: "document", problem }) => {
+            Err(CallError::Invalid(Invalid::Text { field: "document", problem })) => {
                 let (problem, line) = locate(document, &problem);
                 (response.problem, response.problem_line) = (problem.to_owned(), line);
             }
-            Err(invalid) => return Err(invalid.into()),
+            Err(error) => return Err(error),
         }
         Ok(response)
     }

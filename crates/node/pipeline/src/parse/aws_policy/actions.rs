@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use twinkeep_core::policy::{Effect, Glob};
 
 use super::Translator;
+use super::document::Written;
 
 /// AWS actions that are permissions of the same name.
 const SAME_ACTIONS: &str = "Encrypt Decrypt GenerateDataKey GenerateDataKeyWithoutPlaintext \
@@ -38,6 +39,9 @@ const OTHER_ACTIONS: [(&str, &str, Option<&str>); 15] = [
 const BY_ROLE: &str = "GetKeyPolicy PutKeyPolicy GetParametersForImport";
 /// Actions that always fail, so a Deny of them holds.
 const ABSENT: &str = "CreateGrant RetireGrant RevokeGrant ReplicateKey UpdatePrimaryRegion";
+/// Actions for which the AWS API first describes the key.
+const DESCRIBING: &str = "UpdateKeyDescription RotateKeyOnDemand EnableKeyRotation \
+                          DisableKeyRotation ImportKeyMaterial DeleteImportedKeyMaterial";
 
 pub(super) fn is_total(texts: &[String]) -> bool {
     texts.iter().any(|text| text == "*" || text.eq_ignore_ascii_case("kms:*"))
@@ -46,11 +50,12 @@ pub(super) fn is_total(texts: &[String]) -> bool {
 impl Translator<'_> {
     /// Expands patterns over AWS's actions, so that they never allow an action that only Twinkeep
     /// has.
-    pub(super) fn actions(&mut self, texts: &[String]) -> Result<BTreeSet<&'static str>, String> {
-        let is_deny = self.effect == Effect::Deny;
+    pub(super) fn actions(&mut self, written: &Written) -> Result<BTreeSet<&'static str>, String> {
+        let (is_deny, texts) = (self.effect == Effect::Deny, &written.action.0);
         if is_deny && is_total(texts) {
             self.warnings.push(format!(
-                "Action: the Deny does not cover {}, because a key's policy does not control them",
+                "Action: the Deny also hides the key from lists, and does not cover {}, because a \
+                 key's policy does not control them",
                 listed(BY_ROLE.split(' '))
             ));
             return Ok(BTreeSet::from(["*"]));
@@ -73,9 +78,30 @@ impl Translator<'_> {
             }
             named.extend(matched.map(|(name, _)| *name));
         }
+        if texts.is_empty() {
+            let excluded: Vec<_> = written
+                .not_action
+                .0
+                .iter()
+                .map(|text| Glob::new(text.to_ascii_lowercase()))
+                .collect();
+            let kept =
+                all.iter().filter(|(_, lower)| !excluded.iter().any(|one| one.matches(lower)));
+            named.extend(kept.map(|(name, _)| *name));
+            let mut parts = OTHER_ACTIONS.iter().filter(|(_, whole, _)| *whole == "DescribeKey");
+            if parts.any(|(name, ..)| !named.contains(name)) && named.remove("DescribeKey") {
+                let why = "its permission also covers an excluded action";
+                self.unsupported("NotAction", "`kms:DescribeKey`", why)?;
+            }
+        }
         let among =
             |names: &'static str| listed(names.split(' ').filter(|name| named.contains(name)));
-        let (by_role, absent) = (among(BY_ROLE), among(ABSENT));
+        let (by_role, absent, describing) = (among(BY_ROLE), among(ABSENT), among(DESCRIBING));
+        if !is_deny && !describing.is_empty() && !named.contains("DescribeKey") {
+            self.warnings.push(format!(
+                "Action: through the AWS API, {describing} also needs `kms:DescribeKey`; allow it"
+            ));
+        }
         if !by_role.is_empty() {
             self.unsupported(
                 "Action",
@@ -87,6 +113,19 @@ impl Translator<'_> {
             self.unsupported("Action", &absent, "Twinkeep has no grants or multi-Region keys")?;
         }
         let mut permissions = BTreeSet::new();
+        // A Deny of Decrypt stops every ReEncrypt from the key, except a rewrap.
+        if is_deny && named.contains("Decrypt") {
+            if !named.contains("ReEncryptFrom") {
+                self.warnings.push(
+                    "Action: the Deny of `kms:Decrypt` also stops ReEncrypt to another key or \
+                     context; name `kms:ReEncryptFrom` too, because AWS would allow that"
+                        .to_owned(),
+                );
+            } else if !named.contains("ReEncryptTo") {
+                named.remove("ReEncryptFrom");
+                permissions.insert("Rewrap");
+            }
+        }
         for (name, permission, partner) in mapped().filter(|(name, ..)| named.contains(name)) {
             if let Some(partner) = partner.filter(|partner| !named.contains(partner)) {
                 let why = format!("one permission covers it and kms:{partner}; name both");

@@ -45,7 +45,13 @@ struct Operator {
 enum Translated<'a> {
     Constant(bool),
     Condition(Condition),
-    Callers { identities: Vec<Identity<'a>>, negated: bool },
+    Callers {
+        identities: Vec<Identity<'a>>,
+        negated: bool,
+    },
+    Aliases(Vec<Glob>),
+    /// Decided for each call, by a condition that is added to the translation.
+    Account,
 }
 
 impl Operator {
@@ -75,9 +81,24 @@ impl Operator {
             (_, None) => return Ok(self.is_for_all),
             (Comparison::Bool, Some(value)) => boolean(texts)?.to_string() == value,
             (Comparison::Equals, Some(value)) => texts.iter().any(|text| text == value),
+            (Comparison::Like, Some(value)) => {
+                texts.iter().any(|text| Glob::new(text.as_str()).matches(value))
+            }
             _ => return Err(WRONG_OPERATOR.to_owned()),
         };
         Ok(matches != self.has_not)
+    }
+
+    /// Returns the patterns of which one must match an alias of the key.
+    fn on_aliases(self, texts: &[String]) -> Result<Vec<Glob>, String> {
+        let is_exact = match self.comparison {
+            Comparison::Equals => !texts.iter().any(|text| text.contains('*')),
+            comparison => comparison == Comparison::Like,
+        };
+        if !is_exact || !self.is_on_set || self.is_for_all || self.has_not {
+            return Err(WRONG_OPERATOR.to_owned());
+        }
+        Ok(texts.iter().cloned().map(Glob::new).collect())
     }
 
     /// A stored condition looks for one matching value, so "all pass" becomes "none fails".
@@ -127,7 +148,9 @@ impl Translator<'_> {
                         let test = Test::Caller(callers.collect::<Result<_, _>>()?);
                         conditions.push(Condition { test, negated });
                     }
-                    (Ok(Translated::Constant(true)), Effect::Allow) => {}
+                    (Ok(Translated::Aliases(aliases)), _) => self.aliases = Some(aliases),
+                    (Ok(Translated::Account), _)
+                    | (Ok(Translated::Constant(true)), Effect::Allow) => {}
                     (Ok(Translated::Constant(true)), Effect::Deny) => self.warnings.push(format!(
                         "{element}: every call to Twinkeep meets this condition, so it exempts \
                          nobody from the Deny"
@@ -172,6 +195,8 @@ impl Translator<'_> {
             let fits = (1..=VALUE_BYTES_MAX).contains(&name.len());
             (fits && start.eq_ignore_ascii_case(prefix)).then(|| name.to_owned())
         };
+        let is_account = is("kms:CallerAccount") || is("aws:PrincipalAccount");
+        let is_string = matches!(comparison, Comparison::Equals | Comparison::Like);
         if let Some((_, value)) = CONSTANTS.iter().find(|(name, _)| is(name)) {
             operator.decide(*value, texts).map(Translated::Constant)
         } else if let Some(name) = after(CONTEXT) {
@@ -194,11 +219,16 @@ impl Translator<'_> {
                     .map_err(|why| format!("`{arn}` names no caller: {why}"))
             });
             Ok(Translated::Callers { identities: identities.collect::<Result<_, _>>()?, negated })
-        } else if (is("kms:CallerAccount") || is("aws:PrincipalAccount"))
+        } else if is("kms:ResourceAliases")
+            && self.has_arns
             && self.effect == Effect::Allow
+            && self.aliases.is_none()
         {
-            // An Allow names callers by ARNs in this account. A Deny would miss those of other
-            // instances.
+            operator.on_aliases(texts).map(Translated::Aliases)
+        } else if is_account && self.has_arns && self.effect == Effect::Deny && is_string {
+            Ok(Translated::Account)
+        } else if is_account && self.effect == Effect::Allow {
+            // An Allow names callers by ARNs in this account.
             operator
                 .decide(Some(self.account.to_string().as_str()), texts)
                 .map(Translated::Constant)

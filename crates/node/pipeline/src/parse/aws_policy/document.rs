@@ -1,4 +1,4 @@
-//! The syntax of an AWS key policy. A mistake here is an error in an Allow too.
+//! The syntax of an AWS key policy. AWS refuses these mistakes, so they are errors in an Allow too.
 
 use std::collections::BTreeMap;
 
@@ -124,9 +124,64 @@ impl Written {
         if self.principal.iter().chain(&self.not_principal).any(BTreeMap::is_empty) {
             return Err("Principal: the object is empty".to_owned());
         }
-        match self.condition.0.iter().find(|(_, tests)| tests.0.is_empty()) {
-            Some((operator, _)) => Err(format!("Condition.{operator}: the object is empty")),
-            None => Ok(()),
+        for (element, kinds) in
+            [("Principal", &self.principal), ("NotPrincipal", &self.not_principal)]
+        {
+            let names = kinds.as_ref().and_then(|kinds| kinds.get(&PrincipalKind::Aws));
+            if let Some(name) = names.iter().flat_map(|all| &all.0).find(|one| !is_principal(one)) {
+                return Err(format!(
+                    "{element}: `{name}` is an invalid principal; write `*`, an account, or the \
+                     ARN of a user or role without a wildcard"
+                ));
+            }
         }
+        self.condition.0.iter().try_for_each(|(operator, tests)| check_condition(operator, tests))
+    }
+}
+
+fn is_principal(text: &str) -> bool {
+    const KINDS: [&str; 4] = ["user/", "role/", "assumed-role/", "federated-user/"];
+    let is_account = |text: &str| text.len() == 12 && text.bytes().all(|c| c.is_ascii_digit());
+    let arn = text.strip_prefix("arn:aws:iam::").or(text.strip_prefix("arn:aws:sts::"));
+    match arn.and_then(|rest| rest.split_once(':')) {
+        Some((_, resource)) => {
+            !text.contains(['*', '?'])
+                && (resource == "root" || KINDS.iter().any(|kind| resource.starts_with(kind)))
+        }
+        None => text == "*" || is_account(text),
+    }
+}
+
+fn is_operator(text: &str) -> bool {
+    const ORDERS: &str = "Equals NotEquals LessThan LessThanEquals GreaterThan GreaterThanEquals";
+    const OTHERS: &str = "StringEquals StringNotEquals StringEqualsIgnoreCase \
+                          StringNotEqualsIgnoreCase StringLike StringNotLike ArnEquals \
+                          ArnNotEquals ArnLike ArnNotLike Bool BinaryEquals IpAddress NotIpAddress";
+    let name = text.strip_prefix("ForAllValues:").or(text.strip_prefix("ForAnyValue:"));
+    let name = name.unwrap_or(text);
+    let plain = name.strip_suffix("IfExists").unwrap_or(name);
+    match plain.strip_prefix("Numeric").or(plain.strip_prefix("Date")) {
+        Some(order) => ORDERS.split(' ').any(|known| known == order),
+        None => name == "Null" || OTHERS.split(' ').any(|known| known == plain),
+    }
+}
+
+fn check_condition(operator: &str, tests: &Pairs<List>) -> Result<(), String> {
+    if !is_operator(operator) {
+        return Err(format!("Condition.{operator}: AWS has no such operator; check its spelling"));
+    }
+    if tests.0.is_empty() {
+        return Err(format!("Condition.{operator}: the object is empty"));
+    }
+    let is_single = |key: &str| {
+        let key = key.to_ascii_lowercase();
+        key.starts_with("kms:encryptioncontext:") || key.starts_with("aws:requesttag/")
+    };
+    match tests.0.iter().find(|(key, _)| is_single(key)) {
+        Some((key, _)) if operator.starts_with("ForAllValues:") => Err(format!(
+            "Condition.{operator}.{key}: OverlyPermissiveCondition: it also holds for every call \
+             without this key; remove `ForAllValues:`"
+        )),
+        _ => Ok(()),
     }
 }

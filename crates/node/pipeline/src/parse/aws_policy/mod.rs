@@ -1,7 +1,9 @@
 //! Translates an AWS key policy into statements, and keeps its text.
 //!
 //! A part of an Allow that has no translation gives nothing, and is reported. In a Deny, such a
-//! part is an error. `docs/reference/policies.md` lists what is translated.
+//! part is an error. `docs/reference/policies.md` lists what is translated. The statements compare
+//! only callers' names; [`twinkeep_state::arn_conditions`] adds the conditions on ARNs and
+//! accounts.
 
 mod actions;
 mod conditions;
@@ -12,10 +14,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use twinkeep_core::arn::Account;
-use twinkeep_core::policy::{Effect, Glob, Policy, ResourcePattern, Statement};
+use twinkeep_core::policy::{Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_files::input::without_bom;
 
 use self::document::{VERSIONS, Written};
+use self::principals::Pattern;
 use super::policy_document::{self, BYTES_MAX, Kind, printable};
 
 /// Most warnings that are listed. One more line counts the rest.
@@ -42,11 +46,16 @@ pub fn default_document(account: Account) -> Value {
 ///
 /// # Errors
 /// The place and kind of the first mistake, safe to print.
-pub fn parse(text: &str, account: Account, arn: &str) -> Result<(Policy, Vec<String>), String> {
+pub fn parse(
+    text: &str,
+    account: Account,
+    arn: &str,
+    version: ClusterVersion,
+) -> Result<(Policy, Vec<String>), String> {
     let text = without_bom(text);
     let json = (text.len() <= BYTES_MAX).then(|| serde_json::from_str::<Value>(text).ok());
     match json.flatten().filter(document::is_aws) {
-        Some(json) => translate(text, json, account, arn).map_err(printable),
+        Some(json) => translate(text, json, account, arn, version).map_err(printable),
         None => Ok((policy_document::parse(text, Kind::Key)?, Vec::new())),
     }
 }
@@ -56,7 +65,9 @@ fn translate(
     json: Value,
     account: Account,
     arn: &str,
+    version: ClusterVersion,
 ) -> Result<(Policy, Vec<String>), String> {
+    let has_arns = version >= ClusterVersion::ACCOUNT_NAMES;
     let (mut statements, mut warnings, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
     let (mut defers_to_roles, mut restrictions) = (false, Vec::new());
     for (index, written) in document::statements(text, json)?.iter().enumerate() {
@@ -65,6 +76,8 @@ fn translate(
         let mut translator = Translator {
             account,
             effect,
+            has_arns,
+            aliases: None,
             seen: &mut seen,
             restrictions: &mut restrictions,
             warnings: Vec::new(),
@@ -77,7 +90,9 @@ fn translate(
             && written.is_on(arn)
             && written.condition.0.is_empty();
     }
-    principals::check_paths(&seen, &restrictions)?;
+    if !has_arns {
+        principals::check_paths(&seen, &restrictions)?;
+    }
     // Without it, AWS ignores IAM policies. Roles cannot be turned off for a key.
     if !defers_to_roles {
         return Err(format!(
@@ -85,21 +100,31 @@ fn translate(
              arn:aws:iam::{account}:root without a condition; restrict access with Deny"
         ));
     }
+    Ok((policy_document::within_limits(statements)?.with_source(text.to_owned()), warnings))
+}
+
+/// Returns as many warnings as a response lists.
+#[must_use]
+pub fn limit_warnings(mut warnings: Vec<String>) -> Vec<String> {
     if warnings.len() > WARNINGS_MAX {
         let rest = warnings.split_off(WARNINGS_MAX).len();
         warnings.push(format!("{rest} more warnings are not listed"));
     }
-    Ok((policy_document::within_limits(statements)?.with_source(text.to_owned()), warnings))
+    warnings
 }
 
 /// Translates one statement. Errors and warnings start with the name of an element.
 struct Translator<'a> {
     account: Account,
     effect: Effect,
+    /// Whether the cluster version compares ARNs and accounts too.
+    has_arns: bool,
+    /// The aliases of which the key must have one.
+    aliases: Option<Vec<Glob>>,
     /// The user or role that each favored caller stands for, in all statements so far.
     seen: &'a mut BTreeMap<String, String>,
-    /// The patterns that take access away so far, each as one of ARNs and as one of callers.
-    restrictions: &'a mut Vec<(Glob, Glob)>,
+    /// The patterns in `aws:PrincipalArn` so far.
+    restrictions: &'a mut Vec<Pattern>,
     warnings: Vec<String>,
 }
 
@@ -116,8 +141,12 @@ impl Translator<'_> {
             resources: Vec::new(),
             conditions: Vec::new(),
         };
-        let obstacle = if !written.not_action.0.is_empty() {
-            Some(("NotAction", "NotAction is not supported; list the actions under Action"))
+        let excluded = &written.not_action.0;
+        let can_exclude = self.has_arns
+            && self.effect == Effect::Allow
+            && !excluded.iter().any(|text| text.contains('?'));
+        let obstacle = if !excluded.is_empty() && !can_exclude {
+            Some(("NotAction", "this NotAction is not supported; list the actions under Action"))
         } else if !written.not_resource.0.is_empty() {
             Some(("NotResource", "NotResource is not supported; write \"Resource\": \"*\""))
         } else {
@@ -132,17 +161,16 @@ impl Translator<'_> {
         if principals.is_empty() {
             return Ok(empty);
         }
-        let actions: Vec<_> = self.actions(&written.action.0)?.into_iter().map(Glob::new).collect();
+        let actions: Vec<_> = self.actions(written)?.into_iter().map(Glob::new).collect();
         if actions.is_empty() {
             return Ok(empty);
         }
-        Ok(Statement {
-            principals,
-            actions,
-            resources: vec![ResourcePattern::ALL],
-            conditions,
-            ..empty
-        })
+        let of_alias = |alias| ResourcePattern { instance: None, kind: ResourceKind::Alias(alias) };
+        let resources = match self.aliases.take() {
+            Some(aliases) => aliases.into_iter().map(of_alias).collect(),
+            None => vec![ResourcePattern::ALL],
+        };
+        Ok(Statement { principals, actions, resources, conditions, ..empty })
     }
 
     /// Reports a part that the caller of this function leaves out of an Allow. Fails for a Deny.

@@ -40,9 +40,9 @@ impl<'a> Identity<'a> {
                     "`*` in an ARN needs ArnLike or ArnNotLike on aws:PrincipalArn".to_owned()
                 );
             }
-            // Callers have no path or kind, so `role/ops/*` or `role/*` would match all of them.
+            // By name, `role/ops/*` or `role/*` would match every caller.
             true if name.contains('/') || name.starts_with('*') => {
-                return Err("callers have no path or kind; match the start of the name, as in \
+                return Err("a caller's path can be unknown; match the start of the name, as in \
                             role/ci-*"
                     .to_owned());
             }
@@ -116,7 +116,10 @@ impl Translator<'_> {
         is_exception: bool,
     ) -> Result<Glob, String> {
         let Identity { resource, caller } = identity;
-        if is_exception == (self.effect == Effect::Deny) {
+        let (is_pattern, is_favored) =
+            (caller.contains('*'), is_exception == (self.effect == Effect::Deny));
+        let is_plain = !is_pattern && resource == format!("user/{caller}");
+        if is_favored {
             match self.seen.insert(caller.clone(), resource.to_owned()) {
                 Some(other) if other != resource => {
                     return Err(format!(
@@ -124,31 +127,54 @@ impl Translator<'_> {
                          or remove one of them"
                     ));
                 }
-                None if resource != format!("user/{caller}") => self.warnings.push(format!(
-                    "{element}: {resource} means the caller {caller}, with any of its credentials"
+                // The handler compares a role's full ARN with the instance's roles.
+                _ if is_plain || self.has_arns && !is_pattern && resource.starts_with("role/") => {}
+                _ => self.warnings.push(format!(
+                    "{element}: {resource} means the caller {caller}, with any of its \
+                     {}credentials",
+                    if self.has_arns { "cluster-wide " } else { "" }
                 )),
-                _ => {}
             }
-        } else if caller.contains('*') {
+        } else if is_pattern {
             self.warnings.push(format!(
-                "{element}: {resource} matches callers' names, and unlike at AWS no path; name \
-                 each role or user under a matching path"
+                "{element}: {resource} matches callers' names, and a path only if a login role's \
+                 AWS name or an Allow gives it; name each other role or user under a matching path"
             ));
-            self.restrictions.push((Glob::new(resource), Glob::new(caller.as_str())));
+        } else if !is_plain {
+            self.warnings.push(format!(
+                "{element}: {resource} restricts the caller {caller}, with any of its credentials"
+            ));
+        }
+        if is_pattern {
+            let (at_aws, here) = (Glob::new(resource), Glob::new(caller.as_str()));
+            self.restrictions.push(Pattern { at_aws, here, is_favored });
         }
         Ok(Glob::new(caller))
     }
 }
 
-/// Fails if a pattern restricts an allowed role or user at AWS, and misses its caller here.
+/// A pattern of users or roles.
+pub(super) struct Pattern {
+    /// It as a pattern of ARNs.
+    at_aws: Glob,
+    /// It as a pattern of callers.
+    here: Glob,
+    /// Whether a match gives access, instead of taking it away.
+    is_favored: bool,
+}
+
+/// Fails if a pattern restricts an allowed role or user at AWS, and not its caller here. Clusters
+/// that compare ARNs enforce such a pattern instead.
 pub(super) fn check_paths(
     seen: &BTreeMap<String, String>,
-    restrictions: &[(Glob, Glob)],
+    restrictions: &[Pattern],
 ) -> Result<(), String> {
-    for (caller, resource) in seen {
-        let misses =
-            |(at_aws, here): &&(Glob, Glob)| at_aws.matches(resource) && !here.matches(caller);
-        if let Some((pattern, _)) = restrictions.iter().find(misses) {
+    for (caller, resource) in seen.iter().filter(|(caller, _)| !caller.contains('*')) {
+        let misses = |one: &&Pattern| {
+            one.at_aws.matches(resource) != one.is_favored
+                && one.here.matches(caller) == one.is_favored
+        };
+        if let Some(Pattern { at_aws: pattern, .. }) = restrictions.iter().find(misses) {
             return Err(format!(
                 "Statement: cannot enforce aws:PrincipalArn {} for {resource}, because callers \
                  have no path; replace the pattern with full ARNs",

@@ -21,6 +21,7 @@ impl AuditFields {
     /// Adds the settings of a role, except its role id.
     pub fn role_settings(&mut self, role: &RoleSettings) {
         self.detail("caller", &role.caller);
+        role.aws_name.iter().for_each(|name| self.detail("aws-name", name));
         match &role.method {
             Method::AppRole(app) => {
                 self.detail("secret-id-ttl-s", app.secret_ttl_s);

@@ -68,13 +68,22 @@ pub(super) async fn facts(
         Some(node) => node.describe_root(v1::DescribeRootRequest::default()).await.ok(),
         None => None,
     };
-    let rules = ClusterVersion::ACCESS_RULES.0;
-    let upgraded = seen.iter().zip(&responses).find(|(_, response)| {
-        status.cluster_version < rules
-            && response.as_ref().is_some_and(|one| one.cluster_version_max >= rules)
+    // The node with the newest software, and among those the newest state.
+    let responding = seen.iter().zip(&responses).filter_map(|((_, node), response)| {
+        response.as_ref().map(|one| (node, one.cluster_version_max, one.state_index))
     });
-    let access_changes = match upgraded.and_then(|((_, node), _)| node_client(client, node)) {
+    let upgraded = responding.max_by_key(|(_, version, index)| (*version, *index));
+    let supporting = |least: u32| {
+        let found = upgraded.filter(|(_, version, _)| *version >= least);
+        found.and_then(|(node, ..)| node_client(client, node))
+    };
+    let next = status.cluster_version.saturating_add(1).max(ClusterVersion::ACCESS_RULES.0);
+    let access_changes = match supporting(next) {
         Some(node) => access_changes(&node).await.map_err(|error| error.to_string()),
+        None => Ok(Vec::new()),
+    };
+    let key_policy_warnings = match supporting(ClusterVersion::ACCOUNT_NAMES.0) {
+        Some(node) => key_policy_warnings(&node).await.map_err(|error| error.to_string()),
         None => Ok(Vec::new()),
     };
     let nodes = seen
@@ -105,10 +114,27 @@ pub(super) async fn facts(
             .map(|any| any.root_key_created_unix_ms / 1000)
             .filter(|unix| *unix != 0),
         access_changes,
+        key_policy_warnings,
         root,
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),
     };
     Ok((facts, responses.into_iter().flatten().collect()))
+}
+
+/// Lists the AWS key policies with warnings, until there are more than the report shows.
+async fn key_policy_warnings(client: &Client) -> anyhow::Result<Vec<v1::KeyPolicyWarning>> {
+    let mut request =
+        v1::ListAccessChangesRequest { key_policy_warnings: true, ..Default::default() };
+    let mut found = Vec::new();
+    loop {
+        let page = client.list_access_changes(request.clone()).await?;
+        found.extend(page.key_policy_warnings);
+        if page.next_page_token.is_empty() || found.len() > twinkeep_doctor::KEY_POLICIES_LISTED_MAX
+        {
+            return Ok(found);
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 fn node_client(client: &Client, node: &Seen) -> Option<Client> {

@@ -1,0 +1,148 @@
+//! The warnings of AWS key policies. They are not stored, so they also cover the policies of
+//! earlier releases, and roles that have changed since.
+
+use std::collections::BTreeMap;
+
+use twinkeep_core::arn::{Account, role_name};
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::login::LoginRole;
+use twinkeep_core::policy::{Arn, Condition, Effect, Policy, PolicyLocation, Sender, Target, Test};
+use twinkeep_core::record::{Binding, ClusterVersion};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::aws_policy::{self, limit_warnings};
+use twinkeep_pipeline::parse::policy_document::printable;
+use twinkeep_pipeline::state::records::Records;
+use twinkeep_state::arn_conditions;
+
+/// Most login roles of one caller that are compared with an ARN.
+const ROLES_MAX: usize = 32;
+
+/// The key of a policy.
+pub(in crate::handlers) struct PolicyKey<'a> {
+    records: &'a Records,
+    instance: InstanceId,
+    arn: String,
+}
+
+impl<'a> PolicyKey<'a> {
+    /// Returns `None` for the policy of a caller or secret.
+    pub(in crate::handlers) fn of(
+        records: &'a Records,
+        place: &PolicyLocation,
+    ) -> Result<Option<Self>, CallError> {
+        let Target::Key(key) = place.target else { return Ok(None) };
+        let arn = records.instance(place.scope)?.map(|instance| instance.key_arn(key));
+        Ok(arn.map(|arn| Self { records, instance: place.scope, arn }))
+    }
+
+    /// Translates a document in either format. The inner error is a mistake in the document.
+    pub(in crate::handlers) fn parse(
+        &self,
+        text: &str,
+    ) -> Result<Result<(Policy, Vec<String>), String>, CallError> {
+        let (account, version) = (Account::of(self.instance), self.records.cluster_version()?);
+        let parsed = aws_policy::parse(text, account, &self.arn, version);
+        Ok(match parsed {
+            Ok((policy, warnings)) if version >= ClusterVersion::ACCOUNT_NAMES => {
+                let view = self.records.control().view();
+                Ok((arn_conditions::add(&*view, self.instance, &policy)?, warnings))
+            }
+            parsed => parsed,
+        })
+    }
+
+    /// Returns the ways in which a policy does not mean here what it means at AWS.
+    pub(in crate::handlers) fn warnings(&self, policy: &Policy) -> Result<Vec<String>, CallError> {
+        let Some(text) = policy.source() else { return Ok(Vec::new()) };
+        let mut warnings = self.role_warnings(policy)?;
+        match self.parse(text)? {
+            Ok((now, of_text)) => {
+                let pairs = policy.statements().iter().zip(now.statements()).enumerate();
+                for (index, (stored, now)) in pairs {
+                    if stored.actions.is_empty() && !now.actions.is_empty() {
+                        warnings.push(format!(
+                            "Statement[{index}]: it has no effect, because the release that stored \
+                             it did not support it; set the policy again"
+                        ));
+                    }
+                }
+                warnings.extend(of_text);
+            }
+            Err(problem) => warnings.push(format!(
+                "an earlier release accepted this policy, but it cannot be set again: {problem}"
+            )),
+        }
+        Ok(limit_warnings(warnings))
+    }
+
+    /// Compares the policy's ARNs with the instance's login roles.
+    fn role_warnings(&self, policy: &Policy) -> Result<Vec<String>, CallError> {
+        let (mut warnings, mut known) = (Vec::new(), BTreeMap::new());
+        for (index, statement) in policy.statements().iter().enumerate() {
+            for condition in &statement.conditions {
+                for arn in condition.test.arns().into_iter().flatten() {
+                    let Some(caller) = role_name(arn.resource.as_str()) else { continue };
+                    if !known.contains_key(&caller) {
+                        let view = self.records.control().view();
+                        let roles = LoginRole::of_caller(&*view, self.instance, &caller, ROLES_MAX);
+                        known.insert(caller.clone(), roles?);
+                    }
+                    let (roles, binding) = (&known[&caller], Binding::empty(caller));
+                    let matches = |role: &LoginRole| {
+                        let role = role.identity();
+                        Sender { binding: &binding, role: role.as_ref(), rule_default: None }
+                            .matches(arn, policy)
+                    };
+                    let problem = problem(arn, condition, statement.effect, roles, matches);
+                    warnings.extend(problem.map(|problem| {
+                        printable(format!(
+                            "Statement[{index}]: {} {problem}",
+                            arn.resource.as_str()
+                        ))
+                    }));
+                }
+            }
+        }
+        Ok(warnings)
+    }
+}
+
+/// Says how a full ARN and the login roles of its caller disagree.
+fn problem(
+    arn: &Arn,
+    condition: &Condition,
+    effect: Effect,
+    roles: &[LoginRole],
+    matches: impl Fn(&LoginRole) -> bool,
+) -> Option<String> {
+    let other = roles.iter().find(|role| !matches(role)).and_then(|role| {
+        let identity = role.identity()?;
+        let plain = || format!("{}{}", identity.kind, role.settings.caller);
+        let resource = identity.resource().map_or_else(plain, str::to_owned);
+        Some(format!("the login role {}, which is {resource}", role.key))
+    });
+    if condition.negated != (effect == Effect::Deny) {
+        return other.map(|other| format!("also restricts {other}"));
+    }
+    let caller = arn.name().to_ascii_lowercase();
+    match arn.role {
+        Some(id)
+            if matches!(condition.test, Test::Principal(_))
+                && roles.iter().all(|role| role.id != id) =>
+        {
+            Some(
+                "was deleted after the policy was set, and a new role of that name does not \
+                 match; set the policy again"
+                    .to_owned(),
+            )
+        }
+        _ if other.is_some() && !roles.iter().any(matches) => {
+            other.map(|other| format!("does not match {other}; correct the ARN or the AWS name"))
+        }
+        None if arn.resource.as_str().starts_with("role/") => Some(format!(
+            "was no role when the policy was set, so it also means the caller {caller} with \
+             cluster-wide credentials; create the login role sts/{caller}, and set the policy again"
+        )),
+        _ => None,
+    }
+}

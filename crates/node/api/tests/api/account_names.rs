@@ -1,0 +1,398 @@
+//! A name belongs to its account: equal names in two tenants, and ARNs in key policies (ADR 111).
+
+use serde_json::{Value, json};
+use twinkeep_core::access::Role;
+use twinkeep_core::arn::Account;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::ports::ControlPlane as _;
+use twinkeep_state::command::Command;
+
+use crate::access_rules::set_version;
+use crate::aws::policy_with;
+use crate::aws_policies::iam;
+use crate::jwt::{Signer, with_keys};
+use crate::node::{Json, MAIN, OTHER, on_instance};
+
+/// The tenants `main` and `other`, each with a key and with an admin named `INSTANCE-admin`.
+pub(crate) struct Tenants {
+    pub(crate) node: Json,
+    signer: Signer,
+    issuer: Value,
+    pub(crate) key: Value,
+    other_key: Value,
+}
+
+impl Tenants {
+    pub(crate) async fn at(version: ClusterVersion) -> Self {
+        let (node, signer) = (Json::start().await, Signer::new("one"));
+        set_version(&node, version);
+        let mut put = with_keys(json!([signer.jwk()]));
+        put["issuer"]["rules"] = json!([{"caller": "k8s.{sub}"}]);
+        let issuer = put["issuer"]["name"].clone();
+        node.ok("admin", "PutJwtIssuer", put).await;
+        let mut keys = Vec::new();
+        for (admin, id) in [("main-admin", MAIN), ("other-admin", OTHER)] {
+            node.bind(admin, &[Role::Admin, Role::KeyAdmin].map(|role| on_instance(role, id)));
+            let created = node.ok(admin, "CreateKey", json!({"spec": "KEY_SPEC_AES_256"})).await;
+            keys.push(created["key"]["keyId"].clone());
+        }
+        Self { node, signer, issuer, key: keys[0].clone(), other_key: keys[1].clone() }
+    }
+
+    pub(crate) async fn start() -> Self {
+        Self::at(ClusterVersion::NEWEST).await
+    }
+
+    /// Has a tenant's admin create the role `MOUNT/CALLER`, and returns a token of it.
+    pub(crate) async fn role(&self, instance: &str, role: &str, aws_name: &str) -> String {
+        let (mount, caller) = role.split_once('/').unwrap();
+        let mut role = json!({
+            "name": {"instanceId": instance, "mount": mount, "name": caller}, "caller": caller,
+            "jwt": {"issuer": self.issuer, "claims": [{"name": "sub", "patterns": ["ann"]}]},
+        });
+        if !aws_name.is_empty() {
+            role["awsName"] = aws_name.into();
+        }
+        self.node.ok(&format!("{instance}-admin"), "PutLoginRole", json!({"role": role})).await;
+        let jwt = self.signer.bearer(json!({})).replace("Bearer ", "");
+        let proof = json!({"instanceId": instance, "mount": mount, "role": caller, "jwt": jwt});
+        format!("Bearer {}", self.node.ok("", "Login", proof).await["token"].as_str().unwrap())
+    }
+
+    async fn delete_role(&self, role: &str) {
+        let (mount, name) = role.split_once('/').unwrap();
+        let role = json!({"instanceId": "main", "mount": mount, "name": name});
+        self.node.ok("main-admin", "DeleteLoginRole", json!({"role": role})).await;
+    }
+
+    /// Has a tenant's admin call GrantRoles or RevokeRoles for KEY_USER.
+    async fn change(&self, rpc: &str, instance: &str, caller: &str) -> String {
+        let grants = json!([{"role": "ROLE_KEY_USER", "instanceId": instance}]);
+        let request = json!({"caller": caller, "grants": grants});
+        self.node.reason(&format!("{instance}-admin"), rpc, request).await
+    }
+
+    async fn grant(&self, instance: &str, caller: &str) {
+        assert_eq!(self.change("GrantRoles", instance, caller).await, "OK");
+    }
+
+    /// Sets the default policy with more statements on the key of `main`. Returns the warnings.
+    pub(crate) async fn put(&self, statements: &[Value]) -> String {
+        let parsed = |one| serde_json::from_str::<Value>(&policy_with(one)).unwrap();
+        let mut document = parsed(&statements[0]);
+        let rest = statements[1..].iter().map(|one| parsed(one)["Statement"][1].take());
+        document["Statement"].as_array_mut().unwrap().extend(rest);
+        let request = json!({"target": {"keyId": self.key}, "document": document.to_string()});
+        self.node.ok("main-admin", "PutPolicy", request).await["warnings"].to_string()
+    }
+
+    pub(crate) async fn warnings(&self) -> String {
+        let filter = json!({"filter": {"keyId": self.key}});
+        self.node.ok("main-admin", "ListPolicies", filter).await["warnings"].to_string()
+    }
+
+    /// Tells whether a caller or token can encrypt with the key of `main`.
+    pub(crate) async fn encrypts(&self, sender: &str) -> bool {
+        self.encrypts_with(sender, &self.key).await
+    }
+
+    async fn encrypts_with(&self, sender: &str, key: &Value) -> bool {
+        let reason = self.node.reason(sender, "Encrypt", json!({"keyId": key})).await;
+        assert!(reason == "OK" || reason == "PERMISSION_DENIED", "{reason}");
+        reason == "OK"
+    }
+
+    fn raise_version(&self) {
+        let control = &self.node.control;
+        let expected = ClusterRecord::load(&*control.view(), &()).unwrap().unwrap().revision;
+        control.apply(None, Command::RaiseVersion { to: ClusterVersion::NEWEST, expected });
+    }
+}
+
+fn allow(resource: &str) -> Value {
+    json!({"Principal": {"AWS": iam(resource)}})
+}
+
+fn deny_if(operator: &str, key: &str, value: &str) -> Value {
+    json!({"Effect": "Deny", "Principal": "*", "Condition": {operator: {key: value}}})
+}
+
+fn deny_arn(operator: &str, resource: &str) -> Value {
+    deny_if(operator, "aws:PrincipalArn", &iam(resource))
+}
+
+#[tokio::test]
+async fn user_of_another_account_does_not_pass_as_a_role() {
+    let site = Tenants::start().await;
+    site.node.bind("deployer", &[on_instance(Role::KeyUser, OTHER)]);
+    let role = site.role("main", "sts/deployer", "").await;
+    let user = site.role("main", "jwt/deployer", "").await;
+    assert_eq!(site.put(&[allow("role/Deployer")]).await, "null");
+    assert!(site.encrypts(&role).await);
+    assert!(!site.encrypts("deployer").await && !site.encrypts(&user).await);
+
+    site.put(&[allow("user/deployer")]).await;
+    assert!(site.encrypts(&user).await);
+    assert!(!site.encrypts("deployer").await && !site.encrypts(&role).await);
+    assert!(site.encrypts_with("deployer", &site.other_key).await);
+}
+
+#[tokio::test]
+async fn account_conditions_test_the_callers_own_account() {
+    let (site, main) = (Tenants::start().await, Account::of(MAIN).to_string());
+    site.node.bind("ours", &[on_instance(Role::Auditor, MAIN)]);
+    site.node.bind("theirs", &[on_instance(Role::Auditor, OTHER)]);
+    site.node.bind("both", &[MAIN, OTHER].map(|id| on_instance(Role::Auditor, id)));
+    let role = site.role("main", "jwt/web", "").await;
+    let arns = ["ours", "theirs", "both", "none", "web"].map(|name| iam(&format!("user/{name}")));
+    let plain = json!({"Principal": {"AWS": arns}});
+    let mut limited = plain.clone();
+    limited["Condition"] = json!({"StringEquals": {"kms:CallerAccount": main}});
+    let other = Account::of(OTHER).to_string();
+    for (statements, expected) in [
+        (vec![plain.clone()], "ours theirs both none"),
+        (vec![limited], "ours"),
+        (vec![plain.clone(), deny_if("StringNotEquals", "aws:PrincipalAccount", &main)], "ours"),
+        (vec![plain, deny_if("StringLike", "kms:CallerAccount", &other)], "ours none"),
+    ] {
+        site.put(&statements).await;
+        assert!(site.encrypts(&role).await, "{statements:?}");
+        for name in ["ours", "theirs", "both", "none"] {
+            assert_eq!(site.encrypts(name).await, expected.contains(name), "{name} {statements:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn two_tenants_use_one_name_in_either_order() {
+    for [first_grants_first, second_grants_first] in
+        [[true, true], [true, false], [false, true], [false, false]]
+    {
+        let (site, mut tokens) = (Tenants::start().await, Vec::new());
+        for (instance, grants_first) in
+            [("other", first_grants_first), ("main", second_grants_first)]
+        {
+            if grants_first {
+                site.grant(instance, "orders").await;
+            }
+            tokens.push(site.role(instance, "sts/orders", "").await);
+            site.grant(instance, "orders").await;
+        }
+        assert!(site.encrypts(&tokens[1]).await && !site.encrypts(&tokens[0]).await);
+        assert!(site.encrypts_with(&tokens[0], &site.other_key).await);
+
+        // A later cluster-wide credential gets neither tenant's access.
+        site.node.ok("admin", "CreateToken", json!({"caller": "orders"})).await;
+        assert!(!site.encrypts("orders").await);
+        assert!(!site.encrypts_with("orders", &site.other_key).await);
+        assert_eq!(site.change("RevokeRoles", "other", "orders").await, "OK");
+        assert!(site.encrypts(&tokens[1]).await);
+    }
+}
+
+#[tokio::test]
+async fn no_command_hands_a_roles_access_to_its_namesake() {
+    let site = Tenants::start().await;
+    site.node.bind("web", &[on_instance(Role::KeyUser, OTHER)]);
+    site.grant("main", "web").await;
+    assert!(site.encrypts("web").await);
+    site.role("main", "sts/web", "").await;
+    assert!(!site.encrypts("web").await);
+
+    site.delete_role("sts/web").await;
+    site.node.template("web", "main", "encrypt-only", &[]).await;
+    let defaults = json!({"caller": "web", "instanceIds": ["main"]});
+    site.node.ok("admin", "SetDefaultInstances", defaults).await;
+    assert_eq!(site.change("RevokeRoles", "main", "web").await, "OK");
+    assert!(!site.encrypts("web").await);
+
+    let target = json!({"caller": "web", "instanceId": "main", "name": "encrypt-only"});
+    site.node.ok("admin", "DeletePolicy", json!({"target": target})).await;
+    site.grant("main", "web").await;
+    assert!(site.encrypts("web").await, "the name is free once its access has ended");
+}
+
+#[tokio::test]
+async fn cluster_wide_caller_keeps_its_only_instance_and_its_guard() {
+    let site = Tenants::start().await;
+    let jwt = site.signer.bearer(json!({"sub": "web"}));
+    site.grant("main", "k8s.web").await;
+    site.role("main", "jwt/k8s.web", "").await;
+    assert!(site.encrypts(&jwt).await);
+    assert_eq!(site.change("GrantRoles", "other", "k8s.web").await, "PERMISSION_DENIED");
+
+    let theirs = site.role("other", "jwt/k8s.web", "").await;
+    site.grant("other", "k8s.web").await;
+    assert!(site.encrypts_with(&theirs, &site.other_key).await);
+    assert!(site.encrypts(&jwt).await && !site.encrypts_with(&jwt, &site.other_key).await);
+}
+
+#[tokio::test]
+async fn deny_tests_the_path_and_the_kind() {
+    let site = Tenants::start().await;
+    let import = site.role("main", "sts/billing-import", "").await;
+    let export = site.role("main", "sts/billing-export", "").await;
+    let user = site.role("main", "jwt/billing-x", "").await;
+    let allowed = ["role/batch/billing-import", "role/billing-export", "user/billing-x"];
+    let mut statements = allowed.map(allow).to_vec();
+    statements.extend([allow("user/ops/billing-y"), deny_arn("ArnNotLike", "role/billing-*")]);
+    site.put(&statements).await;
+    assert!(site.encrypts(&export).await);
+    for sender in [&import, &user, "billing-y"] {
+        assert!(!site.encrypts(sender).await, "{sender}");
+    }
+}
+
+#[tokio::test]
+async fn aws_name_gives_a_role_its_path() {
+    let site = Tenants::start().await;
+    let role = site.role("main", "sts/billing", "/apps/Billing").await;
+    assert!(site.put(&[allow("role/billing")]).await.contains("role/apps/Billing"));
+    assert!(!site.encrypts(&role).await);
+    site.put(&[allow("role/apps/Billing")]).await;
+    assert!(site.encrypts(&role).await);
+
+    site.grant("main", "billing").await;
+    let mut deny = deny_arn("ArnLike", "role/app*");
+    deny["Condition"]["StringEquals"] = json!({"aws:ResourceTag/env": "prod"});
+    site.put(&[deny]).await;
+    let tag = json!({"keyId": site.key, "tags": [{"key": "env", "value": "prod"}]});
+    site.node.ok("main-admin", "TagKey", tag).await;
+    assert!(!site.encrypts(&role).await);
+    let grants = json!([{"role": "ROLE_KEY_ADMIN", "instanceId": "main"}]);
+    site.node.ok("main-admin", "GrantRoles", json!({"caller": "billing", "grants": grants})).await;
+    let untag = json!({"keyId": site.key, "tagKeys": ["env"]});
+    site.node.fails(&role, "UntagKey", untag, "PERMISSION_DENIED", "widen your own").await;
+
+    for name in ["apps/Other", "a*/billing", "a b/billing", "a//billing"] {
+        let role = json!({
+            "name": {"instanceId": "main", "name": "b", "mount": "approle"},
+            "caller": "billing", "appRole": {}, "awsName": name,
+        });
+        let request = json!({"role": role});
+        site.node.fails("admin", "PutLoginRole", request, "INVALID_FIELD", "aws_name").await;
+    }
+}
+
+#[tokio::test]
+async fn recreated_role_needs_its_policy_set_again() {
+    let site = Tenants::start().await;
+    site.role("main", "sts/web", "").await;
+    let by_condition = json!({
+        "Principal": "*", "Condition": {"ArnEquals": {"aws:PrincipalArn": iam("role/web")}},
+    });
+    for (statement, survives) in [(by_condition, true), (allow("role/web"), false)] {
+        site.put(&[statement]).await;
+        site.delete_role("sts/web").await;
+        let role = site.role("main", "sts/web", "").await;
+        assert_eq!(site.encrypts(&role).await, survives);
+        assert_eq!(site.warnings().await.contains("was deleted"), !survives);
+    }
+    let request = json!({"keyPolicyWarnings": true});
+    let listed = site.node.ok("operator", "ListAccessChanges", request.clone()).await;
+    assert_eq!(listed["keyPolicyWarnings"][0]["keyId"], site.key, "{listed}");
+
+    site.put(&[allow("role/web")]).await;
+    assert!(site.encrypts(&site.role("main", "sts/web", "").await).await);
+    let listed = site.node.ok("operator", "ListAccessChanges", request).await;
+    assert!(listed["keyPolicyWarnings"].is_null(), "{listed}");
+}
+
+#[tokio::test]
+async fn explanations_cover_the_tokens_of_login_roles() {
+    let site = Tenants::start().await;
+    site.role("main", "sts/web", "").await;
+    site.put(&[allow("role/web")]).await;
+    let question = json!({"caller": "web", "action": "Encrypt", "keyId": site.key});
+    let answer = site.node.ok("main-admin", "ExplainAccess", question).await;
+    assert!(answer["allowed"] == true && answer.to_string().contains("sts/web"), "{answer}");
+    let all = site.node.ok("main-admin", "ListResourceAccess", json!({"keyId": site.key})).await;
+    assert!(all["callers"].as_array().unwrap().iter().any(|one| one["caller"] == "web"), "{all}");
+}
+
+/// Every stored Allow and Deny, against every kind of credential, with and without a role that
+/// allows the call.
+#[tokio::test]
+async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
+    let arns = ["role/web", "role/ops/Web", "user/web", "role/app", "user/ops/App"];
+    let mut policies: Vec<Vec<Value>> = Vec::new();
+    for arn in arns {
+        let mut in_account = allow(arn);
+        in_account["Condition"] =
+            json!({"StringEquals": {"kms:CallerAccount": Account::of(MAIN).to_string()}});
+        policies.extend([
+            vec![allow(arn)],
+            vec![in_account],
+            vec![json!({"Effect": "Deny", "Principal": {"AWS": iam(arn)}})],
+            vec![json!({"Effect": "Deny", "NotPrincipal": {"AWS": iam(arn)}})],
+            vec![deny_arn("ArnEquals", arn)],
+            vec![deny_arn("ArnNotEquals", arn)],
+        ]);
+    }
+    for pattern in ["role/W*", "user/w*", "role/a*"] {
+        policies.extend(["ArnLike", "ArnNotLike"].map(|test| vec![deny_arn(test, pattern)]));
+    }
+    let mut site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    let mut senders = Vec::new();
+    for (name, home) in [("web", OTHER), ("app", MAIN)] {
+        site.node.bind(name, &[on_instance(Role::Auditor, home)]);
+        senders.push((name, name.to_owned()));
+    }
+    for role in ["sts/web", "jwt/web", "jwt/app"] {
+        senders.push((&role[4..], site.role("main", role, "").await));
+    }
+    let mut keys = Vec::new();
+    for statements in &policies {
+        let created = json!({"spec": "KEY_SPEC_AES_256"});
+        site.key = site.node.ok("main-admin", "CreateKey", created).await["key"]["keyId"].take();
+        site.put(statements).await;
+        for name in ["web", "app"].iter().filter(|_| statements[0]["Effect"] == "Deny") {
+            let grants = json!([{"role": "ROLE_KEY_USER", "keyId": site.key}]);
+            site.node
+                .ok("main-admin", "GrantRoles", json!({"caller": name, "grants": grants}))
+                .await;
+        }
+        keys.push(site.key.clone());
+    }
+    let access = async |key| {
+        let mut allowed = Vec::new();
+        for (_, sender) in &senders {
+            allowed.push(site.encrypts_with(sender, key).await);
+        }
+        allowed
+    };
+    let mut before = Vec::new();
+    for key in &keys {
+        before.push(access(key).await);
+    }
+    let listed = site.node.ok("operator", "ListAccessChanges", json!({})).await["changes"].take();
+    site.raise_version();
+
+    let mut losses = 0;
+    for ((key, statements), before) in keys.iter().zip(&policies).zip(before) {
+        let (after, policy) = (access(key).await, format!("key/{}", key.as_str().unwrap()));
+        for name in ["web", "app"] {
+            let own = (0..senders.len()).filter(|at| senders[*at].0 == name);
+            assert!(own.clone().all(|at| before[at] || !after[at]), "{name}: {statements:?}");
+            let loses = own.clone().any(|at| before[at] && !after[at]);
+            let mut changes = listed.as_array().into_iter().flatten();
+            let is_listed = changes.any(|one| one["caller"] == name && one["policy"] == policy);
+            assert_eq!(is_listed, loses, "{name}: {statements:?}");
+            losses += usize::from(loses);
+        }
+    }
+    assert!(losses > 15, "{losses}");
+}
+
+#[tokio::test]
+async fn raising_the_version_frees_the_names_of_existing_roles() {
+    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    let ours = site.role("main", "sts/web", "").await;
+    site.role("other", "sts/web", "").await;
+    site.grant("main", "web").await;
+    assert_eq!(site.change("GrantRoles", "other", "web").await, "PERMISSION_DENIED");
+    site.raise_version();
+    site.grant("other", "web").await;
+    site.node.ok("admin", "CreateToken", json!({"caller": "web"})).await;
+    assert!(site.encrypts(&ours).await && !site.encrypts("web").await);
+}
