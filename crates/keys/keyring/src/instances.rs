@@ -34,6 +34,14 @@ impl InstanceKeys {
         Some(entry.key.clone())
     }
 
+    pub(crate) fn names(&self) -> Vec<InstanceKeyId> {
+        self.entries.keys().copied().collect()
+    }
+
+    pub(crate) fn remove(&mut self, name: &InstanceKeyId) {
+        self.entries.remove(name);
+    }
+
     /// Inserts a key, evicting the least recently used key if the cache is full.
     pub(crate) fn insert(&mut self, name: InstanceKeyId, key: Arc<ProtectedKey>) {
         if self.entries.len() >= INSTANCE_KEYS_MAX && !self.entries.contains_key(&name) {

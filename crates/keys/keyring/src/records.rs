@@ -259,6 +259,17 @@ impl Keyring {
         record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 
+    /// Wipes the cached keys of released instances.
+    pub fn forget_released(&self, state: &(impl Read + ?Sized)) -> Result<(), Fault> {
+        let cached = self.instance_cache().names();
+        for name in cached {
+            if InstanceRecord::load(state, &name.0)?.is_some_and(|one| one.is_released()) {
+                self.instance_cache().remove(&name);
+            }
+        }
+        Ok(())
+    }
+
     fn instance_key(
         &self,
         state: &(impl Read + ?Sized),

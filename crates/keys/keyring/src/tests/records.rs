@@ -1,6 +1,7 @@
 //! A record decrypts only under its own id and with its own keyring.
 
 use twinkeep_core::id::{InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision};
+use twinkeep_core::instance::Release;
 use twinkeep_core::record::{Record as _, RecordKind, SealedRecord};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_envelope::record::{Wrap, WrapLevel};
@@ -109,6 +110,21 @@ fn evicted_instance_key_is_reloaded_from_its_record() {
     open(&cluster, &record).expect("the key is still cached");
     *cluster.keyring().instance_cache() = Default::default();
     assert!(matches!(open(&cluster, &record), Err(RecordError::NoInstanceKey(..))));
+}
+
+#[test]
+fn key_of_a_released_instance_leaves_the_cache() {
+    let mut cluster = Cluster::new();
+    seal(&cluster);
+    for (release, cached) in
+        [(None, 1), (Some(Release::Running(None)), 1), (Some(Release::Done(1)), 0)]
+    {
+        let mut record = instance(INSTANCE);
+        record.settings.release = release;
+        record.store(&mut cluster.state);
+        cluster.keyring().forget_released(&cluster.state).unwrap();
+        assert_eq!(cluster.keyring().instance_cache().names().len(), cached);
+    }
 }
 
 #[test]

@@ -130,8 +130,8 @@ impl Scheduler {
         }
     }
 
-    /// On every node: drops deleted material and revoked signing keys from memory, and shows the
-    /// holds as metrics.
+    /// On every node: drops deleted material, revoked signing keys and the keys of released
+    /// instances from memory, and shows the holds as metrics.
     pub(crate) async fn follow_state(&self) {
         let (held, mut seen) = (gauge!(DELETIONS_HELD), None);
         let held_keys = gauge!(SECRET_KEY_DELETIONS_HELD);
@@ -142,6 +142,7 @@ impl Scheduler {
             let overdue = held_by_secrets(&*self.ports.control.view()).unwrap_or_default();
             held_keys.set(overdue.len() as f64);
             self.caches.signing_keys.forget_outdated(&self.caches.records).await;
+            self.ports.custody.forget_released(&*self.ports.control.view());
             let erasure = self.load::<Erasure>();
             if std::mem::replace(&mut seen, erasure) != erasure {
                 self.caches.open_keys.forget_erased().await;

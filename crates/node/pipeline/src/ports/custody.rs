@@ -22,6 +22,9 @@ pub trait KeyCustody: Signer + Send + Sync {
     /// was opened under another number is not used any more.
     fn generation(&self) -> Option<u64>;
 
+    /// Drops the keys that it has kept of instances that are now released.
+    fn forget_released(&self, _state: &dyn Read) {}
+
     /// Seals the first revision of a key version's material under the instance's newest key.
     ///
     /// # Errors

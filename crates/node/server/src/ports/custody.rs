@@ -164,6 +164,13 @@ impl KeyCustody for NodeCustody {
         (!self.is_sealed()).then(|| self.generation.load(Ordering::SeqCst))
     }
 
+    fn forget_released(&self, state: &dyn Read) {
+        if let Ok(keyring) = self.keyring() {
+            // A store that fails stops the node.
+            drop(keyring.forget_released(state));
+        }
+    }
+
     fn seal_material(
         &self,
         state: &dyn Read,
