@@ -78,7 +78,8 @@ async fn final_lifetimes_are_shown_and_kept() -> anyhow::Result<()> {
         issue("final", "--not-renewable")
     ))?;
     let renew = "twinkeep --config final/billing.toml access renew-certificate";
-    cluster.fails(renew, 3, "issued as not renewable")?;
+    let refused = cluster.fails(renew, 3, "issued as not renewable")?.err;
+    assert!(refused.contains("issue-certificate") && !refused.contains("grant"), "{refused}");
 
     cluster.succeeds(&format!(
         "{ADMIN} approval set-rule --approver ann=$(twinkeep approval key --out ann.key) \

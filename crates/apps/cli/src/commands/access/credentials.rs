@@ -21,7 +21,7 @@ use crate::service::instance_names;
 use crate::system::private::{private_folder, write_private};
 use crate::ui::duration;
 use crate::ui::effect::PendingNodes;
-use crate::ui::exit::Usage;
+use crate::ui::exit::{Advice, Usage};
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, named_file, show, shown, time};
 
@@ -228,7 +228,14 @@ async fn renew(
             lifetime_s,
             ..Default::default()
         })
-        .await?;
+        .await
+        .map_err(|error| match error {
+            twinkeep_client::Error::Denied(_) => anyhow::Error::from(error).context(Advice {
+                what: "cannot renew the certificate",
+                hint: "an admin can replace it with `twinkeep access issue-certificate`",
+            }),
+            other => other.into(),
+        })?;
     if !response.warning.is_empty() {
         eprintln!("twinkeep: warning: {}", crate::ui::output::plain(&response.warning));
     }
