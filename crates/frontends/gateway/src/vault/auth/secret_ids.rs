@@ -28,7 +28,8 @@ fn ttl_s(secret: &v1::SecretId) -> u64 {
     secret.expires_unix_ms.saturating_sub(secret.created_unix_ms) / 1000
 }
 
-/// Twinkeep keeps the record of an ended secret id for its tokens. Vault shows none.
+/// Twinkeep keeps the record of an ended secret id for its tokens. As in Vault, a lookup finds
+/// none, because clients use it to test whether a secret id still works.
 fn is_valid(call: &Call<'_>, secret: &v1::SecretId) -> bool {
     secret.uses_left != Some(0) && !(1..=now_ms(call)).contains(&secret.expires_unix_ms)
 }
@@ -80,18 +81,25 @@ fn explain(error: Error) -> Error {
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Outcome {
-    let (mut keys, mut page_token) = (Vec::new(), String::new());
+    let (mut keys, mut page_token, mut ended) = (Vec::new(), String::new(), 0);
     loop {
         let role = Some(roles::name(call)?);
         let page = rpc!(call, ListSecretIdsRequest { role, page_token, page_size: 1000 })?;
-        keys.extend(
-            page.secret_ids.into_iter().filter(|one| is_valid(call, one)).map(|one| one.accessor),
-        );
+        ended += page.secret_ids.iter().filter(|one| !is_valid(call, one)).count();
+        keys.extend(page.secret_ids.into_iter().map(|one| one.accessor));
         page_token = page.next_page_token;
         if page_token.is_empty() {
-            return Reply::keys(keys);
+            break;
         }
     }
+    let reply = Reply::keys(keys)?;
+    if ended == 0 {
+        return Ok(reply);
+    }
+    Ok(reply.with_warning(format!(
+        "secret ids that have expired or are used up: {ended}. A lookup does not find them, but \
+         their tokens may still work; destroy an accessor to end its tokens"
+    )))
 }
 
 fn is_by_accessor(call: &Call<'_>) -> bool {
