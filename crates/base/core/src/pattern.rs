@@ -86,6 +86,9 @@ pub enum ResourceKind {
     /// `alias/`. Needs cluster version 22.
     #[n(6)]
     Transit(#[n(0)] Glob),
+    /// The login roles with a matching `MOUNT/NAME`. Needs cluster version 26.
+    #[n(7)]
+    LoginRole(#[n(0)] Glob),
 }
 
 impl ResourcePattern {
@@ -98,8 +101,8 @@ impl FromStr for ResourcePattern {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "write `*`, `key/*`, `key/KEY_ID`, `alias/PATTERN`, \
-                                `transit/PATTERN` or `secret/PATTERN`, optionally after \
-                                `INSTANCE_ID/`";
+                                `transit/PATTERN`, `secret/PATTERN` or `login-role/MOUNT/NAME`, \
+                                optionally after `INSTANCE_ID/`";
         let in_instance =
             text.split_once('/').and_then(|(id, rest)| Some((Some(id.parse().ok()?), rest)));
         let (instance, rest) = in_instance.unwrap_or((None, text));
@@ -124,6 +127,15 @@ impl FromStr for ResourcePattern {
             {
                 ResourceKind::Secret(Glob::new(pattern))
             }
+            Some(("login-role", "*")) => ResourceKind::LoginRole(Glob::new("*")),
+            Some(("login-role", pattern)) if is_pattern(pattern, "*-_./@") => {
+                let (mount, name) = pattern
+                    .rsplit_once('/')
+                    .filter(|_| !pattern.split('/').any(str::is_empty))
+                    .ok_or(EXPECTED)?;
+                // Roles' names are stored in lower case.
+                ResourceKind::LoginRole(Glob::new(format!("{mount}/{}", name.to_ascii_lowercase())))
+            }
             _ => return Err(EXPECTED),
         };
         Ok(Self { instance, kind })
@@ -144,6 +156,7 @@ impl fmt::Display for ResourcePattern {
                 f.write_str(&pattern.as_str().replacen("alias/", "transit/", 1))
             }
             ResourceKind::Secret(pattern) => write!(f, "secret/{}", pattern.as_str()),
+            ResourceKind::LoginRole(pattern) => write!(f, "login-role/{}", pattern.as_str()),
         }
     }
 }

@@ -124,6 +124,25 @@ fn mounts_keep_their_bytes() {
 }
 
 #[test]
+fn login_delegation_keeps_its_bytes() {
+    use twinkeep_core::credential::{JwtIssuer, KeySource};
+    use twinkeep_core::login::{DeletedRole, RoleKey};
+    use twinkeep_core::policy::ResourcePattern;
+    let key = RoleKey { instance: InstanceId::CLUSTER, mount: name("approle"), name: name("web") };
+    let deleted = DeletedRole { index_row: vec![1, 2], key, caller: caller(), expires_ms: 3 };
+    let issuer = JwtIssuer {
+        issuer: "i".into(),
+        audiences: Vec::new(),
+        keys: KeySource::Static("{}".into()),
+        ca_pem: String::new(),
+        rules: Vec::new(),
+        added_keys: vec![(Digest([4; 32]), Revision::FIRST)],
+    };
+    let resource: ResourcePattern = name("login-role/approle/*");
+    check("login-delegation", &(deleted, issuer, resource));
+}
+
+#[test]
 fn final_certificate_keeps_its_bytes() {
     use twinkeep_core::credential::{CredentialRefusal, Details, Serial};
     let details = Details {
@@ -1358,6 +1377,7 @@ fn secrets_policies_and_credentials() {
         audiences: vec!["a".into()],
         keys,
         ca_pem: "pem".into(),
+        added_keys: Vec::new(),
         rules: vec![Rule {
             claims: vec![("sub".into(), Glob::new("*"))],
             caller: "c".into(),

@@ -188,6 +188,18 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
         4,
         "not an external instance",
     )?;
+    let lone = "twinkeep --token-file lone";
+    cluster.succeeds(&format!(
+        "{ADMIN} access grant lone --role KEY_ADMIN --instance ext
+         {ADMIN} access create-token lone -o lone
+         {lone} alias create app --key {key}; {lone} alias delete app"
+    ))?;
+    for reuse in [
+        format!("alias create app --key {key}"),
+        "key create --external-key-id two --alias app".to_owned(),
+    ] {
+        cluster.fails(&format!("{lone} {reuse}"), 3, "has been in use")?;
+    }
     cluster.fails(&format!("twinkeep key rotate {key}"), 4, "external key manager")?;
     cluster.fails(
         "head -c 32 /dev/urandom >raw; twinkeep key import raw --instance ext",

@@ -30,7 +30,8 @@ pub enum Class {
     /// On no resource. Every caller that a policy allows anything has it, and only a cluster-wide
     /// policy can deny it.
     Basic,
-    /// Only a role allows it, and only a cluster-wide policy can deny it.
+    /// Only a role allows it, and only a cluster-wide policy can deny it. The exceptions are in
+    /// [`Permission::is_delegable`].
     Administrative,
 }
 
@@ -270,6 +271,12 @@ impl Permission {
             Self::DestroySecretVersions => Some(Self::DeleteSecret),
             _ => None,
         }
+    }
+
+    /// Tells whether a policy can allow this administrative permission on a login role.
+    #[must_use]
+    pub const fn is_delegable(self) -> bool {
+        matches!(self, Self::CreateSecretId | Self::RevokeSecretId | Self::ListSecretIds)
     }
 
     /// Tells whether even a caller without any role or policy has the permission.

@@ -6,8 +6,8 @@ use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
 use crate::name::IssuerName;
 use crate::pattern::Glob;
-use crate::record::impl_record;
 use crate::record::stamp::Stamp;
+use crate::record::{Digest, impl_record};
 use crate::state::{Fault, Read};
 
 /// All issuers. Row of the cluster table: `jwt-issuers`.
@@ -62,6 +62,11 @@ pub struct JwtIssuer {
     /// The first rule that matches a token names its caller.
     #[n(4)]
     pub rules: Vec<Rule>,
+    /// The digests of stored keys that were added later, each with the revision of the issuers
+    /// before that. Tokens name both, so a key that is added again revives none. Needs cluster
+    /// version 26.
+    #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
+    pub added_keys: Vec<(Digest, Revision)>,
 }
 
 impl JwtIssuer {

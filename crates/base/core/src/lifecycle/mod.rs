@@ -10,6 +10,7 @@ mod change;
 pub mod index;
 mod material;
 mod schedule;
+pub mod used_aliases;
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,6 @@
 //! Login roles, their secret ids, and short-lived tokens (ADR 96). Needs cluster version 24.
 
+mod deleted;
 mod identity;
 mod role;
 mod room;
@@ -7,6 +8,7 @@ mod secret;
 mod sts;
 mod token;
 
+pub use self::deleted::DeletedRole;
 pub use self::identity::{AwsName, RoleIdentity};
 pub use self::role::{
     AppRole, AuthMount, JwtRole, LoginRole, Method, RoleId, RoleKey, RoleName, RoleSettings,

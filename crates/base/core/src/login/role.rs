@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::AwsName;
+use crate::access::Resource;
 use crate::checked_text::checked_text;
 use crate::cidr::Cidr;
 use crate::clock::UnixMs;
@@ -70,6 +71,17 @@ pub struct RoleKey {
 }
 
 impl RoleKey {
+    /// Returns its instance or the cluster, as roles see them.
+    #[must_use]
+    pub const fn resource(&self) -> Resource {
+        let [own, cluster] = [*self.instance.as_bytes(), *InstanceId::CLUSTER.as_bytes()];
+        if u128::from_be_bytes(own) == u128::from_be_bytes(cluster) {
+            Resource::Cluster
+        } else {
+            Resource::Instance(self.instance)
+        }
+    }
+
     pub(super) fn row(&self, prefix: &[u8]) -> Vec<u8> {
         let names = format!("{}\0{}\0", self.mount, self.name);
         [prefix, self.instance.as_bytes(), names.as_bytes()].concat()

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
-use crate::login::RoleIdentity;
+use crate::login::{RoleIdentity, RoleKey};
 use crate::name::alias::AliasName;
 use crate::record::{Binding, KeyRecord};
 use crate::secret::{Secret, SecretName};
@@ -38,6 +38,8 @@ pub enum Subject<'a> {
     Secret(&'a Secret),
     /// A secret that does not exist, with the tags that it would get.
     NewSecret(InstanceId, &'a SecretName, &'a Tags),
+    /// The secret ids of a login role, which need not exist.
+    LoginRole(&'a RoleKey),
 }
 
 impl<'a> Subject<'a> {
@@ -51,6 +53,7 @@ impl<'a> Subject<'a> {
             | Self::KeyName { instance, .. } => Resource::Instance(instance),
             Self::Key(key) => Resource::Key(key.instance, key.id),
             Self::Secret(secret) => Resource::Instance(secret.instance),
+            Self::LoginRole(role) => role.resource(),
         }
     }
 
@@ -97,7 +100,7 @@ impl<'a> Subject<'a> {
             Self::Key(key) => Some(&key.lifecycle.tags),
             Self::Secret(secret) => Some(&secret.tags),
             Self::NewSecret(.., tags) => Some(tags),
-            Self::Cluster | Self::Instance(_) | Self::KeyName { .. } => None,
+            Self::Cluster | Self::Instance(_) | Self::KeyName { .. } | Self::LoginRole(_) => None,
         }
     }
 }
@@ -247,6 +250,16 @@ impl<'a> Request<'a> {
                 request.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);
             }
         }
+        if let Subject::LoginRole(role) = subject {
+            // An instance's Deny of `*` stops a delegate, but not an admin.
+            let by_role = decision.by_role;
+            let counts = |one: &Statement| counts(one) && (!by_role || one.names_login_role());
+            for attached in &binding.attached.policies {
+                if [InstanceId::CLUSTER, role.instance].contains(&attached.scope) {
+                    self.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);
+                }
+            }
+        }
         if let Some((holder, policy)) = subject.policy().filter(|_| has_resource) {
             let sender = Sender { binding, role: self.role, rule_default: self.rule_default };
             let is_namesake = self.role.is_none()
@@ -292,6 +305,10 @@ impl<'a> Request<'a> {
 
     fn is_on(&self, pattern: &ResourcePattern, effect: Effect) -> bool {
         let is_kind = match (&pattern.kind, self.subject) {
+            (ResourceKind::LoginRole(glob), Subject::LoginRole(role)) => {
+                self.permission.is_delegable() && glob.matches(&role.to_string())
+            }
+            (ResourceKind::All, _) if self.permission.is_delegable() => effect == Effect::Deny,
             (ResourceKind::All, _)
             | (ResourceKind::Keys, Subject::Key(_) | Subject::KeyName { .. }) => true,
             (ResourceKind::Keys, Subject::Instance(_)) => self.permission.class() == Class::Key,

@@ -8,7 +8,7 @@ use crate::cidr::Cidr;
 use crate::closed_set::closed_set;
 use crate::id::{InstanceId, TokenId};
 use crate::name::CallerName;
-use crate::pattern::{Glob, ResourcePattern};
+use crate::pattern::{Glob, ResourceKind, ResourcePattern};
 
 closed_set! {
     /// What a statement does to the calls that it matches.
@@ -117,7 +117,8 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Returns the permissions that it applies to. Only roles allow administrative ones.
+    /// Returns the permissions that it applies to. It allows no administrative ones, except on the
+    /// secret ids of login roles that it names.
     #[must_use]
     pub fn permissions(&self) -> PermissionSet {
         let patterns: Vec<_> = self.actions.iter().map(Glob::to_lowercase).collect();
@@ -130,7 +131,9 @@ impl Statement {
                     && pattern.matches("deletesecret")
                     && !pattern.matches("decrypt")
             };
-            (self.effect == Effect::Deny || permission.class() != Class::Administrative)
+            (self.effect == Effect::Deny
+                || permission.class() != Class::Administrative
+                || permission.is_delegable() && self.names_login_role())
                 && patterns.iter().any(|pattern| pattern.matches(&name) && !is_for_secrets(pattern))
         };
         let is_included = |permission: &Permission| match permission {
@@ -152,6 +155,12 @@ impl Statement {
                 Test::Caller(names) => is_among(names) != condition.negated,
                 _ => true,
             })
+    }
+
+    /// Tells whether one of its resources is a pattern of login roles.
+    #[must_use]
+    pub fn names_login_role(&self) -> bool {
+        self.resources.iter().any(|one| matches!(one.kind, ResourceKind::LoginRole(_)))
     }
 
     /// Returns the path rules among its conditions.

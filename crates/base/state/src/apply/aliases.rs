@@ -2,7 +2,7 @@
 
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::lifecycle::{
-    ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias, LifecycleRefusal,
+    ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias, LifecycleRefusal, used_aliases,
 };
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record, shared_name};
@@ -79,6 +79,12 @@ impl Apply<'_> {
         name: &AliasName,
         key: Option<KeyId>,
     ) -> Result<(), Fault> {
+        if InstanceAlias::load(self.state, &(instance, name.clone()))?.is_some()
+            && ClusterRecord::load(self.state, &())?
+                .is_some_and(|cluster| cluster.version >= ClusterVersion::LOGIN_DELEGATION)
+        {
+            used_aliases::insert(self.state, instance, name)?;
+        }
         let mut keys =
             AliasTargets::load(self.state, name)?.map(|targets| targets.keys).unwrap_or_default();
         let (row, entry) = (AliasTargets::row(name), key.map(|key| (instance, key)));

@@ -5,8 +5,8 @@ use twinkeep_core::clock::{DAY_MS, UnixMs};
 use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::id::{InstanceId, Revision, TokenId};
 use twinkeep_core::login::{
-    Claims, LoginChange, LoginRole, LoginUsage, Method, RoleKey, RoleSettings, SecretId, SecretKey,
-    Source, TokenRoom, TokenState, Via, mac_key_id,
+    Claims, DeletedRole, LoginChange, LoginRole, LoginUsage, Method, RoleKey, RoleSettings,
+    SecretId, SecretKey, Source, TokenRoom, TokenState, Via, mac_key_id,
 };
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::index::load_row;
@@ -55,6 +55,9 @@ impl Apply<'_> {
                 self.login_usage(key.instance, expected)?;
                 let role = self.role(&key)?;
                 self.delete_role(&role)?;
+                if cluster.version >= ClusterVersion::LOGIN_DELEGATION {
+                    self.remember_role(&role)?;
+                }
             }
             LoginChange::AddSecret(secret, expected) => self.add_secret_id(&secret, expected)?,
             LoginChange::RevokeSecret(key, expected) => {
@@ -192,6 +195,17 @@ impl Apply<'_> {
         self.next_login_revision(role.key.instance)
     }
 
+    fn remember_role(&mut self, role: &LoginRole) -> Result<(), Fault> {
+        for new in DeletedRole::of(role, self.signed_ms) {
+            if let Some(old) = DeletedRole::load(self.state, &new.index_row)? {
+                self.state.delete(Table::Cluster, &due_row(old.expires_ms, &old));
+            }
+            new.store(self.state);
+            self.state.put(Table::Cluster, &due_row(new.expires_ms, &new), new.own_row());
+        }
+        Ok(())
+    }
+
     /// Deletes the MAC key and every role, because an attacker may know the one and own the others.
     pub(super) fn delete_all_logins(&mut self) -> Result<(), Fault> {
         self.state
@@ -321,6 +335,8 @@ impl Apply<'_> {
                 let kept =
                     (needed_ms >= before_ms).then(|| SecretId { needed_ms, ..secret.clone() });
                 self.replace_secret_id(Some(&secret), kept.as_ref())?;
+            } else if row.starts_with(DeletedRole::PREFIX) {
+                self.state.delete(Table::Cluster, &row);
             } else if let Some(token) = load_row::<TokenState>(&*self.state, &row)? {
                 self.state.delete(Table::Cluster, &row);
                 token.room.add(self.state, &token.owner, -1)?;

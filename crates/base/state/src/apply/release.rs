@@ -3,7 +3,7 @@
 use twinkeep_core::audit::ScopeSettings;
 use twinkeep_core::instance::{KeyCount, Release, Settings};
 use twinkeep_core::key::KeyState;
-use twinkeep_core::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
+use twinkeep_core::lifecycle::{LifecycleRefusal, OpenImport, keys_of, used_aliases};
 use twinkeep_core::login::LoginRole;
 use twinkeep_core::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
 use twinkeep_core::secret::{DatabaseConnection, JournalEntry, Secret};
@@ -78,6 +78,7 @@ impl Apply<'_> {
         self.delete_approval_rule(instance.id)?;
         self.state.delete(ScopeSettings::TABLE, &ScopeSettings::row(&instance.id));
         JournalEntry::clear(self.state, instance.id)?;
+        used_aliases::clear(self.state, instance.id)?;
         KeyCount { instance: instance.id, keys: 0 }.store(self.state);
         instance.name = instance
             .id

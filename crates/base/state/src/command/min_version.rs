@@ -132,7 +132,8 @@ by_variant! {
     Target { Caller | Key | Secret => SECRETS, }
     Values { Equals | Like => SECRETS, OtherThan | Unlike | Any => AWS_APPLICATIONS, }
     ResourceKind { All | Keys | Key | Alias | Secret => SECRETS,
-        Transit => ACCESS_RULES, }
+        Transit => ACCESS_RULES,
+        LoginRole => LOGIN_DELEGATION, }
     CredentialId { Certificate | Token => SECRETS, }
     KeySource { Static | Url | Discovery => SECRETS, }
     Template { KeyUser | SecretUser => ACCESS_POINTS, }
@@ -548,7 +549,8 @@ impl MinVersion for CredentialChange {
             Self::SetIssuer(_, Some(issuer), _) => {
                 let has_default = issuer.rules.iter().any(|rule| rule.default_instance.is_some());
                 let rules = if has_default { V::ACCESS_RULES } else { V::SECRETS };
-                highest!(rules, issuer.keys)
+                let added = (!issuer.added_keys.is_empty()).then_some(V::LOGIN_DELEGATION);
+                highest!(rules, issuer.keys, added)
             }
         }
     }

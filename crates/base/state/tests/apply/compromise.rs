@@ -87,6 +87,7 @@ pub(super) fn add_credentials(node: &mut Node) {
         keys: KeySource::Discovery,
         ca_pem: String::new(),
         rules: vec![],
+        added_keys: vec![],
     };
     succeeds(node, CredentialChange::SetIssuer("k8s".parse().unwrap(), Some(issuer), None).into());
     let point = AccessPoint { description: Default::default(), policies: [].into() };

@@ -125,7 +125,10 @@ pub(super) fn is_allowed_on_all(
                 ResourceKind::Secret(glob) => {
                     permission == Permission::ListSecrets && glob.as_str() == "*"
                 }
-                ResourceKind::Key(_) | ResourceKind::Alias(_) | ResourceKind::Transit(_) => false,
+                ResourceKind::Key(_)
+                | ResourceKind::Alias(_)
+                | ResourceKind::Transit(_)
+                | ResourceKind::LoginRole(_) => false,
             }
     };
     let statements: Vec<&Statement> = policies_in(caller, instance)

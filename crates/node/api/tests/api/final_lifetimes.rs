@@ -152,7 +152,7 @@ async fn role_limits_the_age_of_a_jwt() {
     assert_eq!(renew(&node, &login(&node, &signer).await, 4000).await, "EXTENDED 600!");
     for iat in [json!(START_MS / 1000 - 600), json!(null), json!(-1)] {
         let old = proof(&signer, json!({"iat": iat}));
-        node.fails("", "Login", old, "INVALID_CREDENTIAL", "older than").await;
+        node.fails("", "Login", old, "INVALID_CREDENTIAL", "claims or age").await;
     }
 }
 

@@ -21,6 +21,8 @@ use twinkeep_state::command::Command;
 
 use crate::node::{Json, MAIN, base64, on_instance};
 
+mod aliases;
+
 const OWNER: &str = "owner";
 const INCORRECT: &str = "INCORRECT_KEY_MATERIAL";
 const PENDING: &str = "KEY_PENDING_IMPORT";

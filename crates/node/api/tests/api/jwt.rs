@@ -474,6 +474,7 @@ proptest! {
             keys: twinkeep_core::credential::KeySource::Discovery,
             ca_pem: String::new(),
             rules,
+            added_keys: Vec::new(),
         };
         let is_valid = |text: &str| {
             Unverified::parse(text).and_then(|token| token.verify(&issuer, &keys, START_MS)).is_ok()

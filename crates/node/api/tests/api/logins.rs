@@ -14,6 +14,9 @@ use twinkeep_state::command::Command;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, START_MS, on_instance};
 
+mod delegation;
+mod sources;
+
 const INVALID: &str = "INVALID_CREDENTIAL";
 const REVOKED: &str = "CREDENTIAL_REVOKED";
 const EXPIRED: &str = "CREDENTIAL_EXPIRED";

@@ -3,6 +3,7 @@
 use aws_lc_rs::signature::{self, RsaPssSaltLength, UnparsedPublicKey, VerificationAlgorithm};
 use base64::Engine as _;
 use serde_json::{Value, json};
+use twinkeep_core::access::Role;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record as _};
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
@@ -10,7 +11,7 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_state::command::Command;
 use twinkeep_testkit::memory::Memory;
 
-use crate::node::{Json, base64};
+use crate::node::{Json, MAIN, base64, on_instance};
 
 const KEY: &str = "main/alias/k";
 /// `message` and `tenant`, as in the vectors.
@@ -86,8 +87,10 @@ async fn import_request(node: &Json, key: &Value, numbers: impl IntoIterator<Ite
 #[tokio::test]
 async fn vaults_output_is_accepted_under_its_imported_version_only() {
     let node = &Json::start().await;
+    // Importing under the same alias again takes both roles.
+    node.bind("owner", &[Role::KeyAdmin, Role::KeyUser].map(|role| on_instance(role, MAIN)));
     for key in vectors() {
-        node.ok("key-admin", "ImportKey", import_request(node, &key, [3]).await).await;
+        node.ok("owner", "ImportKey", import_request(node, &key, [3]).await).await;
         for request in key["requests"].as_array().unwrap() {
             let rpc = request[0].as_str().unwrap();
             let mut body = with(&request[1], json!({"keyVersion": 3}));

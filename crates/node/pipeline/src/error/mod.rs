@@ -71,6 +71,16 @@ pub enum CallError {
     /// The caller has the action, but what it asks for needs more access.
     #[error("{0}")]
     NeedsMoreAccess(&'static str),
+    /// The caller could read later data through an alias on material that it knows.
+    #[error(
+        "{0} has been in use, and whoever knows imported or external material could decrypt what \
+         applications encrypt with that name; choose a new name, or ask a caller that also has \
+         ADMIN or KEY_USER on each instance that used it"
+    )]
+    UsedAlias(AliasName),
+    /// The caller's change is based on an earlier state of a login role.
+    #[error("expected_etag: the login role has changed since it was read; read it again")]
+    OutdatedEtag,
     /// The change would remove the caller's own ability to manage access.
     #[error("this would lock you out: {0}")]
     OwnLockout(&'static str),

@@ -136,8 +136,10 @@ impl Coded for CallError {
             Self::Denied(_)
             | Self::DeniedByPolicy(_)
             | Self::NeedsMoreAccess(_)
+            | Self::UsedAlias(_)
             | Self::InstanceEndpoint => R::PermissionDenied,
             Self::Invalid(_) => R::InvalidField,
+            Self::OutdatedEtag => R::RevisionMismatch,
             Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, KeySource, Rule};
-use twinkeep_core::id::InstanceId;
+use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::login::JwtRole;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Digest;
@@ -163,7 +163,39 @@ impl KeySet {
 pub(crate) fn keeps_key(issuer: &JwtIssuer, stored_key: Option<Digest>) -> bool {
     let KeySource::Static(json) = &issuer.keys else { return stored_key.is_none() };
     KeySet::parse(json.as_bytes())
-        .is_ok_and(|set| set.0.iter().any(|key| Some(key.digest) == stored_key))
+        .is_ok_and(|set| set.0.iter().any(|key| Some(key.name_in(issuer)) == stored_key))
+}
+
+impl Key {
+    /// Returns the digest by which tokens name this stored key. It changes each time that the key
+    /// is added.
+    fn name_in(&self, issuer: &JwtIssuer) -> Digest {
+        let Some((_, added)) = issuer.added_keys.iter().find(|(key, _)| *key == self.digest) else {
+            return self.digest;
+        };
+        let bytes = [&self.digest.0[..], &added.get().to_be_bytes()].concat();
+        Digest(digest(&SHA256, &bytes).as_ref().try_into().expect("SHA-256 gives 32 bytes"))
+    }
+}
+
+/// Returns [`JwtIssuer::added_keys`] for an issuer that gets these keys at this revision of the
+/// issuers. A change that adds no key leaves the list as it is.
+#[must_use]
+pub fn added_keys(old: &JwtIssuer, new: &KeySource, now: Revision) -> Vec<(Digest, Revision)> {
+    let digests = |keys: &KeySource| -> Vec<Digest> {
+        let KeySource::Static(json) = keys else { return Vec::new() };
+        let keys = KeySet::parse(json.as_bytes()).into_iter().flat_map(|set| set.0);
+        keys.map(|key| key.digest).collect()
+    };
+    let (before, after) = (digests(&old.keys), digests(new));
+    if after.iter().all(|key| before.contains(key)) {
+        return old.added_keys.clone();
+    }
+    let entry = |key: Digest| match before.contains(&key) {
+        true => old.added_keys.iter().find(|(known, _)| *known == key).copied(),
+        false => Some((key, now)),
+    };
+    after.into_iter().filter_map(entry).collect()
 }
 
 /// A token whose signature has not been checked.
@@ -228,6 +260,13 @@ impl<'a> Unverified<'a> {
         ((claims["exp"].as_f64()? * 1000.0) as u64).checked_sub(1)
     }
 
+    /// Tells whether it claims to have expired, or not to be valid yet.
+    pub(crate) fn is_untimely(&self, now_ms: UnixMs) -> bool {
+        jsonwebtoken::dangerous::insecure_decode_claims(self.text).is_ok_and(|claims: Value| {
+            check_times(&claims, now_ms) == Err(Unauthenticated::TokenExpired)
+        })
+    }
+
     /// Checks only the signature and `iss`.
     pub(crate) fn signed_by<'i>(
         &self,
@@ -239,7 +278,7 @@ impl<'a> Unverified<'a> {
             .find_map(|key| Some((self.algorithm.signed_claims(self.text, &key.key)?, key)))
             .filter(|(claims, _)| claims["iss"] == *issuer.issuer)
             .ok_or(UNTRUSTED)?;
-        let stored_key = matches!(issuer.keys, KeySource::Static(_)).then_some(key.digest);
+        let stored_key = matches!(issuer.keys, KeySource::Static(_)).then(|| key.name_in(issuer));
         Ok(Signed { issuer, claims, stored_key })
     }
 
@@ -297,19 +336,7 @@ impl Signed<'_> {
 
     /// Checks the times and the audience, and returns the expiry.
     fn check(&self, audiences: &[String], now_ms: UnixMs) -> Result<UnixMs, Unauthenticated> {
-        let claims = &self.claims;
-        let time_ms = |name| {
-            claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as u64)
-        };
-        let expires_ms =
-            time_ms("exp").ok_or(invalid("the JWT has no `exp` claim; tokens must expire"))?;
-        let is_early = |name| {
-            claims.get(name).is_some()
-                && time_ms(name).is_none_or(|at_ms| at_ms > now_ms.saturating_add(CLOCK_SKEW_MS))
-        };
-        if expires_ms <= now_ms || is_early("nbf") || is_early("iat") {
-            return Err(Unauthenticated::TokenExpired);
-        }
+        let (claims, expires_ms) = (&self.claims, check_times(&self.claims, now_ms)?);
         if !texts(claims.get("aud")).any(|audience| audiences.contains(&audience)) {
             return Err(invalid(
                 "the JWT's `aud` claim has none of the issuer's audiences, or at a login the \
@@ -354,6 +381,22 @@ impl std::fmt::Debug for Unverified<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Unverified").finish_non_exhaustive()
     }
+}
+
+/// Returns the expiry of claims that are valid now.
+fn check_times(claims: &Value, now_ms: UnixMs) -> Result<UnixMs, Unauthenticated> {
+    let time_ms =
+        |name| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as u64);
+    let expires_ms =
+        time_ms("exp").ok_or(invalid("the JWT has no `exp` claim; tokens must expire"))?;
+    let is_early = |name| {
+        claims.get(name).is_some()
+            && time_ms(name).is_none_or(|at_ms| at_ms > now_ms.saturating_add(CLOCK_SKEW_MS))
+    };
+    if expires_ms <= now_ms || is_early("nbf") || is_early("iat") {
+        return Err(Unauthenticated::TokenExpired);
+    }
+    Ok(expires_ms)
 }
 
 fn claim<'v>(claims: &'v Value, name: &str) -> Option<&'v Value> {

@@ -349,8 +349,10 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
         resources(&resource.0, kind).map_err(|problem| format!("Resource: {problem}"))?;
     let is_global =
         kind == Kind::Caller(InstanceId::CLUSTER) && resources.contains(&ResourcePattern::ALL);
+    let names_login_role =
+        resources.iter().any(|one| matches!(one.kind, ResourceKind::LoginRole(_)));
     let read = |text: &String| {
-        self::action(text, effect, kind, is_global)
+        self::action(text, effect, kind, is_global, names_login_role)
             .map_err(|problem| format!("Action: `{text}` {problem}"))
     };
     let actions = action.0.iter().map(read).collect::<Result<_, _>>()?;
@@ -385,6 +387,9 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
     let fits = |resource: &ResourcePattern| match resource.kind {
         ResourceKind::All => true,
         ResourceKind::Secret(_) => has(Class::Secret),
+        ResourceKind::LoginRole(_) => {
+            Permission::ALL.iter().any(|one| one.is_delegable() && permissions.contains(*one))
+        }
         ResourceKind::Keys
         | ResourceKind::Key(_)
         | ResourceKind::Alias(_)
@@ -392,7 +397,8 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
     };
     if !statement.resources.iter().any(fits) {
         return Err("Resource: the statement could never match; actions on secrets take \
-                    `secret/`, and those on keys `key/` or `alias/`"
+                    `secret/`, those on keys `key/` or `alias/`, and those on secret ids \
+                    `login-role/`"
             .to_owned());
     }
     Ok(statement)
@@ -445,23 +451,33 @@ fn resources(texts: &[String], kind: Kind) -> Result<Vec<ResourcePattern>, Strin
 }
 
 /// Reads an action pattern, which must match something that the statement can affect.
-fn action(text: &str, effect: Effect, kind: Kind, is_global: bool) -> Result<Glob, &'static str> {
+fn action(
+    text: &str,
+    effect: Effect,
+    kind: Kind,
+    is_global: bool,
+    names_login_role: bool,
+) -> Result<Glob, &'static str> {
     let pattern = Glob::new(text.strip_prefix("kms:").unwrap_or(text));
     let lower = pattern.to_lowercase();
-    let classes: Vec<_> = Permission::ALL
+    let matched: Vec<_> = Permission::ALL
         .iter()
         .filter(|permission| lower.matches(&permission.action().to_ascii_lowercase()))
-        .map(|permission| permission.class())
         .collect();
-    let has = |class| classes.contains(&class);
+    let has = |class| matched.iter().any(|permission| permission.class() == class);
+    let is_delegable = matched.iter().any(|permission| permission.is_delegable());
     match (kind, effect) {
-        _ if classes.is_empty() => {
+        _ if matched.is_empty() => {
             Err("matches no action; actions are named like RPCs, as in kms:Decrypt")
         }
         (Kind::Key, _) if !has(Class::Key) => Err("is no action on a key"),
         (Kind::Secret, _) if !has(Class::Secret) => Err("is no action on a secret"),
         _ if has(Class::Key) || has(Class::Secret) => Ok(pattern),
         (_, Effect::Allow) if has(Class::Basic) => Ok(pattern),
+        _ if is_delegable && names_login_role => Ok(pattern),
+        _ if is_delegable && !(is_global && effect == Effect::Deny) => {
+            Err("is on secret ids, and takes the Resource `login-role/MOUNT/NAME`")
+        }
         (_, Effect::Allow) => {
             Err("is administrative, and only a role can allow it; see `twinkeep access grant`")
         }

@@ -240,7 +240,7 @@ impl Caller {
         if before.rights.allow(permission, resource) && !self.rights.allow(permission, resource) {
             return false;
         }
-        if !permission.class().has_resource() {
+        if !permission.class().has_resource() && !permission.is_delegable() {
             return self.denying_statement(permission, source).is_none();
         }
         let instance = match resource {

@@ -169,6 +169,7 @@ impl Changes {
         let epoch = self.control.epoch()?;
         self.still_allowed(call).await?;
         call.check_actor(&command)?;
+        call.check_may_delegate(&command)?;
         let is_indexed = INDEXED.contains(&call.permission());
         // `apply` would repeat the earlier outcome too, but the record would claim a new change.
         if is_indexed && let Some(earlier) = Box::pin(self.earlier(call, token.as_ref())).await? {

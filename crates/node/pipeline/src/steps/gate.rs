@@ -491,7 +491,7 @@ impl Gate {
         {
             return Err(CallError::Denied(operation.permission));
         }
-        authenticated.check_may_call(operation.permission)?;
+        authenticated.check_may_call(operation.permission, &caller, &self.caches.records)?;
         if let Some(statement) =
             caller.denying_statement(operation.permission, audit_record.source())
         {

@@ -1,7 +1,7 @@
 //! Authorizes the names that keys get, so that a Deny holds before a key has the name.
 
 use twinkeep_core::access::Permission;
-use twinkeep_core::id::InstanceId;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{AliasName, AliasTimes};
 use twinkeep_core::policy::{Effect, Holder, Request, Subject};
@@ -44,17 +44,19 @@ impl AdmittedCall {
     }
 
     /// Authorizes a name for key material that is known outside the cluster. Otherwise a caller
-    /// that is denied the name's use could use the material offline.
+    /// that is denied the name's use could use the material offline. `holder` is the material's
+    /// key, if it has the name already.
     pub fn may_name_known_material(
         &self,
         instance: InstanceId,
         alias: &AliasName,
+        holder: Option<KeyId>,
     ) -> Result<(), CallError> {
         let name = self.name(instance, Some(alias), false);
         let Some(statement) =
             self.binding().denies_use_of_name(name).filter(|_| self.has_access_rules())
         else {
-            return Ok(());
+            return self.may_reuse_alias(instance, alias, holder);
         };
         self.audit_record.annotate(|fields| fields.denied_by(statement));
         Err(CallError::NeedsMoreAccess(
@@ -116,7 +118,7 @@ impl Authorized<'_, Cached<KeyRecord>> {
         named.lifecycle.aliases.insert(alias.clone(), AliasTimes { created_ms: 0, updated_ms: 0 });
         call.require_not_denied(&call.request(Subject::Key(&named)))?;
         if self.has_known_material()? {
-            call.may_name_known_material(named.instance, alias)?;
+            call.may_name_known_material(named.instance, alias, None)?;
         }
         Ok(())
     }

@@ -3,13 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use twinkeep_core::access::{Permission, Role, Scope};
+use twinkeep_core::access::{Role, Scope};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::login::{
-    AuthMount, Claims, JwtRole, Link, LoginRole, Method, SecretId, Selector, Source, Via, admits,
+    AuthMount, Claims, DeletedRole, JwtRole, Link, LoginRole, Method, RoleKey, SecretId, Selector,
+    Source, Via, admits,
 };
+use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{Binding, ClusterVersion, Record as _};
 use twinkeep_core::tenancy::BindingEdit;
@@ -37,12 +39,14 @@ pub const INVALID_SECRET_ID: Unauthenticated = Unauthenticated::Signature(
      expired or is used up; check them, and name the instance (VAULT_NAMESPACE or --instance)",
 );
 const INVALID_JWT: Unauthenticated = Unauthenticated::Signature(
-    "the role is unknown on this mount, or its issuer has not signed the JWT; check them, and \
-     name the instance (VAULT_NAMESPACE or --instance)",
+    "the role is unknown on this mount, or does not accept the JWT's issuer, audience, claims or \
+     age; check them, and name the instance (VAULT_NAMESPACE or --instance). The login's audit \
+     record has the cause",
 );
 const INVALID_WEB_IDENTITY: Unauthenticated = Unauthenticated::Signature(
-    "the role does not exist in this account, or its issuer has not signed the JWT; see `twinkeep \
-     access login-role describe sts/NAME`",
+    "the role does not exist in this account, or does not accept the JWT's issuer, audience, \
+     claims or age; see `twinkeep access login-role describe sts/NAME`. The login's audit record \
+     has the cause",
 );
 const UNKNOWN: Unauthenticated = Unauthenticated::Signature(
     "the token is damaged, belongs to another cluster, or predates a restore or recovery; sign in \
@@ -170,9 +174,12 @@ impl Gate {
         let (role, via, proof_ms) = match (&peer.principal, session) {
             (Principal::AccessKey(signed), Some(_)) => {
                 record.set_principal(peer.principal(Some(&signed.caller)));
-                let (role, via) =
-                    aws_session::assume(role_of(request, peer, records)?, signed, record, records)?;
-                note_role(record, &role);
+                let role = role_of(request, peer, records)?;
+                if role.is_none() {
+                    note_missing_role(request, record, records)?;
+                }
+                let (role, via) = aws_session::assume(role, signed, record, records)?;
+                note_role(record, &role.key, &role.settings.caller);
                 record.annotate(|fields| fields.detail("source-caller", &signed.caller));
                 (role, via, None)
             }
@@ -215,12 +222,25 @@ impl Gate {
             .transpose()?;
         let refusal = match (&jwt, &request.aws_session) {
             (None, _) => INVALID_SECRET_ID,
+            // Its sender knows this anyway, and it does not depend on the role.
+            (Some(jwt), _) if jwt.is_untimely(self.clock.unix_ms()) => {
+                Unauthenticated::TokenExpired
+            }
             (Some(_), None) => INVALID_JWT,
             (Some(_), Some(_)) => INVALID_WEB_IDENTITY,
         };
-        let unknown = || unless_stale(refusal.clone(), records);
-        let (role, key) = role_of(request, peer, records)?.zip(key).ok_or_else(unknown)?;
-        note_role(record, &role);
+        let unknown = || match &refusal {
+            Unauthenticated::TokenExpired => refusal.clone().into(),
+            _ => unless_stale(refusal.clone(), records),
+        };
+        let Some((role, key)) = role_of(request, peer, records)?.zip(key) else {
+            note_missing_role(request, record, records)?;
+            if let Some(jwt) = &jwt {
+                self.check_keys_load(jwt).await?;
+            }
+            return Err(unknown());
+        };
+        note_role(record, &role.key, &role.settings.caller);
         let (via, proof_ms) = match (&role.settings.method, &jwt) {
             (Method::AppRole(app), None) => {
                 let accessor = key.accessor(role.id, &request.secret_id);
@@ -247,7 +267,20 @@ impl Gate {
         Ok((role, via, proof_ms))
     }
 
-    /// Returns `None` unless the role's issuer has signed the JWT.
+    /// Fails as a login to a role of the JWT's issuer would, if the issuer's keys cannot be loaded.
+    async fn check_keys_load(&self, jwt: &Unverified<'_>) -> Result<(), CallError> {
+        let Some(all) = self.caches.records.jwt_issuers()? else { return Ok(()) };
+        for name in all.issuers.keys() {
+            match self.caches.jwts.verify_for(jwt, name, &all).await {
+                Err(refusal) if refusal != UNTRUSTED => return Err(refusal.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` unless the role accepts the JWT. Only the audit record says why not, because
+    /// anyone may have a JWT from a public issuer.
     async fn check_jwt(
         &self,
         role: &JwtRole,
@@ -259,16 +292,22 @@ impl Gate {
         // revoked.
         let trust_ms = JwtIssuers::trust_changed_ms(&*records.control().view(), &role.issuer)?;
         let Some(all) = records.jwt_issuers()? else { return Ok(None) };
+        let refused = |cause: Unauthenticated| {
+            record.annotate(|fields| fields.detail("login-refusal", cause));
+            Ok(None)
+        };
         let signed = match self.caches.jwts.verify_for(jwt, &role.issuer, &all).await {
-            Err(refusal) if refusal == UNTRUSTED => return Ok(None),
+            Err(refusal) if refusal == UNTRUSTED => return refused(refusal),
             result => result?,
         };
         record.annotate(|fields| {
             fields.detail("jwt-issuer", &role.issuer);
             fields.detail("jwt-subject", signed.subject());
         });
-        let until_ms = signed.check_role(role, self.clock.unix_ms())?;
-        Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms)))
+        match signed.check_role(role, self.clock.unix_ms()) {
+            Ok(until_ms) => Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms))),
+            Err(cause) => refused(cause),
+        }
     }
 }
 
@@ -277,6 +316,16 @@ fn role_of(
     peer: &Peer,
     records: &Records,
 ) -> Result<Option<LoginRole>, CallError> {
+    let (Some(scope), mount, selector) = selected(request, peer, records)? else { return Ok(None) };
+    Ok(LoginRole::find(&*records.control().view(), scope, &mount, &selector)?)
+}
+
+/// Returns where a login looks for its role. The scope is `None` for an unknown instance name.
+fn selected(
+    request: &v1::LoginRequest,
+    peer: &Peer,
+    records: &Records,
+) -> Result<(Option<InstanceId>, AuthMount, Selector), CallError> {
     let given = [&request.role_id, &request.secret_id, &request.role, &request.jwt];
     let (selector, default) = match given.map(|text| !text.trim().is_empty()) {
         [true, true, false, false] => {
@@ -300,45 +349,40 @@ fn role_of(
         Some(InstanceRef::Id(id)) => Some(id),
         Some(InstanceRef::Name(name)) => records.instance_named(&name)?,
     };
-    let Some(scope) = scope else { return Ok(None) };
-    Ok(LoginRole::find(&*records.control().view(), scope, &mount, &selector)?)
+    Ok((scope, mount, selector))
+}
+
+/// Records the mount of a login that finds no role, and the role if it was deleted lately.
+fn note_missing_role(
+    request: &v1::LoginRequest,
+    record: &PendingRecord,
+    records: &Records,
+) -> Result<(), CallError> {
+    let (scope, mount, selector) = selected(request, &record.peer, records)?;
+    let find = |scope| DeletedRole::find(&*records.control().view(), scope, &mount, &selector);
+    let deleted = scope.map(find).transpose()?.flatten();
+    record.annotate(|fields| fields.detail("login-mount", &mount));
+    match deleted {
+        // The record belongs to the caller of the AccessKey.
+        Some(role) if record.peer.access_key().is_some() => {
+            record.annotate(|fields| fields.detail("login-role", &role.key));
+        }
+        Some(role) => note_role(record, &role.key, &role.caller),
+        None => return Ok(()),
+    }
+    record.annotate(|fields| fields.detail("login-refusal", "the role was deleted"));
+    Ok(())
 }
 
 /// Puts a login in its role's trail. If it is refused, it has the role's own budget of records.
-fn note_role(record: &PendingRecord, role: &LoginRole) {
-    let holder = Holder::new(&role.settings.caller, false).with("login-role", &role.key);
+fn note_role(record: &PendingRecord, role: &RoleKey, caller: &CallerName) {
+    let holder = Holder::new(caller, false).with("login-role", role);
     record.annotate(|fields| {
-        fields.instance = Some(role.key.instance);
+        fields.instance = Some(role.instance);
         holder.annotate(fields);
     });
     let holder = Holder { evidence: Evidence::Unverified, ..holder };
     record.set_attribution(Attribution { holder, foreign: Vec::new() });
-}
-
-impl Authenticated {
-    /// Keeps a role's token from obtaining a credential that would outlive it.
-    pub(super) fn check_may_call(&self, permission: Permission) -> Result<(), CallError> {
-        use Permission as P;
-        let creates_credential = matches!(
-            permission,
-            P::IssueCallerCertificate
-                | P::CreateToken
-                | P::CreateAccessKey
-                | P::CreateClientKey
-                | P::PutJwtIssuer
-                | P::PutLoginRole
-                | P::CreateSecretId
-        );
-        match &self.proof {
-            Proof::ShortLived(token) if creates_credential && token.role.is_some() => {
-                Err(CallError::NeedsMoreAccess(
-                    "a token from a login cannot create credentials, login roles or issuers; call \
-                     with a certificate or a stored token",
-                ))
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
 impl AdmittedCall {

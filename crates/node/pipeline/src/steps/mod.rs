@@ -20,6 +20,7 @@ mod call;
 pub mod change;
 mod context;
 pub mod deadline;
+mod delegation;
 mod gate;
 mod group;
 mod holder;
@@ -46,6 +47,7 @@ mod short_path;
 pub(crate) mod trace;
 mod traffic;
 mod trails;
+mod used_aliases;
 
 pub use bearer::Bearer;
 pub use context::{EncryptMode, FrontEnd, RequestContext};

@@ -77,6 +77,9 @@ pub(crate) enum Command {
         /// The secret.
         #[arg(long, value_name = "NAME", value_parser = not_empty)]
         secret_name: Option<String>,
+        /// The login role, for an action on its secret ids.
+        #[arg(long, value_name = "MOUNT/NAME", conflicts_with_all = ["key", "secret_name"])]
+        login_role: Option<String>,
         /// The instance, by id or name.
         #[arg(long, value_parser = not_empty)]
         instance: Option<String>,
@@ -244,6 +247,7 @@ impl Command {
                 action,
                 key,
                 secret_name,
+                login_role,
                 instance,
                 encryption_context,
                 source,
@@ -255,6 +259,7 @@ impl Command {
                     instance_id: instance.unwrap_or_default(),
                     key_id: key.unwrap_or_default(),
                     secret_name: secret_name.unwrap_or_default(),
+                    login_role: login_role.unwrap_or_default(),
                     encryption_context,
                     destination_instance_id: destination_instance.unwrap_or_default(),
                     source_address: source.map(|address| address.to_string()).unwrap_or_default(),

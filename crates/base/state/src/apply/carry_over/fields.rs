@@ -97,6 +97,7 @@ compared! {
         audiences: texts,
         rules: issuer_rules,
         ca_pem: access "CAs",
+        added_keys: ignored,
     }
     LoginRole {
         settings: nested,

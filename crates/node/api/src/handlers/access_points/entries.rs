@@ -7,7 +7,7 @@ use twinkeep_core::access_point::{
     AccessPoint, Definition, Kind, NamedPolicy, NetworkRule, Template,
 };
 use twinkeep_core::name::{CallerName, Description, NetworkRuleName, PolicyName};
-use twinkeep_core::policy::ResourcePattern;
+use twinkeep_core::policy::{ResourceKind, ResourcePattern};
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -91,8 +91,13 @@ impl Entry for v1::AccessPointPolicy {
             })?;
         let resources: Vec<ResourcePattern> =
             field::list("resources", &self.resources, RESOURCES_MAX)?;
-        if resources.is_empty() || resources.iter().any(|pattern| pattern.instance.is_some()) {
-            let problem = "give at least one, such as `key/*`, without an instance id".to_owned();
+        let is_refused = |pattern: &ResourcePattern| {
+            pattern.instance.is_some() || matches!(pattern.kind, ResourceKind::LoginRole(_))
+        };
+        if resources.is_empty() || resources.iter().any(is_refused) {
+            let problem = "give at least one, such as `key/*`, without an instance id or a login \
+                           role"
+                .to_owned();
             return Err(Invalid::Text { field: "resources", problem }.into());
         }
         let instance: InstanceRef = field::parse("instance_id", &self.instance_id)?;

@@ -11,7 +11,7 @@ use twinkeep_files::input::without_bom;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::parse::jwt::{KeySet, check_template, hashes_subject};
+use twinkeep_pipeline::parse::jwt::{KeySet, added_keys, check_template, hashes_subject};
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
@@ -126,6 +126,7 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
         keys,
         ca_pem,
         rules: wire.rules.iter().map(|wire| rule(call, wire)).collect::<Result<_, _>>()?,
+        added_keys: Vec::new(),
     })
 }
 
@@ -242,8 +243,16 @@ impl Credentials {
                 let mut existing = all.iter().flat_map(|all| &all.issuers);
                 existing.all(|(other, (old, _))| other != name && old.issuer != new.issuer)
             }));
+            let mut issuer = issuer.cloned();
+            let version = self.changes.cluster_from(ClusterVersion::SECRETS)?.version;
+            if let (Some(new), Some(all)) = (&mut issuer, &all)
+                && let Some((old, _)) = all.issuers.get(name)
+                && version >= ClusterVersion::LOGIN_DELEGATION
+            {
+                new.added_keys = added_keys(old, &new.keys, all.revision);
+            }
             let expected = all.map(|all| all.revision);
-            Ok(CredentialChange::SetIssuer(name.clone(), issuer.cloned(), expected).into())
+            Ok(CredentialChange::SetIssuer(name.clone(), issuer, expected).into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))

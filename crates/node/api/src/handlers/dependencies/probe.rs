@@ -139,8 +139,14 @@ impl Target {
             Self::Issuer { server, issuer, keys_url, ca_pem } => {
                 let keys = keys_url.clone().map_or(KeySource::Discovery, KeySource::Url);
                 let (issuer, ca_pem) = (issuer.clone(), ca_pem.clone());
-                let issuer =
-                    JwtIssuer { issuer, keys, ca_pem, audiences: Vec::new(), rules: Vec::new() };
+                let issuer = JwtIssuer {
+                    issuer,
+                    keys,
+                    ca_pem,
+                    audiences: Vec::new(),
+                    rules: Vec::new(),
+                    added_keys: Vec::new(),
+                };
                 let result = in_time(fetch_keys(&guard, &issuer)).await;
                 let other = guard.last_dialed().filter(|last| last != server);
                 outcome.reached_key_server = other.is_some();

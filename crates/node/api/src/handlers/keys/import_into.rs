@@ -68,7 +68,7 @@ impl Keys {
                 return Err(LifecycleRefusal::NotImported(key.id).into());
             }
             for alias in key.lifecycle.aliases.keys() {
-                call.may_name_known_material(key.instance, alias)?;
+                call.may_name_known_material(key.instance, alias, Some(key.id))?;
             }
             return Ok(None);
         };

@@ -33,10 +33,13 @@ impl Keys {
             self.changes.cluster_from(ClusterVersion::VAULT_MIGRATION)?;
         }
         let (call, kind) = (instance.call(), instance.resource().kind);
-        if let Some(alias) = &setup.alias
-            && (call.permission() == Permission::ImportKey || kind == InstanceKind::External)
-        {
-            call.may_name_known_material(instance.resource().id, alias)?;
+        if let Some(alias) = &setup.alias {
+            if call.permission() == Permission::ImportKey || kind == InstanceKind::External {
+                call.may_name_known_material(instance.resource().id, alias, None)?;
+            } else if is_plain_import {
+                // Its material comes later.
+                call.may_reuse_alias(instance.resource().id, alias, None)?;
+            }
         }
         let rotates =
             template.spec.makes_envelopes() && !is_plain_import && kind != InstanceKind::External;

@@ -68,21 +68,9 @@ impl Logins {
         call: &AdmittedCall,
         name: &v1::LoginRoleName,
     ) -> Result<InstanceId, CallError> {
-        let scope = match (
-            field::optional::<InstanceRef>("instance_id", &name.instance_id)?,
-            name.cluster_wide,
-        ) {
-            (None, true) => call.on_cluster().map(|_| InstanceId::CLUSTER)?,
-            (None, false) => call.on_instance(call.default_instance()?)?.resource().id,
-            (Some(named), false) => call.on_instance(named)?.resource().id,
-            (Some(_), true) => {
-                return Err(Invalid::Both {
-                    one: "instance_id",
-                    other: "cluster_wide",
-                    hint: "give one of them",
-                }
-                .into());
-            }
+        let scope = match instance_of(call, name)? {
+            Some(instance) => call.on_instance(instance)?.resource().id,
+            None => call.on_cluster().map(|_| InstanceId::CLUSTER)?,
         };
         self.changes.cluster_from(ClusterVersion::LOGINS)?;
         Ok(scope)
@@ -98,11 +86,11 @@ impl Logins {
             field: "role",
             hint: "give the login role's mount and name",
         })?;
-        Ok(RoleKey {
-            mount: field::parse("mount", &name.mount)?,
-            name: field::parse("name", &name.name)?,
-            instance: self.scope(call, name)?,
-        })
+        let (mount, role) =
+            (field::parse("mount", &name.mount)?, field::parse("name", &name.name)?);
+        let key = call.on_login_role(instance_of(call, name)?, mount, role)?;
+        self.changes.cluster_from(ClusterVersion::LOGINS)?;
+        Ok(key)
     }
 
     fn role(&self, key: &RoleKey) -> Result<LoginRole, CallError> {
@@ -113,6 +101,21 @@ impl Logins {
     /// Returns the revision for a command. Call it before reading what the command depends on.
     fn revision(&self, key: &RoleKey) -> Result<Revision, CallError> {
         Ok(LoginUsage::of(&*self.ports.control.view(), key.instance)?.revision)
+    }
+}
+
+/// Returns the instance of a role's name; `None` for the cluster.
+fn instance_of(
+    call: &AdmittedCall,
+    name: &v1::LoginRoleName,
+) -> Result<Option<InstanceRef>, CallError> {
+    match (field::optional("instance_id", &name.instance_id)?, name.cluster_wide) {
+        (None, false) => Ok(Some(call.default_instance()?.into())),
+        (Some(_), true) => {
+            let hint = "give one of them";
+            Err(Invalid::Both { one: "instance_id", other: "cluster_wide", hint }.into())
+        }
+        (named, _) => Ok(named),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sets, deletes and lists login roles.
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use prost::Message as _;
 use twinkeep_core::access::Resource;
 use twinkeep_core::arn::{Account, role_name};
@@ -13,6 +14,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_pipeline::bearer::sha256;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -115,7 +117,14 @@ fn settings(wire: &v1::LoginRole, role_id: &RoleId) -> Result<RoleSettings, Call
     })
 }
 
-fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRole {
+/// Digests a role's settings. Its random id keeps the digest from revealing the role id.
+fn etag(role: &LoginRole) -> String {
+    let bytes = minicbor::to_vec((role.id, &role.settings)).expect("a Vec takes every byte");
+    BASE64_URL_SAFE_NO_PAD.encode(&sha256(bytes)[..15])
+}
+
+fn shown(stored: LoginRole) -> v1::LoginRole {
+    let (etag, LoginRole { key, settings, is_default, .. }) = (etag(&stored), stored);
     let aws_arn = key.aws_arn().filter(|_| key.check_sts(&settings).is_ok()).map(|plain| {
         let spelled = |name| format!("arn:aws:iam::{}:role/{name}", Account::of(key.instance));
         settings.aws_name.as_ref().map_or(plain, spelled)
@@ -133,6 +142,7 @@ fn shown(LoginRole { key, settings, is_default, .. }: LoginRole) -> v1::LoginRol
         policy_names: settings.policy_names,
         description: settings.description.as_str().to_owned(),
         needs_instance: !is_default,
+        etag,
         source_callers: Vec::new(),
         aws_arn: aws_arn.unwrap_or_default(),
         aws_name: settings.aws_name.map(|name| name.to_string()).unwrap_or_default(),
@@ -224,6 +234,12 @@ impl Handle<op::PutLoginRole> for Logins {
             if request.create_only && old.is_some() {
                 return Err(Refusal::from(CredentialRefusal::LoginNameTaken).into());
             }
+            let found = old.as_ref().map(etag).unwrap_or_default();
+            if request.expected_etag.as_ref().is_some_and(|expected| *expected != found) {
+                return Err(CallError::OutdatedEtag);
+            }
+            let stays_local =
+                request.keep_needs_instance && old.as_ref().is_some_and(|old| !old.is_default);
             // A new role can take its caller's access from cluster-wide credentials.
             let (view, held) = (self.ports.control.view(), call.records().caller(&valid.caller)?);
             addition.set(old.is_none() && !held.binding.yields_to_role(&*view, key.instance)?);
@@ -243,6 +259,7 @@ impl Handle<op::PutLoginRole> for Logins {
             // An ARN always names the instance.
             let may_be_default = !is_sts && call.sees(Resource::Cluster)
                 || matches!(&settings.method, Method::AppRole(app) if app.role_id == generated);
+            let may_be_default = may_be_default && !stays_local;
             let id = TokenId::from_bytes(random_id()?);
             Ok(LoginChange::PutRole { key: key.clone(), id, settings, may_be_default, expected }
                 .into())

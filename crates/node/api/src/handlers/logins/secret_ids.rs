@@ -82,10 +82,12 @@ impl Handle<op::CreateSecretId> for Logins {
             }
         };
         let key = self.role_key(call, request.role.as_ref())?;
-        check_may_name_callers(call)?;
         let (id, created_ms) = (TokenId::from_bytes(random_id()?), self.ports.clock.unix_ms());
         let command = || {
             let (expected, role) = (self.revision(&key)?, self.role(&key)?);
+            if role.settings.caller != *call.caller() {
+                check_may_name_callers(call)?;
+            }
             let Method::AppRole(app) = role.settings.method else {
                 return Err(Invalid::Text {
                     field: "role",

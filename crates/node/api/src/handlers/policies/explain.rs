@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::login::RoleKey;
 use twinkeep_core::mount::Mounts;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Request, Subject};
@@ -30,6 +31,14 @@ fn action(text: &str) -> Result<Permission, &'static str> {
         .ok_or("give one action, such as Decrypt or GetSecretValue")
 }
 
+fn login_role(instance: InstanceId, text: &str) -> Result<RoleKey, Invalid> {
+    let hint = "write MOUNT/NAME, as in approle/billing";
+    let (mount, name) =
+        text.rsplit_once('/').ok_or(Invalid::Missing { field: "the mount of login_role", hint })?;
+    let (mount, name) = (field::parse("login_role", mount)?, field::parse("login_role", name)?);
+    Ok(RoleKey { instance, mount, name })
+}
+
 impl Handle<op::ExplainAccess> for Policies {
     async fn handle(
         &self,
@@ -49,7 +58,7 @@ impl Handle<op::ExplainAccess> for Policies {
             let problem = "give it only with the action ReEncrypt".to_owned();
             return Err(Invalid::Text { field: "destination_instance_id", problem }.into());
         }
-        let (key, secret, no_tags);
+        let (key, secret, no_tags, role);
         let subject = match (
             field::optional::<twinkeep_pipeline::parse::reference::KeyRef>(
                 "key_id",
@@ -57,6 +66,16 @@ impl Handle<op::ExplainAccess> for Policies {
             )?,
             &secret_name,
         ) {
+            (None, None) if permission.is_delegable() && !request.login_role.is_empty() => {
+                role = login_role(scope(call, instance)?, &request.login_role)?;
+                Subject::LoginRole(&role)
+            }
+            _ if !request.login_role.is_empty() => {
+                let problem = "give it only with an action on secret ids, and without a key or \
+                               secret"
+                    .to_owned();
+                return Err(Invalid::Text { field: "login_role", problem }.into());
+            }
             (Some(named), None) if instance.is_none() && permission.class() != Class::Secret => {
                 key = call.on_key(named)?;
                 Subject::Key(key.resource())
@@ -235,6 +254,10 @@ fn explain(sources: &Sources<'_>, asked: &Request<'_>) -> v1::ExplainAccessRespo
             true,
             format!("{action} needs no resource, and comes with the other access of {name}"),
         ),
+        None if permission.is_delegable() && !matches!(asked.subject, Subject::LoginRole(_)) => {
+            let hint = "a policy can allow it on single login roles (--login-role)";
+            verdict(false, format!("no role allows {name} {action} here; {hint}"))
+        }
         None => verdict(false, format!("no role or statement allows {name} {action} here")),
     }
 }

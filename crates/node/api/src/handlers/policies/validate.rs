@@ -13,14 +13,17 @@ use twinkeep_proto::v1;
 
 use super::{Policies, content, place, shown, warnings};
 
-/// Tells whether a statement's resource can match an action of a class.
+/// Tells whether a statement's resource can match an action.
 fn affects(
     place: &PolicyLocation,
     effect: Effect,
     resource: &ResourcePattern,
-    class: Class,
+    action: Permission,
 ) -> bool {
+    let class = action.class();
     match (&place.target, &resource.kind) {
+        (_, ResourceKind::LoginRole(_)) => action.is_delegable(),
+        (Target::Caller(..), ResourceKind::All) if action.is_delegable() => effect == Effect::Deny,
         (Target::Key(_), _)
         | (
             _,
@@ -42,7 +45,7 @@ fn summary(place: &PolicyLocation, statement: &Statement) -> v1::StatementSummar
         (statement, statement.permissions());
     let applies = |action: &Permission| {
         matched.contains(*action)
-            && resources.iter().any(|one| affects(place, *effect, one, action.class()))
+            && resources.iter().any(|one| affects(place, *effect, one, *action))
     };
     let condition = render_statement(statement).get("Condition").map(ToString::to_string);
     v1::StatementSummary {

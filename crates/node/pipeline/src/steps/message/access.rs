@@ -40,7 +40,7 @@ impl AuditFields {
 
     /// Adds an issuer's settings. Each rule is its caller, followed by its claims and patterns.
     pub fn jwt_issuer(&mut self, issuer: &JwtIssuer) {
-        let JwtIssuer { issuer, audiences, keys, ca_pem, rules } = issuer;
+        let JwtIssuer { issuer, audiences, keys, ca_pem, rules, added_keys: _ } = issuer;
         self.detail("iss", issuer);
         audiences.iter().for_each(|audience| self.detail("audience", audience));
         for rule in rules {

@@ -272,7 +272,7 @@ impl Copier<'_> {
         findings: &mut Findings,
     ) -> anyhow::Result<bool> {
         let is_same = |other: &v1::LoginRole| {
-            *role == v1::LoginRole { needs_instance: false, ..other.clone() }
+            *role == v1::LoginRole { needs_instance: false, etag: String::new(), ..other.clone() }
         };
         let differs = !stored.is_some_and(is_same);
         let mut needs_instance = stored.is_some_and(|role| role.needs_instance);
