@@ -65,3 +65,21 @@ async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::
     cluster.fails(&format!("{own} access renew-token --ttl 9h"), 1, "was not extended")?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parallel_updates_all_hold_and_put_names_what_it_drops() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let role = |verb: &str| format!("twinkeep --as admin access login-role {verb} approle/ci");
+    let (put, update) = (role("put") + " --caller ci", role("update"));
+    cluster.succeeds(&put)?;
+    let limits = ["--cidr 10.0.0.0/8", "--no-child-tokens", "--secret-id-uses 3", "--max-ttl 2h"];
+    let updates = limits.map(|limit| format!("{update} {limit} & "));
+    cluster.succeeds(&format!("{}wait", updates.concat()))?;
+    cluster.fails(&update, 2, "give a setting")?;
+    let warnings = cluster.succeeds(&format!("{put} 2>&1 >/dev/null"))?;
+    for flag in limits.iter().filter_map(|limit| limit.split(' ').next()) {
+        assert!(warnings.contains(&format!("dropped a restriction: {flag} was")), "{warnings}");
+    }
+    assert!(!cluster.succeeds(&format!("{put} 2>&1"))?.contains("dropped"));
+    Ok(())
+}

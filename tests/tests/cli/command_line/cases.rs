@@ -247,6 +247,8 @@ pub(crate) const CASES: &[Case] = &[
         "approle/{n} --role-id {n} --caller app --instance {instance} --as admin",
     )
     .refuses("web --caller app", 2, "MOUNT/NAME"),
+    one("access login-role update", "approle/{n} --ttl 2h --instance {instance} --as admin")
+        .refuses("approle/none --ttl 2h --instance {instance} --as admin", 4, "login-role list"),
     one("access login-role describe", "approle/{n} --instance {instance} --as admin").refuses(
         "approle/none --instance {instance} --as admin",
         4,

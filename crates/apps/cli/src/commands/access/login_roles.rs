@@ -1,23 +1,36 @@
 //! `twinkeep access login-role`.
 
-use std::collections::BTreeMap;
+mod settings;
+
 use std::io::{self, Write};
+use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::v1::ErrorReason;
+use twinkeep_client::{Client, Error, v1};
 
+use self::settings::{Setting, Settings, dropped, remove_claim};
 use super::outcome::{Deleted, outcome};
 use crate::service::instance_names;
-use crate::ui::duration::seconds;
+use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, duration, plain, show};
 use crate::ui::parse::not_empty;
+
+/// Most attempts of a change while other writers change the role.
+const ATTEMPTS_MAX: u32 = 12;
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Create a role, or replace all of its settings. It is an AppRole unless --issuer or
-    /// --source-caller is given.
+    /// --source-caller is given. A warning names each restriction that the role loses.
     Put(Box<Put>),
+    /// Change some settings of a role, and keep the others.
+    ///
+    /// The values of a repeatable flag replace the whole list, and --claim replaces the patterns of
+    /// that claim. A change that accepts fewer logins ends the role's tokens.
+    Update(Box<Update>),
     /// Show a role, with its role id.
     Describe(Which),
     /// List the roles of an instance.
@@ -56,85 +69,25 @@ pub(crate) struct Put {
     /// `access put-policy`.
     #[arg(long)]
     caller: String,
-    /// How long a new or renewed token is valid; at most 32 days. Default: 1h.
-    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
-    ttl: Option<u32>,
-    /// How long after the login a token expires despite renewals. Default: 32d, or never with
-    /// --periodic.
-    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX))]
-    max_ttl: Option<u32>,
-    /// Extend a token by --ttl on every renewal.
-    #[arg(long)]
-    periodic: bool,
-    /// Accept logins and tokens only from this address range. Can be repeated.
-    #[arg(long = "cidr", value_name = "CIDR")]
-    cidrs: Vec<String>,
-    /// Do not let its tokens create child tokens.
-    #[arg(long)]
-    no_child_tokens: bool,
-    /// A name that the Vault API lists among the token's policies. It gives no access. Can be
-    /// repeated.
-    #[arg(long = "policy-name", value_name = "NAME")]
-    policy_names: Vec<String>,
-    /// What it is for.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    description: String,
-    /// The path and name that key policies see in its ARN, such as apps/Billing. The last part is
-    /// the caller's name, in any case.
-    #[arg(long, value_name = "PATH/NAME", value_parser = not_empty)]
-    aws_name: Option<String>,
-    /// The AppRole's role id. By default it keeps its own, or gets a random one.
-    #[arg(long, value_parser = not_empty, conflicts_with = "issuer")]
-    role_id: Option<String>,
-    /// How long a new secret id is valid at most.
-    #[arg(
-        long,
-        value_name = "DURATION",
-        value_parser = seconds(1..=u32::MAX),
-        conflicts_with = "issuer"
-    )]
-    secret_id_ttl: Option<u32>,
-    /// How many logins a new secret id allows at most.
-    #[arg(long, value_name = "N", conflicts_with = "issuer")]
-    secret_id_uses: Option<std::num::NonZeroU32>,
-    /// Accept secret ids only from this address range. Can be repeated.
-    #[arg(long = "secret-id-cidr", value_name = "CIDR", conflicts_with = "issuer")]
-    secret_id_cidrs: Vec<String>,
-    /// Accept the JWTs of this issuer; see `access list-jwt-issuers`.
-    #[arg(long, value_name = "NAME", requires = "claims")]
-    issuer: Option<String>,
-    /// A claim that the JWT must have; `*` matches any text. Different claims must all match. If
-    /// one claim is repeated, one of its patterns must match.
-    #[arg(
-        long = "claim",
-        value_name = "CLAIM=PATTERN",
-        value_parser = super::jwt_issuers::claim,
-        requires = "issuer"
-    )]
-    claims: Vec<v1::JwtClaim>,
-    /// Require this audience instead of the issuer's. If repeated, any one is enough.
-    #[arg(long = "audience", value_name = "AUDIENCE", requires = "issuer")]
-    audiences: Vec<String>,
-    /// Let each token expire when its JWT would no longer be accepted, despite renewals.
-    #[arg(long, requires = "issuer")]
-    expire_with_jwt: bool,
-    /// Refuse a JWT that was issued longer ago than this, whenever it expires.
-    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=u32::MAX), requires = "issuer")]
-    max_jwt_age: Option<u32>,
-    /// Let this caller's AccessKeys assume the role through AWS STS. Can be repeated.
-    #[arg(long = "source-caller", value_name = "CALLER")]
-    #[arg(conflicts_with_all = [
-        "issuer",
-        "claims",
-        "audiences",
-        "expire_with_jwt",
-        "max_jwt_age",
-        "role_id",
-        "secret_id_ttl",
-        "secret_id_uses",
-        "secret_id_cidrs",
-    ])]
-    source_callers: Vec<String>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    which: Which,
+    /// The caller of its tokens. A new caller ends the role's tokens.
+    #[arg(long, value_parser = not_empty)]
+    caller: Option<String>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Reset a setting to its default. Can be repeated.
+    #[arg(long, value_name = "SETTING")]
+    clear: Vec<Setting>,
+    /// Stop requiring a claim. Can be repeated.
+    #[arg(long = "remove-claim", value_name = "CLAIM")]
+    removed_claims: Vec<String>,
 }
 
 fn mount_and_name(text: &str) -> Result<(String, String), &'static str> {
@@ -163,70 +116,151 @@ impl Which {
 }
 
 impl Put {
-    fn wire(self) -> v1::LoginRole {
-        let mut claims = BTreeMap::<_, Vec<_>>::new();
-        self.claims
-            .into_iter()
-            .for_each(|one| claims.entry(one.name).or_default().push(one.pattern));
-        let claims =
-            claims.into_iter().map(|(name, patterns)| v1::BoundClaim { name, patterns }).collect();
-        v1::LoginRole {
-            name: Some(self.which.wire()),
+    async fn run(self, client: &Client) -> anyhow::Result<Stored> {
+        let name = self.which.wire();
+        let mut role = v1::LoginRole {
+            name: Some(name.clone()),
             caller: self.caller,
-            app_role: (self.issuer.is_none() && self.source_callers.is_empty()).then(|| {
-                v1::AppRoleLogin {
-                    role_id: self.role_id.unwrap_or_default(),
-                    secret_id_ttl_s: self.secret_id_ttl.unwrap_or(0),
-                    secret_id_uses: self.secret_id_uses.map_or(0, u32::from),
-                    secret_id_cidrs: self.secret_id_cidrs,
-                }
-            }),
-            jwt: self.issuer.map(|issuer| v1::JwtLogin {
-                issuer,
-                audiences: self.audiences,
-                claims,
-                tokens_expire_with_jwt: self.expire_with_jwt,
-                max_age_s: self.max_jwt_age.unwrap_or(0),
-            }),
-            ttl_s: self.ttl.unwrap_or(0),
-            max_ttl_s: self.max_ttl.unwrap_or(0),
-            periodic: self.periodic,
-            token_cidrs: self.cidrs,
-            no_child_tokens: self.no_child_tokens,
-            policy_names: self.policy_names,
-            description: self.description,
-            source_callers: self.source_callers,
-            aws_name: self.aws_name.unwrap_or_default(),
-            ..Default::default()
+            ..self.settings.blank()
+        };
+        self.settings.apply(&mut role)?;
+        let request = async || {
+            let old = match find(client, &name).await {
+                Err(error) if error.reason() == Some(ErrorReason::NotFound) => None,
+                // A Deny of the list need not stop the change.
+                Err(Error::Denied(_)) => return Ok((None, put_request(role.clone(), None))),
+                found => found?,
+            };
+            // A node of release 0.4.0 sends no etag.
+            let etag = match &old {
+                Some(old) => Some(old.etag.clone()).filter(|etag| !etag.is_empty()),
+                None => Some(String::new()),
+            };
+            Ok((old, put_request(role.clone(), etag)))
+        };
+        store(client, request).await
+    }
+}
+
+impl Update {
+    async fn run(self, client: &Client) -> anyhow::Result<Stored> {
+        if self.settings == Settings::default()
+            && self.caller.is_none()
+            && self.clear.is_empty()
+            && self.removed_claims.is_empty()
+        {
+            return Err(Usage("give a setting to change, such as --ttl".to_owned()).into());
         }
+        let name = self.which.wire();
+        let request = async || {
+            let mut role = find(client, &name).await?.context("the response has no role")?;
+            ensure!(!role.etag.is_empty(), "the node cannot update a role; {}", super::UPGRADE);
+            self.clear.iter().for_each(|setting| setting.clear(&mut role));
+            self.removed_claims.iter().try_for_each(|claim| remove_claim(&mut role, claim))?;
+            self.settings.apply(&mut role)?;
+            role.caller = self.caller.clone().unwrap_or(role.caller);
+            let etag = Some(std::mem::take(&mut role.etag));
+            Ok((
+                None,
+                v1::PutLoginRoleRequest { keep_needs_instance: true, ..put_request(role, etag) },
+            ))
+        };
+        store(client, request).await
+    }
+}
+
+fn put_request(role: v1::LoginRole, expected_etag: Option<String>) -> v1::PutLoginRoleRequest {
+    v1::PutLoginRoleRequest { role: Some(role), expected_etag, ..Default::default() }
+}
+
+async fn find(client: &Client, name: &v1::LoginRoleName) -> Result<Option<v1::LoginRole>, Error> {
+    let request = v1::ListLoginRolesRequest { filter: Some(name.clone()), ..Default::default() };
+    Ok(client.list_login_roles(request).await?.roles.pop())
+}
+
+/// The role that a change has replaced, if its dropped restrictions are reported, and the response.
+type Stored = (Option<v1::LoginRole>, v1::PutLoginRoleResponse);
+
+/// Sends a request that is built from the stored role, and builds it again if another writer came
+/// first.
+async fn store(
+    client: &Client,
+    request: impl AsyncFn() -> anyhow::Result<(Option<v1::LoginRole>, v1::PutLoginRoleRequest)>,
+) -> anyhow::Result<Stored> {
+    let limits_jwts = |role: &Option<v1::LoginRole>| {
+        let jwt = role.as_ref().and_then(|role| role.jwt.as_ref());
+        jwt.is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0)
+    };
+    let has_aws_name =
+        |role: &Option<v1::LoginRole>| role.iter().any(|role| !role.aws_name.is_empty());
+    let mut attempts = 0;
+    loop {
+        let (old, request) = request().await?;
+        let (wants_limits, wants_aws_name) =
+            (limits_jwts(&request.role), has_aws_name(&request.role));
+        attempts += 1;
+        match client.put_login_role(request).await {
+            Err(error)
+                if error.reason() == Some(ErrorReason::RevisionMismatch)
+                    && attempts < ATTEMPTS_MAX =>
+            {
+                tokio::time::sleep(RETRY_PAUSE * attempts).await;
+            }
+            result => {
+                let response = result?;
+                ensure!(
+                    !wants_limits || limits_jwts(&response.role),
+                    "the role was stored without --expire-with-jwt and --max-jwt-age; {}",
+                    super::UPGRADE
+                );
+                ensure!(
+                    !wants_aws_name || has_aws_name(&response.role),
+                    "the role was stored without --aws-name; {}",
+                    super::UPGRADE
+                );
+                return Ok((old, response));
+            }
+        }
+    }
+}
+
+async fn show_stored(
+    client: &Client,
+    format: Format,
+    (old, response): Stored,
+) -> anyhow::Result<()> {
+    let role = response.role.unwrap_or_default();
+    let dropped_restrictions = old.map(|old| dropped(&old, &role)).unwrap_or_default();
+    for restriction in &dropped_restrictions {
+        eprintln!("twinkeep: warning: dropped a restriction: {}", plain(restriction));
+    }
+    if !dropped_restrictions.is_empty() {
+        eprintln!(
+            "twinkeep: `access login-role update` sets it again, and keeps the other settings"
+        );
+    }
+    instance_names::load(client, format).await;
+    show(format, outcome!(response, Changed { role: View::of(role), dropped_restrictions }))
+}
+
+#[derive(Serialize)]
+struct Changed {
+    #[serde(flatten)]
+    role: View,
+    dropped_restrictions: Vec<String>,
+}
+
+impl Show for Changed {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.role.table(out)
     }
 }
 
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put(put) => {
-                let limits_jwts = put.expire_with_jwt || put.max_jwt_age.is_some();
-                let has_aws_name = put.aws_name.is_some();
-                let request =
-                    v1::PutLoginRoleRequest { role: Some(put.wire()), ..Default::default() };
-                let response = client.put_login_role(request).await?;
-                anyhow::ensure!(
-                    !has_aws_name || response.role.iter().any(|role| !role.aws_name.is_empty()),
-                    "the role was stored without --aws-name; {}",
-                    super::UPGRADE
-                );
-                let stored = response.role.as_ref().and_then(|role| role.jwt.as_ref());
-                anyhow::ensure!(
-                    !limits_jwts
-                        || stored
-                            .is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0),
-                    "the role was stored without --expire-with-jwt and --max-jwt-age; {}",
-                    super::UPGRADE
-                );
-                instance_names::load(client, format).await;
-                show(format, outcome!(response, View::of(response.role.unwrap_or_default())))
-            }
+            Self::Put(put) => show_stored(client, format, put.run(client).await?).await,
+            Self::Update(update) => show_stored(client, format, update.run(client).await?).await,
             Self::Describe(which) => {
                 let role =
                     list(client, which.wire()).await?.pop().context("the response has no role")?;

@@ -227,8 +227,8 @@ impl Role {
         findings.notes.push(
             "there is no TokenReview: a deleted pod's JWT works until it expires, which can take a \
              year, and its tokens stay valid and renewable even after that. `twinkeep access \
-             login-role put` limits both with --max-jwt-age and --expire-with-jwt. A JWT without \
-             an expiry is refused"
+             login-role update` limits both with --max-jwt-age and --expire-with-jwt. A JWT \
+             without an expiry is refused"
                 .to_owned(),
         );
         Ok(v1::JwtLogin {
