@@ -339,7 +339,7 @@ mod tests {
     fn each_removed_or_loosened_restriction_is_named_and_no_other() {
         for (old, new, expected) in [
             (APP_ROLE, APP_ROLE, ""),
-            ("--aws-name apps/Billing", "", "--aws-name was apps/Billing, and is now unset"),
+            ("--aws-name apps/Billing", "", "--aws-name"),
             ("", APP_ROLE, ""),
             (
                 APP_ROLE,
