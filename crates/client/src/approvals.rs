@@ -42,6 +42,27 @@ impl Client {
         found.ok_or_else(|| Error::NotFound(format!("approval request `{id}` is not pending")))
     }
 
+    /// Adds the client's reason to the request that a failed call has opened, unless it has one.
+    pub(crate) async fn give_approval_reason(&self, failure: &Error) -> Result<(), Error> {
+        let Some((id, reason)) = failure.approval_to_wait_for().zip(self.approval_reason.as_ref())
+        else {
+            return Ok(());
+        };
+        let stored = async {
+            if self.approval(id).await?.reason.is_empty() {
+                let (approval_id, reason) = (id.to_owned(), reason.to_string());
+                let request =
+                    v1::SetApprovalReasonRequest { approval_id, reason, ..Default::default() };
+                self.set_approval_reason(request).await?;
+            }
+            Ok(())
+        };
+        stored.await.map_err(|error: Error| {
+            let message = failure.message().unwrap_or_default();
+            Error::Precondition(format!("the reason was not stored ({error}); {message}"))
+        })
+    }
+
     /// Waits until a request is approved, also through an outage of the cluster.
     pub(crate) async fn until_approved(&self, id: &str) -> Result<(), Error> {
         let mut interval = POLL_INTERVAL_MIN;

@@ -136,6 +136,8 @@ pub struct Client {
     needs_login: bool,
     trace: Option<Trace>,
     pub(crate) on_approval_wait: Option<fn(&str)>,
+    /// The reason for the approval requests that its calls open.
+    pub(crate) approval_reason: Option<Arc<str>>,
 }
 
 impl fmt::Debug for Client {
@@ -163,6 +165,7 @@ impl Client {
             needs_login: true,
             trace: None,
             on_approval_wait: None,
+            approval_reason: None,
         }
     }
 
@@ -181,6 +184,15 @@ impl Client {
     #[must_use]
     pub fn waiting_for_approval(&self, notify: fn(&str)) -> Self {
         Self { on_approval_wait: Some(notify), ..self.clone() }
+    }
+
+    /// Returns a client that adds this reason to the approval requests that its calls open. The
+    /// reason is one line of at most 256 characters, and needs cluster version 26.
+    ///
+    /// If the reason cannot be stored, the call's error says so, and the call does not wait.
+    #[must_use]
+    pub fn with_approval_reason(&self, reason: &str) -> Self {
+        Self { approval_reason: Some(reason.into()), ..self.clone() }
     }
 
     /// Returns a client that is pinned to one node, and neither retries nor hedges. Use it for

@@ -134,6 +134,9 @@ impl Client {
             loop {
                 let (now, first) = (Instant::now(), FirstAttempt::NotStarted);
                 let result = call(&self.shared, &options, now, first, &sending, &check).await;
+                if let Err(error) = &result {
+                    self.give_approval_reason(error).await?;
+                }
                 let id = result.as_ref().err().and_then(Error::approval_to_wait_for);
                 let Some((id, notify)) = id.zip(self.on_approval_wait) else { return result };
                 notify(id);

@@ -17,7 +17,7 @@ LABELS += ", select:not([name=operation]) option"
 # Product names, and the language switch.
 NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|English")
 # A download, and the pages that need the database of rotation.py or the request of approvals.py.
-ELSEWHERE = {"instances/ca", "access/approval", "access/reject"} | {
+ELSEWHERE = {"instances/ca", "access/approval", "access/approval-reason", "access/reject"} | {
     f"secrets/{page}" for page in ("database", "delete-database", "rotate", "remove-rotation")
 }
 # Pages that are linked only in some states.

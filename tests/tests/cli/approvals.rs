@@ -37,6 +37,58 @@ fn approve(cluster: &Cluster, id: &str) -> anyhow::Result<()> {
     ["ann", "bob"].iter().try_for_each(|name| cluster.succeeds(&signing(id, name)).map(drop))
 }
 
+/// An admin that controls an issuer can sign in, and one that writes can replace a KMIP key.
+#[tokio::test(flavor = "multi_thread")]
+async fn review_is_complete_and_requests_are_approved_together() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let key = r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#;
+    std::fs::write(cluster.path("jwks.json"), format!(r#"{{"keys":[{key}]}}"#))?;
+    cluster.succeeds(
+        "access() { twinkeep --as admin access \"$@\"; }
+         access put-jwt-issuer own --issuer https://ci.test --audience tk --jwks-file jwks.json \\
+           --logins-only
+         access login-role put jwt/web --caller web --instance main --issuer own --claim sub=x
+         access login-role put sts/job --caller job --instance main --source-caller runner
+         access login-role put approle/ci --caller ci --instance main
+         access secret-id create approle/ci --instance main --out ci.secret
+         access put-policy --caller eve --instance main --template secret-writer \\
+           --resource 'secret/kmip/*'
+         access put-policy --caller reports --instance main --template secret-reader",
+    )?;
+    let review = set_rule(&cluster, "--instance main")?;
+    for row in [
+        ["JWT issuer", "own", "https://ci.test"],
+        ["web", "jwt/web", "issuer own"],
+        ["job", "sts/job", "runner"],
+        ["ci", "secret id  ", "approle/ci"],
+        ["eve", "secret/kmip/*", "secret-writer"],
+    ] {
+        ensure!(review.lines().any(|line| row.iter().all(|text| line.contains(text))), "{review}");
+    }
+    ensure!(!review.contains("reports"), "{review}");
+
+    let grant = |caller: &str| {
+        format!("twinkeep --as admin access grant {caller} --role KEY_USER --instance main")
+    };
+    let first = requested(&cluster, &format!("{} --approval-reason 'ticket 7'", grant("a")))?;
+    let second = requested(&cluster, &grant("b"))?;
+    cluster.succeeds(&format!("twinkeep --as admin approval set-reason {second} 'ticket 8'"))?;
+    let unknown = format!("{first} apr-{}", "0".repeat(32));
+    cluster.fails(&signing(&unknown, "ann"), 4, "not pending")?;
+    ensure!(cluster.succeeds(&format!("twinkeep approval show {first}"))?.contains("0 of 2"));
+    let both = format!("{first} {second}");
+    let shown = cluster.succeeds(&format!("{} 2>&1", signing(&both, "ann")))?;
+    for text in
+        ["reason       ticket 7", "ticket 8", "adds access  b has KEY_USER on instance main"]
+    {
+        ensure!(shown.contains(text), "{shown}");
+    }
+    for command in [signing(&both, "bob"), grant("a"), grant("b")] {
+        cluster.succeeds(&command)?;
+    }
+    Ok(())
+}
+
 /// Starts a command that must wait for approval, decides its request, and returns its exit code.
 async fn waited(
     cluster: &Cluster,
@@ -139,6 +191,14 @@ async fn slow_terraform_apply_stops_and_completes_after_approval() -> anyhow::Re
     let cluster = Cluster::small().await?;
     set_rule(&cluster, "")?;
     terraform::run(&cluster, "approvals.py", "")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_terraform_stops_only_in_safe_states() -> anyhow::Result<()> {
+    if !in_private_network(&[&terraform::terraform()?, "python3"])? {
+        return Ok(());
+    }
+    terraform::run(&Cluster::small().await?, "approval_order.py", "")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -209,6 +209,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("ListApprovals", Command("approval list")),
     ("ApproveChange", Command("approval approve")),
     ("RejectChange", Command("approval reject")),
+    ("SetApprovalReason", Command("approval set-reason")),
 ];
 
 #[test]

@@ -2289,7 +2289,11 @@ fn approvals_keep_their_bytes() {
         rules,
         digest,
         signers,
+        reason: None,
     };
+    let reason = Request { reason: Some("why".into()), ..request.clone() };
+    let former = twinkeep_core::approvals::FormerAdmin { key: (scope, caller()), until_ms: 9 };
+    check("approval-reviews", &(ApprovalChange::SetReason(id, "why".into()), reason, former));
     check("approval-rows", &(RuleIndex { revision: 6, scopes: [scope].into() }, request));
     let statement = Statement { cluster, id, generation, created_ms: 7, expires_ms: 8, call };
     check_bytes("approval-statement", &statement.message());

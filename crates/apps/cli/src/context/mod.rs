@@ -85,6 +85,10 @@ pub(crate) struct Context {
     /// If a change needs approval, wait for the approvers instead of failing.
     #[arg(long, global = true)]
     pub(crate) wait_for_approval: bool,
+    /// If a change needs approval, tell the approvers why you want it.
+    #[arg(long, global = true, value_name = "TEXT")]
+    #[arg(value_parser = crate::commands::approval::parse_reason)]
+    approval_reason: Option<String>,
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t)]
     output: Format,
@@ -246,8 +250,11 @@ impl Context {
         Ok((self.with_approval_wait(client), addresses))
     }
 
-    /// Applies `--wait-for-approval` to a client.
-    pub(crate) fn with_approval_wait(&self, client: Client) -> Client {
+    /// Applies `--wait-for-approval` and `--approval-reason` to a client.
+    pub(crate) fn with_approval_wait(&self, mut client: Client) -> Client {
+        if let Some(reason) = &self.approval_reason {
+            client = client.with_approval_reason(reason);
+        }
         if self.wait_for_approval {
             client.waiting_for_approval(announce_approval_wait)
         } else {

@@ -61,6 +61,19 @@ pub fn statement(request: &v1::PendingApproval) -> Option<Statement> {
     Statement::parse(&request.statement).filter(|one| one.id.to_string() == request.approval_id)
 }
 
+type Pairs = Vec<(String, String)>;
+
+/// Separates a call's targets from the parts of its preview, whose lines it escapes.
+#[must_use]
+pub fn split_preview(targets: &[(String, String)]) -> (Pairs, Vec<(&'static str, Vec<String>)>) {
+    let is_target = |(name, _): &&(String, String)| !GatedCall::PREVIEW.contains(&name.as_str());
+    let parts = GatedCall::PREVIEW.into_iter().filter_map(|label| {
+        let (_, text) = targets.iter().find(|(name, _)| name == label)?;
+        Some((label, text.lines().map(plain).collect()))
+    });
+    (targets.iter().filter(is_target).cloned().collect(), parts.collect())
+}
+
 /// Lists a call's fields or targets, with control characters escaped. A value with several lines
 /// has a bar before each, so that no text can pass for another field.
 #[must_use]

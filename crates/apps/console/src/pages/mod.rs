@@ -121,6 +121,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "access/revoke-secret-id" => access::logins::revoke_secret_id(r).boxed(),
         "access/approvals" => access::approvals::list(r).boxed(),
         "access/approval" => access::approvals::show(r).boxed(),
+        "access/approval-reason" => access::approvals::add_reason(r).boxed(),
         "access/reject" => access::approvals::reject(r).boxed(),
         "access/issuers" => access::issuers::list(r).boxed(),
         "access/issuer" => access::issuers::put(r).boxed(),

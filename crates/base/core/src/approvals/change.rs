@@ -46,6 +46,9 @@ pub enum ApprovalChange {
     /// Only carries a [`Guard`], for a call that has no command of its own.
     #[n(6)]
     Spend,
+    /// Adds the requester's reason to a request that has none. Needs cluster version 26.
+    #[n(7)]
+    SetReason(#[n(0)] ApprovalId, #[n(1)] String),
 }
 
 impl ApprovalChange {
@@ -57,6 +60,7 @@ impl ApprovalChange {
             Self::Request { call, .. } => ("request approval", Some(call.operation.clone())),
             Self::Approve(id, _) => ("approve a request", Some(id.to_string())),
             Self::Reject(id) => ("reject a request", Some(id.to_string())),
+            Self::SetReason(id, _) => ("give the reason of a request", Some(id.to_string())),
             Self::Spend => ("spend an approval", None),
         }
     }
@@ -92,4 +96,8 @@ pub enum ApprovalRefusal {
     #[error("the signature is invalid: sign exactly this request with the registered key of {0}")]
     #[n(6)]
     WrongSignature(#[n(0)] CallerName),
+    /// Approvers may have read another reason.
+    #[error("approval request {0} already has a reason; to change it, reject the request")]
+    #[n(7)]
+    HasReason(#[n(0)] ApprovalId),
 }

@@ -4,11 +4,13 @@
 //! verifies the signatures, and checks that the node decided by the current rules.
 
 mod change;
+mod former_admin;
 mod request;
 mod rule;
 mod statement;
 
 pub use self::change::{ApprovalChange, ApprovalRefusal, Guard};
+pub use self::former_admin::FormerAdmin;
 pub use self::request::{Quorums, Request};
 pub use self::rule::{Approver, Rule, RuleIndex};
 pub use self::statement::{GatedCall, Generation, Statement};

@@ -41,6 +41,9 @@ pub struct Request {
     /// Whose signatures were verified.
     #[n(8)]
     pub signers: Vec<Approver>,
+    /// Why the requester wants the change. Needs cluster version 26.
+    #[n(9)]
+    pub reason: Option<String>,
 }
 
 impl Request {
@@ -64,6 +67,7 @@ impl Request {
             rules: call.rules.clone(),
             digest: call.digest,
             signers: Vec::new(),
+            reason: None,
         }
     }
 

@@ -30,10 +30,10 @@ pub struct GatedCall {
     /// The path and value of each field that is set, with secrets hidden. Values are not escaped.
     #[n(4)]
     pub fields: Vec<(String, String)>,
-    /// What its names resolved to, and the revision of what it changes.
+    /// What its names resolved to, the revision of what it changes, and a preview of the change.
     #[n(5)]
     pub targets: Vec<(String, String)>,
-    /// A keyed digest of all this and of the secrets.
+    /// A keyed digest of all this and of the secrets, but not of the preview.
     #[n(6)]
     pub digest: Digest,
 }
@@ -41,12 +41,27 @@ pub struct GatedCall {
 impl GatedCall {
     /// Most bytes of an encoded call.
     pub const BYTES_MAX: usize = 128 << 10;
+    /// The name of a target that is an instance, written as `NAME (ID)`.
+    pub const INSTANCE: &'static str = "instance";
+    /// The names of the targets that preview the change: the state before it, the state after it,
+    /// and the access that it adds.
+    pub const PREVIEW: [&'static str; 3] = ["now", "afterwards", "adds access"];
 
     /// Tells whether the holder can renew the certificate that the call issues, if it issues one.
     #[must_use]
     pub fn is_renewable(&self) -> Option<bool> {
         let is_final = self.fields.iter().any(|(name, _)| name == "not_renewable");
         (self.operation == "IssueCallerCertificate").then_some(!is_final)
+    }
+
+    /// Tells whether the call changes the cluster as a whole or this scope, rather than only
+    /// needing the scope's approval.
+    #[must_use]
+    pub fn changes(&self, scope: InstanceId) -> bool {
+        let mut named = self.targets.iter().filter(|(name, _)| name == Self::INSTANCE).peekable();
+        scope == InstanceId::CLUSTER
+            || named.peek().is_none()
+            || named.any(|(_, value)| value.ends_with(&format!("({scope})")))
     }
 
     /// Returns the encoded call.

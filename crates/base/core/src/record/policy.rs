@@ -163,6 +163,19 @@ impl Statement {
         self.resources.iter().any(|one| matches!(one.kind, ResourceKind::LoginRole(_)))
     }
 
+    /// Tells whether it denies nothing but the use of keys, and reading or writing secrets.
+    #[must_use]
+    pub fn only_denies_use(&self) -> bool {
+        use Permission::{CreateSecret, GetSecretValue, PatchSecretValue, PutSecretValue};
+        let denied = self.permissions();
+        let is_use = |one: &Permission| {
+            one.uses_key()
+                || matches!(one, CreateSecret | GetSecretValue | PatchSecretValue | PutSecretValue)
+        };
+        self.effect == Effect::Deny
+            && Permission::ALL.iter().filter(|one| denied.contains(**one)).all(is_use)
+    }
+
     /// Returns the path rules among its conditions.
     pub fn vault_acls(&self) -> impl Iterator<Item = &VaultAcl> {
         self.conditions.iter().filter_map(|condition| match &condition.test {

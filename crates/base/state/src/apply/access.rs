@@ -141,6 +141,7 @@ impl Apply<'_> {
         if !is_sponsored {
             self.follow_access(&binding.caller, &granted)?;
         }
+        self.note_former_admin(old.as_ref(), &binding, cluster)?;
         // The outcome is kept for a day with its idempotency token, so it has no policies.
         let binding = Binding::load(self.state, &binding.caller)?.unwrap_or(binding);
         let Attachments { defaults, mut revisions, local, .. } = binding.attached;

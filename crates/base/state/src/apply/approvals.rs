@@ -2,11 +2,12 @@
 
 use twinkeep_core::admission::Approval;
 use twinkeep_core::approvals::{
-    ApprovalChange, ApprovalRefusal, GatedCall, Generation, Request, Rule, RuleIndex, Statement,
+    ApprovalChange, ApprovalRefusal, FormerAdmin, GatedCall, Generation, Request, Rule, RuleIndex,
+    Statement,
 };
 use twinkeep_core::id::{ApprovalId, InstanceId};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
 use twinkeep_core::state::Fault;
 
 use super::{Apply, Stop, needs_version, now_ms};
@@ -58,8 +59,43 @@ impl Apply<'_> {
                 self.delete_request(id);
             }
             ApprovalChange::Spend => {}
+            ApprovalChange::SetReason(id, reason) => {
+                needs_version(cluster, ClusterVersion::APPROVAL_REVIEWS)?;
+                let request = self.pending_request(id)?.ok_or(ApprovalRefusal::NoRequest(id))?;
+                if request.reason.as_ref().is_some_and(|given| *given != reason) {
+                    return Err(ApprovalRefusal::HasReason(id).into());
+                }
+                Request { reason: Some(reason), ..request }.store(self.state);
+            }
         }
         Ok(Applied::Cluster)
+    }
+
+    /// Records the admin roles that a binding has lost.
+    pub(super) fn note_former_admin(
+        &mut self,
+        old: Option<&Binding>,
+        new: &Binding,
+        cluster: &ClusterRecord,
+    ) -> Result<(), Fault> {
+        if cluster.version < ClusterVersion::APPROVAL_REVIEWS {
+            return Ok(());
+        }
+        let lost = old.iter().flat_map(|old| &old.grants).filter(|one| !new.grants.contains(one));
+        for scope in lost.copied().filter_map(FormerAdmin::scope_of) {
+            let until_ms = now_ms(self.state)?.max(self.signed_ms);
+            FormerAdmin { key: (scope, new.caller.clone()), until_ms }.store(self.state);
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of a released instance's former admins.
+    pub(super) fn forget_former_admins(&mut self, instance: InstanceId) -> Result<(), Fault> {
+        let prefix = FormerAdmin::prefix(instance);
+        for (row, _) in self.state.scan(FormerAdmin::TABLE, &prefix, &[], usize::MAX)? {
+            self.state.delete(FormerAdmin::TABLE, &row);
+        }
+        Ok(())
     }
 
     fn put_approval_rule(&mut self, rule: &Rule) -> Result<(), Stop> {

@@ -45,6 +45,7 @@ mod rotation;
 mod secret_keys;
 mod secrets;
 mod tokens;
+mod trial;
 
 use std::time::Duration;
 
@@ -65,6 +66,7 @@ use twinkeep_core::topology::{NodeRole, Standing};
 pub use self::cluster::has_backlog;
 pub(crate) use self::members::{NODE_ID_ROW, given_node_id};
 pub use self::rotation::pause_rotations;
+pub use self::trial::Trial;
 use crate::command::{Batch, Command, Proposal, SignedBatch};
 use crate::idempotency::TokenRecord;
 

@@ -76,6 +76,7 @@ impl Apply<'_> {
         );
         self.disable_delivery(instance.id, None)?;
         self.delete_approval_rule(instance.id)?;
+        self.forget_former_admins(instance.id)?;
         self.state.delete(ScopeSettings::TABLE, &ScopeSettings::row(&instance.id));
         JournalEntry::clear(self.state, instance.id)?;
         used_aliases::clear(self.state, instance.id)?;

@@ -371,7 +371,15 @@ impl Command {
             Self::Login(change) => change.min_version(),
             Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
             Self::MoveNodes { .. } => V::ADDRESSES,
-            Self::Approval(_) => V::APPROVALS,
+            Self::Approval(change) => match **change {
+                ApprovalChange::SetReason(..) => V::APPROVAL_REVIEWS,
+                ApprovalChange::PutRule(_)
+                | ApprovalChange::DeleteRule(_)
+                | ApprovalChange::Request { .. }
+                | ApprovalChange::Approve(..)
+                | ApprovalChange::Reject(_)
+                | ApprovalChange::Spend => V::APPROVALS,
+            },
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
             Self::SetRateLimits { .. } => V::SCALING,

@@ -330,7 +330,7 @@ fn certificates(text: &str) -> Result<String, CallError> {
     Ok(pem::certificates(&chain))
 }
 
-fn shown(
+pub(super) fn shown(
     DatabaseConnection { instance, name, database, revision, claims }: DatabaseConnection,
 ) -> v1::DatabaseConnection {
     let engine = match database.engine {

@@ -512,6 +512,10 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         } => format!("approval/apr-{serial} approver/dee");
         "RejectChange" RejectChangeRequest { approval_id: format!("apr-{serial}") }
             => format!("approval/apr-{serial}");
+        "SetApprovalReason" SetApprovalReasonRequest {
+            approval_id: format!("apr-{serial}"),
+            reason: "ticket",
+        } => format!("approval/apr-{serial} reason/ticket");
         "Seal" SealRequest {} => "state/sealed";
         "Unseal" UnsealRequest { forget_shares: true } => "action/forget-shares state/sealed";
     }

@@ -3,6 +3,8 @@
 //! The script of the tenant in `main` runs alone, and then between random calls of `eve`, the admin
 //! of `other`. Her requests are built from the protos, so a new RPC takes part by being declared.
 
+mod rules;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
@@ -18,6 +20,7 @@ use twinkeep_proto::v1::method::{self, Method};
 use twinkeep_state::command::Command;
 use twinkeep_testkit::tier::sized;
 
+use self::rules::Rules;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, MemoryControl, OTHER, ROLES, base64, caller, on_instance};
 use crate::vault::Vault;
@@ -307,7 +310,7 @@ impl Eve {
     }
 
     async fn call(&mut self, node: &Json, rpc: &str, body: Value) -> bool {
-        let response = node.call("eve", rpc, body).await;
+        let response = rules::call(node, "eve", rpc, body).await;
         self.keys.extend(response["key"]["keyId"].as_str().map(str::to_owned));
         assert_ne!(response["reason"], "INTERNAL", "{rpc}");
         let succeeded = response.get("reason").is_none();
@@ -431,7 +434,11 @@ fn number_ids(lines: &mut [String]) {
 }
 
 /// Runs the script, and returns the tenant's responses and audit records.
-async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> {
+async fn run(version: ClusterVersion, eve: Option<&mut Eve>) -> Vec<String> {
+    run_with(version, eve, Rules::None).await
+}
+
+async fn run_with(version: ClusterVersion, mut eve: Option<&mut Eve>, ruled: Rules) -> Vec<String> {
     let node = Json::start().await;
     node.clock.stop();
     node.control.write(|state| {
@@ -458,6 +465,11 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
         eve.call(&node, "CreateKey", json!({"spec": "KEY_SPEC_AES_256", "instanceId": "other"}))
             .await;
     }
+    ruled.set(&node, eve.is_some()).await;
+    let new_instances = match &mut eve {
+        Some(eve) if ruled != Rules::None => rules::add_instances(&node, eve).await,
+        _ => Vec::new(),
+    };
 
     let (script, mut saved, mut lines) = (script(), serde_json::Map::new(), Vec::new());
     let mut steps = script.as_array().unwrap().clone();
@@ -468,9 +480,13 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
     if has_later_steps {
         steps.extend(later_script());
     }
+    if ruled != Rules::None {
+        lines.extend(rules::namespaces(&node, &bearers["bob"]).await);
+    }
     for (index, step) in steps.iter().enumerate() {
         let (caller, rpc) = (step[0].as_str().unwrap(), step[1].as_str().unwrap());
         let mut foreign = vec![OTHER.to_string()];
+        foreign.extend(new_instances.iter().cloned());
         let is_repeated = steps[..index].last() == Some(step);
         if let Some(eve) = eve.as_mut().filter(|_| !is_repeated) {
             eve.act(&node, rpcs_per_step).await;
@@ -488,14 +504,20 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
             }
         }
         let sender = bearers.get(caller).map_or(caller, String::as_str);
-        let mut response = match rpc.split_once(' ') {
+        let send = async || match rpc.split_once(' ') {
             Some((method, path)) => {
                 let vault = Vault::new(&node, sender.trim_start_matches("Bearer "));
-                let (status, body) = vault.send(method, path, body).await;
+                let (status, body) = vault.send(method, path, body.clone()).await;
                 json!({"reason": status.to_string(), "body": body})
             }
-            None => node.call(sender, rpc, body).await,
+            None => node.call(sender, rpc, body.clone()).await,
         };
+        let mut response = send().await;
+        if let Some(seen) = rules::approve_named(&node, &response).await {
+            // A cluster admin's change can also need the other tenant's approval.
+            lines.extend((caller != "admin").then_some(seen));
+            response = send().await;
+        }
         let reason = response["reason"].as_str().unwrap_or("OK");
         assert!(eve.is_some() || reason == step[3], "{step}: {response}");
         for (name, value) in [

@@ -85,7 +85,7 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
             .map_err(|status| (status.code(), status.message().to_owned()));
         match method.name {
             "GetCallerIdentity" | "ListApprovals" | "ReportAgent" => stranger.unwrap(),
-            "ApproveChange" | "RejectChange" => {
+            "ApproveChange" | "RejectChange" | "SetApprovalReason" => {
                 assert!(stranger.unwrap_err().1.contains("approval_id"))
             }
             "CreateChildToken" | "RenewOwnToken" | "RevokeOwnToken" => {

@@ -9,11 +9,12 @@ use twinkeep_proto::v1::{self, KeySpec, method, method::Method};
 use crate::node::{Json, MAIN, OTHER, ROLES, base64, on_instance, reason_of};
 
 /// RPCs that name no resource. They show only what the caller may see.
-const WITHOUT_RESOURCE: [&str; 15] = [
+const WITHOUT_RESOURCE: [&str; 16] = [
     "ListApprovalRules",
     "ListApprovals",
     "ApproveChange",
     "RejectChange",
+    "SetApprovalReason",
     "Login",
     "CreateChildToken",
     "RenewOwnToken",

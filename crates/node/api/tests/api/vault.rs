@@ -72,6 +72,16 @@ impl Vault {
         (self.serve)(request.body(Full::new(body.to_string().into())).unwrap()).await
     }
 
+    pub(crate) async fn send_in(
+        &self,
+        namespace: &str,
+        method: &str,
+        path: &str,
+        body: Value,
+    ) -> (u16, Value) {
+        self.finish(request(method, path).header("x-vault-namespace", namespace), body).await
+    }
+
     /// Returns the status of a request for a namespace's mounts.
     pub(crate) async fn mounts_of(&self, namespace: &str) -> u16 {
         self.finish(request("GET", "sys/mounts").header("x-vault-namespace", namespace), json!({}))

@@ -231,9 +231,10 @@ impl Coded for ApprovalRefusal {
         match self {
             Self::Outdated => R::ConcurrentChange,
             Self::NoRule | Self::NoRequest(_) => R::NotFound,
-            Self::OwnRequest(_) | Self::NotApprover(_) | Self::WrongSignature(_) => {
-                R::InvalidApproval
-            }
+            Self::OwnRequest(_)
+            | Self::NotApprover(_)
+            | Self::WrongSignature(_)
+            | Self::HasReason(_) => R::InvalidApproval,
         }
     }
 }

@@ -101,11 +101,17 @@ pub struct Gate {
     pub(super) requests: RequestIds,
     pub(super) refusals: Refusals,
     meter: Meter,
+    previewer: super::Previewer,
 }
 
 impl Gate {
     /// Creates the gate of a node.
-    pub fn new(cluster: ClusterId, ports: &Ports, caches: Arc<Caches>) -> Self {
+    pub fn new(
+        cluster: ClusterId,
+        ports: &Ports,
+        caches: Arc<Caches>,
+        previewer: super::Previewer,
+    ) -> Self {
         Self {
             cluster,
             control: Arc::clone(&ports.control),
@@ -117,6 +123,7 @@ impl Gate {
             requests: RequestIds::default(),
             refusals: Refusals::default(),
             meter: Meter::default(),
+            previewer,
         }
     }
 
@@ -535,7 +542,7 @@ impl Gate {
     {
         loop {
             if call.operation.method.approval != ApprovalMode::Exempt {
-                Box::pin(call.read_approval_rules(message)).await?;
+                Box::pin(call.read_approval_rules(message, self.previewer)).await?;
             }
             let result = handler.handle(call, message).await;
             if let Some(result) = call.conclude(attempt, result) {

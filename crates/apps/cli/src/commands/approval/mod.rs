@@ -1,22 +1,19 @@
 //! `twinkeep approval …`: approval rules, and the changes that wait under them.
 
+mod approve;
 mod credentials;
 mod keys;
 mod rules;
 mod view;
+mod writers;
 
-use std::path::PathBuf;
-
-use anyhow::ensure;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::approvals::ApprovalId;
 
-use self::view::{Listed, Request, Signed};
+use self::view::{Listed, Request};
 use crate::context::Context;
 use crate::service::instance_names;
-use crate::ui::exit::Usage;
-use crate::ui::output::{Format, said, show};
-use crate::ui::prompt;
+use crate::ui::output::{said, show};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Approval {
@@ -24,7 +21,8 @@ pub(crate) enum Approval {
     List,
     /// Show a request's change, and who has approved it.
     Show(Id),
-    Approve(Approve),
+    Approve(approve::Approve),
+    SetReason(SetReason),
     /// Reject a request, or withdraw your own.
     Reject(Id),
     Key(keys::Key),
@@ -39,20 +37,22 @@ pub(crate) struct Id {
     id: String,
 }
 
-/// Review a request, and sign it with your approver key.
+/// Tell the approvers why you want a change. A reason cannot be replaced.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Approve {
+pub(crate) struct SetReason {
     #[command(flatten)]
     request: Id,
-    /// Your key file. It does not leave this machine.
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
-    /// Your name in the rule, or as an operator. Default: the caller that you are signed in as.
-    #[arg(long)]
-    name: Option<String>,
-    /// Sign without asking. Read the change with `twinkeep approval show` first.
-    #[arg(long)]
-    yes: bool,
+    /// One line of at most 256 characters.
+    #[arg(value_parser = parse_reason)]
+    reason: String,
+}
+
+/// Checks a reason before the call that it explains opens a request.
+pub(crate) fn parse_reason(text: &str) -> Result<String, &'static str> {
+    let is_valid = (1..=256).contains(&text.trim().chars().count());
+    (is_valid && !text.contains(char::is_control))
+        .then(|| text.trim().to_owned())
+        .ok_or("give 1 to 256 characters on one line")
 }
 
 fn parse_id(text: &str) -> Result<String, &'static str> {
@@ -75,6 +75,15 @@ impl Approval {
             Self::Show(Id { id }) => {
                 show(format, &Request::of(connect(context).await?.approval(&id).await?)?)
             }
+            Self::SetReason(SetReason { request: Id { id }, reason }) => {
+                let request = v1::SetApprovalReasonRequest {
+                    approval_id: id.clone(),
+                    reason,
+                    ..Default::default()
+                };
+                context.client()?.set_approval_reason(request).await?;
+                said(format, format!("added the reason to {id}"))
+            }
             Self::Reject(Id { id }) => {
                 let request =
                     v1::RejectChangeRequest { approval_id: id.clone(), ..Default::default() };
@@ -89,44 +98,4 @@ async fn connect(context: &Context) -> anyhow::Result<Client> {
     let client = context.client()?;
     instance_names::load(&client, context.format()).await;
     Ok(client)
-}
-
-impl Approve {
-    async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
-        let identity = keys::read(&self.key)?;
-        ensure!(
-            self.yes || prompt::is_interactive(),
-            Usage(
-                "there is no terminal to confirm on; read the change with `twinkeep approval \
-                 show`, then pass --yes"
-                    .to_owned()
-            )
-        );
-        let approver = match self.name {
-            Some(name) => name,
-            None => client.get_caller_identity(Default::default()).await?.caller,
-        };
-        let request = Request::of(client.approval(&self.request.id).await?)?;
-        // The same key may be registered in a test cluster and in production.
-        let cluster = request.statement.cluster.to_string();
-        ensure!(
-            client.cluster().is_some_and(|(connected, _)| connected == cluster),
-            "the request belongs to cluster {cluster}, which is not the one that you are \
-             connected to"
-        );
-        eprintln!("{}\n", request.change());
-        ensure!(
-            self.yes
-                || prompt::confirm_on_terminal(&format!("Approve this change as {approver}?"))?,
-            "nothing was signed"
-        );
-        let signed = v1::ApproveChangeRequest {
-            approval_id: self.request.id,
-            approver,
-            signature: identity.approve_change(&request.statement).to_vec().into(),
-            ..Default::default()
-        };
-        let response = client.approve_change(signed).await?;
-        show(format, &Signed(Request::of(response.approval.unwrap_or_default())?))
-    }
 }

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     ListRules,
     /// Delete an approval rule. Its approvers or the operators must approve that.
     DeleteRule(Scope),
-    /// List the valid credentials of all kinds, and the issuers and login roles that create more.
+    /// List every way to sign in, and the callers that can write secrets.
     ListCredentials(Scope),
 }
 

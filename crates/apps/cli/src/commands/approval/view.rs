@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
-use twinkeep_console::formats::approval::{Risk, lines, statement};
+use twinkeep_console::formats::approval::{Risk, lines, split_preview, statement};
 use twinkeep_core::approvals::Statement;
 
 use crate::service::instance_names;
@@ -16,6 +16,7 @@ pub(super) struct Request {
     approval_id: String,
     requester: String,
     operation: String,
+    reason: String,
     fields: Vec<(String, String)>,
     targets: Vec<(String, String)>,
     warning: Option<&'static str>,
@@ -41,6 +42,7 @@ impl Request {
             renewable: call.is_renewable(),
             requester: call.requester.to_string(),
             operation: call.operation,
+            reason: request.reason,
             fields: call.fields,
             targets: call.targets,
             expires: time(statement.expires_ms),
@@ -59,8 +61,13 @@ impl Request {
             format!("expires      {}", self.expires),
             format!("change       {} asks to {}", self.requester, words(&self.operation)),
         ];
-        for (mut label, pairs) in [("with", &self.fields), ("applies to", &self.targets)] {
-            for line in lines(pairs) {
+        if !self.reason.is_empty() {
+            text.push(format!("reason       {}", plain(&self.reason)));
+        }
+        let (targets, preview) = split_preview(&self.targets);
+        let named = [("with", lines(&self.fields)), ("applies to", lines(&targets))];
+        for (mut label, lines) in named.into_iter().chain(preview) {
+            for line in lines {
                 text.push(format!("{:12} {line}", std::mem::take(&mut label)));
             }
         }
@@ -143,11 +150,12 @@ impl Show for Listed {
         let row = |one: &Request| {
             let status = if one.approved { "approved" } else { "waiting" };
             let change = words(&one.operation);
-            [one.approval_id.as_str(), &one.requester, &change, one.target(), status, &one.expires]
+            let id = one.approval_id.as_str();
+            [id, &one.requester, &change, one.target(), status, &one.expires, &one.reason]
                 .map(str::to_owned)
         };
         let rows: Vec<_> = self.approvals.iter().map(row).collect();
-        columns(out, ["ID", "REQUESTER", "CHANGE", "TARGET", "STATUS", "EXPIRES"], &rows)
+        columns(out, ["ID", "REQUESTER", "CHANGE", "TARGET", "STATUS", "EXPIRES", "REASON"], &rows)
     }
 }
 

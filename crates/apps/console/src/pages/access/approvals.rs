@@ -4,11 +4,11 @@
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use crate::formats::approval::{Risk, lines, statement};
+use crate::formats::approval::{Risk, lines, split_preview, statement};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
-use crate::view::{Action, Block, Card, Cell, Form, Page, Tone, facts, row, time, url};
+use crate::view::{Action, Block, Card, Cell, Field, Form, Page, Tone, facts, row, time, url};
 
 const LIST: &str = "access/approvals";
 
@@ -21,6 +21,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
         row![
             Cell::name(&one.operation, &one.approval_id, &href),
             &one.requester,
+            &one.reason,
             directory.scope(&one.instance_id),
             status(one),
             time(one.expires_unix_ms),
@@ -29,6 +30,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     let headings = [
         t!("approvals-change"),
         t!("approvals-requester"),
+        t!("approvals-reason"),
         t!("access-scope"),
         t!("status"),
         t!("expires"),
@@ -36,7 +38,14 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     let table =
         Block::table(&headings, rows).or_empty(t!("approvals-none"), t!("approvals-none-hint"));
     let pager = r.pager(LIST, &[], &page.next_page_token);
-    let mut cards = vec![Card::new(t!("approvals-pending"), [table, pager])];
+    let mut blocks = vec![table, pager];
+    let waiting = page.approvals.iter().filter(|one| !one.approved);
+    let ids: Vec<_> = waiting.map(|one| one.approval_id.as_str()).collect();
+    if ids.len() > 1 {
+        let command = format!("twinkeep approval approve --key FILE {}", ids.join(" "));
+        blocks.push(Block::Code(t!("approvals-command-all"), command));
+    }
+    let mut cards = vec![Card::new(t!("approvals-pending"), blocks)];
     if r.may(P::ListApprovalRules, On::Any) {
         cards.push(Card::loaded(t!("approvals-rules"), rules(r, &directory).await));
     }
@@ -66,6 +75,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let mut change = vec![facts![
         (t!("approvals-change"), &call.operation),
         (t!("approvals-requester"), call.requester.as_str()),
+        (t!("approvals-reason"), &request.reason),
         (t!("created"), time(signed.created_ms)),
         (t!("expires"), time(signed.expires_ms)),
     ]];
@@ -74,16 +84,28 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         true => Block::note(Tone::Warn, t!("approvals-renewable")),
         false => Block::note(Tone::Info, t!("approvals-not-renewable")),
     }));
+    let (targets, preview) = split_preview(&call.targets);
     for (label, pairs) in
-        [(t!("approvals-fields"), &call.fields), (t!("approvals-targets"), &call.targets)]
+        [(t!("approvals-fields"), &call.fields), (t!("approvals-targets"), &targets)]
     {
         change.extend((!pairs.is_empty()).then(|| Block::Code(label, lines(pairs).join("\n"))));
     }
+    for (part, lines) in preview {
+        let label = match part {
+            "now" => t!("approvals-now"),
+            "afterwards" => t!("approvals-afterwards"),
+            _ => t!("approvals-adds-access"),
+        };
+        change.push(Block::Code(label, lines.join("\n")));
+    }
+    let explain = request.reason.is_empty().then(|| {
+        Action::link(t!("approvals-add-reason"), url("access/approval-reason", &[("id", &id)]))
+    });
     let reject = Action::link(t!("approvals-reject"), url("access/reject", &[("id", &id)]));
     Ok(Page {
         parent: Some(Action::link(t!("approvals"), LIST)),
         badge: Some(status(&request)),
-        actions: vec![reject.danger()],
+        actions: explain.into_iter().chain([reject.danger()]).collect(),
         cards: vec![Card::new(t!("details"), change), signatures(&request, &directory)],
         is_live: true,
         ..Page::new(t!("approvals-request"), id)
@@ -129,6 +151,21 @@ pub(crate) async fn reject(r: &Request<'_>) -> Result<Reply> {
             .reject_change(v1::RejectChangeRequest { approval_id, ..Default::default() })
             .await?;
         done(LIST, t!("approvals-rejected"))
+    };
+    form.run(r, action).await
+}
+
+pub(crate) async fn add_reason(r: &Request<'_>) -> Result<Reply> {
+    let approval_id = r.query.text("id");
+    let href = url("access/approval", &[("id", &approval_id)]);
+    let back = Action::link(t!("approvals-request"), &href);
+    let form = Form::new(t!("approvals-add-reason"), t!("approvals-reason-summary"), &back)
+        .with([Field::text("reason", t!("approvals-reason")).required()]);
+    let action = async {
+        let reason = r.form.text("reason");
+        let request = v1::SetApprovalReasonRequest { approval_id, reason, ..Default::default() };
+        r.client.set_approval_reason(request).await?;
+        done(&href, t!("approvals-reason-added"))
     };
     form.run(r, action).await
 }

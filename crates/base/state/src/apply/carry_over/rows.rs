@@ -40,7 +40,7 @@ const RESET: &str = "node-id replication leadership zone-durable deletion-hold r
 /// Statistics, and the progress of background tasks and of requests.
 const TRANSIENT: &str = "clock used/ wear/ import/ reserved/ rotation-rewind credential-sweep \
                          erasure erasure-full backup-links login-token/ approval-request/ \
-                         approval-statement/ membership login-deleted/ alias-used/";
+                         approval-statement/ former-admin/ membership login-deleted/ alias-used/";
 
 /// Returns the keys of the rows in the cluster table whose kind is not declared.
 ///

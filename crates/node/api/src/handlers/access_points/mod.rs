@@ -17,7 +17,7 @@ use twinkeep_pipeline::operation::Operation;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::{Ports, Reached};
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, field_lines, operation as op};
 use twinkeep_proto::v1;
 
 pub use self::client_keys::ClientKeyError;
@@ -118,6 +118,25 @@ fn check_unused(binding: &Binding) -> Result<(), Invalid> {
 fn find<E: Entry>(state: &dyn Read, name: &Name<E>) -> Result<E, CallError> {
     let stored = <E::Stored as Definition>::named(state, name)?;
     Ok(E::shown(name, &stored.ok_or_else(|| E::KIND.missing(name))?))
+}
+
+/// Describes the entry that an edit replaces, for approvers.
+pub(super) fn edited_lines(state: &dyn Read, edit: &AccessPointEdit) -> Result<Vec<String>, Fault> {
+    fn shown<E: Entry>(state: &dyn Read, name: &Name<E>) -> Result<Option<E>, Fault> {
+        Ok(<E::Stored as Definition>::named(state, name)?.map(|stored| E::shown(name, &stored)))
+    }
+    Ok(match edit {
+        AccessPointEdit::AccessPoint(name, _) => {
+            field_lines("AccessPoint", shown::<v1::AccessPoint>(state, name)?)
+        }
+        AccessPointEdit::Policy(name, _) => {
+            field_lines("AccessPointPolicy", shown::<v1::AccessPointPolicy>(state, name)?)
+        }
+        AccessPointEdit::NetworkRule(name, _) => {
+            field_lines("NetworkRule", shown::<v1::NetworkRule>(state, name)?)
+        }
+        AccessPointEdit::AddClientKey(_) | AccessPointEdit::DeleteClientKey(_) => Vec::new(),
+    })
 }
 
 /// Returns the entry that a Put call asks for.

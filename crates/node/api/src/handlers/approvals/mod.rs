@@ -1,5 +1,7 @@
 //! Approval rules and their requests: `twinkeep.v1.ApprovalService`. The pipeline gates the writes.
 
+mod access;
+mod preview;
 mod requests;
 mod rules;
 
@@ -9,6 +11,8 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::InstanceId;
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::ports::Ports;
+
+pub(crate) use self::preview::preview;
 
 /// `twinkeep.v1.ApprovalService`.
 pub(crate) struct Approvals {

@@ -1,20 +1,21 @@
-//! ListApprovals, ApproveChange, RejectChange. They need no role, because one admin can revoke
-//! roles.
+//! ListApprovals, ApproveChange, RejectChange, SetApprovalReason. They need no role, because one
+//! admin can revoke roles.
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::approvals::{
-    ApprovalChange, ApprovalId, ApprovalRefusal, Quorums, Request, Rule, Statement,
+    ApprovalChange, ApprovalId, ApprovalRefusal, Quorums, Request, Rule, RuleIndex, Statement,
 };
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::Record as _;
+use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::state::Read;
 use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
+use twinkeep_pipeline::state::caller::Caller;
+use twinkeep_pipeline::{AdmittedCall, Handle, has_access_to, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
 
@@ -50,6 +51,9 @@ impl Handle<op::ListApprovals> for Approvals {
         Ok(v1::ListApprovalsResponse {
             approvals,
             next_page_token: next.unwrap_or_default(),
+            rule_scopes: rule_scopes(call, &*view)?,
+            restrictions_exempt: call.records().cluster_version()?
+                >= ClusterVersion::APPROVAL_REVIEWS,
             state_index: 0,
         })
     }
@@ -98,18 +102,46 @@ impl Handle<op::RejectChange> for Approvals {
             let view = self.changes.control().view();
             let found = self.find(call, &*view, id)?;
             let own_rules = own_rules(call, &*view)?;
-            let is_approver = found.rules.iter().any(|scope| own_rules.contains(scope));
+            let described = Details::of(&*view, &found)?.statement.call;
+            let is_approver = found
+                .rules
+                .iter()
+                .any(|scope| own_rules.contains(scope) && described.changes(*scope));
             if found.requester == *call.caller() || is_approver && !found.changes_rule() {
                 return Ok(ApprovalChange::Reject(id).into());
             }
             Err(CallError::NeedsMoreAccess(
-                "only the requester or an approver can reject a request, and only the requester \
-                 if it changes a rule; without approval, it expires",
+                "only the requester, or an approver of the cluster or the changed instance, can \
+                 reject a request, and only the requester if it changes a rule; without approval, \
+                 it expires",
             ))
         };
         let token = self.changes.token(call, request)?;
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         Ok(v1::RejectChangeResponse { durability: durability(reached), state_index: reached.index })
+    }
+}
+
+impl Handle<op::SetApprovalReason> for Approvals {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::SetApprovalReasonRequest,
+    ) -> Result<v1::SetApprovalReasonResponse, CallError> {
+        let id = field::parse("approval_id", &request.approval_id)?;
+        let reason = field::reason(&request.reason)?;
+        let command = || -> Result<Command, CallError> {
+            self.changes.cluster_from(ClusterVersion::APPROVAL_REVIEWS)?;
+            if self.find(call, &*self.changes.control().view(), id)?.requester != *call.caller() {
+                return Err(CallError::NeedsMoreAccess("only its requester can give a reason"));
+            }
+            Ok(ApprovalChange::SetReason(id, reason.to_owned()).into())
+        };
+        let (_, reached) = self.changes.propose_on_latest(call, None, &command).await?;
+        Ok(v1::SetApprovalReasonResponse {
+            durability: durability(reached),
+            state_index: reached.index,
+        })
     }
 }
 
@@ -149,6 +181,20 @@ impl Approvals {
 /// A token from an instance's login role can carry any name, so it stays in that instance.
 fn is_reached(call: &AdmittedCall, request: &Request) -> bool {
     call.endpoint_instance().is_none_or(|only| only == request.scope)
+}
+
+/// Returns the scopes with a rule in which the caller can work.
+fn rule_scopes(call: &AdmittedCall, state: &dyn Read) -> Result<Vec<String>, CallError> {
+    let scopes = RuleIndex::current(state)?.scopes;
+    let (caller, mut shown) = (Caller::of(call.binding().clone()), Vec::new());
+    for scope in scopes {
+        if scope == InstanceId::CLUSTER {
+            shown.push("cluster".to_owned());
+        } else if has_access_to(call.records(), &caller, scope)? {
+            shown.push(scope.to_string());
+        }
+    }
+    Ok(shown)
 }
 
 /// Returns the scopes in which the caller is an approver.
@@ -195,6 +241,7 @@ impl Details {
             expires_unix_ms: request.expires_ms,
             rules: self.quorums.rules.iter().map(progress).collect(),
             operators: self.quorums.operators.as_ref().map(progress),
+            reason: request.reason.clone().unwrap_or_default(),
             approved: self.quorums.are_met(&request.signers),
         }
     }

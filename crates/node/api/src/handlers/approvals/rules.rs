@@ -112,7 +112,7 @@ fn approver(wire: &v1::Approver) -> Result<Approver, Invalid> {
     Ok(Approver { caller: field::parse("approvers.caller", &wire.caller)?, key })
 }
 
-fn shown(rule: &Rule) -> v1::ApprovalRule {
+pub(super) fn shown(rule: &Rule) -> v1::ApprovalRule {
     let approver = |one: &Approver| v1::Approver {
         caller: one.caller.to_string(),
         public_key: one.key.to_vec().into(),

@@ -148,7 +148,7 @@ fn policy(
     })
 }
 
-fn retention(retention: Retention) -> Option<v1::AuditRetention> {
+pub(crate) fn retention(retention: Retention) -> Option<v1::AuditRetention> {
     Some(v1::AuditRetention {
         max_bytes: retention.max_bytes.unwrap_or(0),
         max_age_s: retention.max_age_s.unwrap_or(0),

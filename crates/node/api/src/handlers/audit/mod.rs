@@ -20,7 +20,7 @@ use twinkeep_pipeline::limits::CALLER_SEARCHES_MAX;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_proto::v1;
 
-pub(crate) use self::delivery::described;
+pub(crate) use self::delivery::{described, retention};
 pub(crate) use self::source::Source;
 
 /// `twinkeep.v1.AuditService`.

@@ -12,7 +12,7 @@ mod exposure;
 mod key_policy_changes;
 mod members;
 mod old_callers;
-mod rate_limits;
+pub(super) mod rate_limits;
 mod root;
 mod seal;
 mod snapshot;

@@ -42,7 +42,9 @@ impl Handle<op::SetRateLimits> for Cluster {
 }
 
 /// Returns the limits, unless they were never set.
-pub(super) fn current(state: &(impl Read + ?Sized)) -> Result<Option<v1::RateLimits>, Fault> {
+pub(in crate::handlers) fn current(
+    state: &(impl Read + ?Sized),
+) -> Result<Option<v1::RateLimits>, Fault> {
     let stored = RateLimitsRecord::load(state, &())?;
     Ok(stored.map(|RateLimitsRecord { limits, .. }| v1::RateLimits {
         instance_writes_per_s: limits.instance_writes,

@@ -162,7 +162,7 @@ fn check_hashes_apart(hashing: &JwtIssuer, other: &JwtIssuer) -> Result<(), Inva
     Ok(())
 }
 
-fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::JwtIssuer {
+pub(in crate::handlers) fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::JwtIssuer {
     let claim = |(name, pattern): &(String, Glob)| v1::JwtClaim {
         name: name.clone(),
         pattern: pattern.as_str().to_owned(),

@@ -24,7 +24,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1::{self, CredentialType};
 
 pub(super) use self::certificates::record_issued;
-pub(super) use self::jwt_issuers::text as claim_text;
+pub(super) use self::jwt_issuers::{shown as shown_issuer, text as claim_text};
 use super::convert;
 use super::policies::shown_target;
 

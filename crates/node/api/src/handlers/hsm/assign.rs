@@ -1,6 +1,7 @@
 //! AssignHsm, and the check that keeps an instance's admins within the assignment.
 
 use twinkeep_core::access::Resource;
+use twinkeep_core::approvals::RuleIndex;
 use twinkeep_core::hsm::{Access, Assignment, HsmChange};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -63,6 +64,29 @@ impl Hardware {
             || !self.changes.assigns_resources()?
             || self.latest(instance)?.is_hsm_assigned(access);
         if is_allowed { Ok(()) } else { Err(CallError::NotAssigned(NOT_ASSIGNED)) }
+    }
+
+    /// Makes a password attempt need the rules of all instances whose HSM user it could lock out.
+    /// A cluster admin can use any endpoint, and two endpoints can lead to the same HSM.
+    pub(super) fn note_shared_logins(
+        &self,
+        call: &AdmittedCall,
+        access: &Access,
+    ) -> Result<(), CallError> {
+        let tried = Assignment::of(access);
+        let is_shared = |theirs: Assignment| match call.sees(Resource::Cluster) {
+            true => theirs.user.eq_ignore_ascii_case(&tried.user),
+            false => tried.shared_endpoint(&theirs).is_some(),
+        };
+        let view = self.changes.control().view();
+        for scope in RuleIndex::current(&*view)?.scopes {
+            let Some(other) = InstanceRecord::load(&*view, &scope)? else { continue };
+            let connected = other.hsm.iter().map(|hsm| Assignment::of(&hsm.access));
+            if connected.chain(other.assigned_hsm()).any(is_shared) {
+                call.endangers(scope);
+            }
+        }
+        Ok(())
     }
 
     /// Refuses an assignment through which the instance's admins could lock out the seal or another

@@ -96,6 +96,7 @@ impl Hardware {
         self.changes.still_allowed(call).await?;
         self.check_assigned(call, instance.id, &access)?;
         // One approval allows one attempt, because wrong passwords lock the HSM's user.
+        self.note_shared_logins(call, &access)?;
         let connect = transition(instance, InstanceEvent::Connect, None).into();
         self.changes.require_approval(call, Some(&connect)).await?;
         self.changes.spend_approval(call).await?;

@@ -61,7 +61,7 @@ fn described(
     }
 }
 
-pub(super) fn assignment(instance: &InstanceRecord) -> Option<v1::HsmAssignment> {
+pub(in crate::handlers) fn assignment(instance: &InstanceRecord) -> Option<v1::HsmAssignment> {
     let assigned = instance.assigned_hsm()?;
     Some(v1::HsmAssignment {
         zones: assigned.sites.iter().map(zone).collect(),

@@ -3,7 +3,7 @@
 mod access;
 mod assign;
 mod connect;
-mod describe;
+pub(super) mod describe;
 mod import;
 mod orphans;
 mod seal;

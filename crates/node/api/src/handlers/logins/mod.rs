@@ -24,6 +24,7 @@ use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::state::logins::mac_key;
 use twinkeep_proto::v1;
 
+pub(super) use self::roles::shown as shown_role;
 pub(super) use self::tokens::shown as shown_token;
 use super::material::random_id;
 

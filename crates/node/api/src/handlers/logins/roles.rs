@@ -123,7 +123,7 @@ fn etag(role: &LoginRole) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(&sha256(bytes)[..15])
 }
 
-fn shown(stored: LoginRole) -> v1::LoginRole {
+pub(in crate::handlers) fn shown(stored: LoginRole) -> v1::LoginRole {
     let (etag, LoginRole { key, settings, is_default, .. }) = (etag(&stored), stored);
     let aws_arn = key.aws_arn().filter(|_| key.check_sts(&settings).is_ok()).map(|plain| {
         let spelled = |name| format!("arn:aws:iam::{}:role/{name}", Account::of(key.instance));

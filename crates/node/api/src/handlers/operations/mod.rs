@@ -21,7 +21,7 @@ pub use self::rpc::{EncodedRpc, EncodedStreamRpc, Rpc};
 use self::rpc::{Outcome, Routed, ServiceRpcs};
 use super::access::Access;
 use super::access_points::AccessPoints;
-use super::approvals::Approvals;
+use super::approvals::{Approvals, preview};
 use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::credentials::Credentials;
@@ -88,7 +88,7 @@ impl Operations {
             credentials: Credentials::new(Arc::clone(&caches), &ports),
             logins: Logins::new(&ports),
             approvals: Approvals::new(&ports),
-            gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
+            gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches), preview)),
             records_https: AtomicBool::new(false),
             access: Access::new(&ports),
             access_points: AccessPoints::new(&ports),

@@ -107,7 +107,7 @@ impl Named {
     }
 }
 
-fn shown(secret: &Secret) -> v1::Secret {
+pub(super) fn shown(secret: &Secret) -> v1::Secret {
     v1::Secret {
         name: secret.name.to_string(),
         instance_id: secret.instance.to_string(),

@@ -1,10 +1,12 @@
 //! Writes that resemble exempt ones, but give access or destroy data.
 
-use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_core::access::Role;
+use twinkeep_core::record::KeyRecord;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use super::*;
+use crate::node::{MAIN, OTHER, on_instance};
 
 #[tokio::test]
 async fn aws_policy_needs_approval_to_become_a_native_one() {
@@ -64,4 +66,71 @@ async fn cluster_admin_needs_approval_to_push_out_its_own_value() {
         node.ok(OWNER, "PutSecretValue", put.clone()).await;
     }
     with_approval(node, "PutSecretValue", put).await;
+}
+
+/// Revoking a suspect's role is the first step of an incident, and used to lift the guard.
+#[tokio::test]
+async fn former_admin_needs_approval_to_push_out_what_it_wrote_as_admin() {
+    for instance in ["", "main"] {
+        let node = &start().await;
+        let admin =
+            json!({"caller": "eve", "grants": [{"role": "ROLE_ADMIN", "instanceId": instance}]});
+        node.ok(OWNER, "GrantRoles", admin.clone()).await;
+        node.template("eve", "main", "secret-admin", &[]).await;
+        let put = |name| json!({"instanceId": "main", "name": name, "value": "eA=="});
+        let create = |name| {
+            let mut request = put(name);
+            request["settings"] = json!({"maxVersions": 1});
+            node.ok("eve", "CreateSecret", request)
+        };
+        create("old").await;
+        enable(node, "main").await;
+        gated(node, "eve", "PutSecretValue", &put("old")).await;
+        node.ok(OWNER, "RevokeRoles", admin).await;
+        gated(node, "eve", "PutSecretValue", &put("old")).await;
+
+        let unix_ms = crate::node::START_MS + 3_600_000;
+        node.control.apply(None, twinkeep_state::command::Command::Clock { unix_ms });
+        create("new").await;
+        node.ok("eve", "PutSecretValue", put("new")).await;
+    }
+}
+
+#[tokio::test]
+async fn admin_role_in_another_instance_does_not_gate_an_applications_writes() {
+    let node = &start().await;
+    node.bind("tenant", &[on_instance(Role::Admin, OTHER)]);
+    node.template("app", "main", "secret-admin", &[]).await;
+    enable(node, "main").await;
+    let put = json!({"instanceId": "main", "name": "s", "value": "eA=="});
+    let mut create = put.clone();
+    create["settings"] = json!({"maxVersions": 1});
+    node.ok("app", "CreateSecret", create).await;
+    let admin = json!({"caller": "app", "grants": [{"role": "ROLE_ADMIN", "instanceId": "other"}]});
+    for rpc in ["GrantRoles", "RevokeRoles"] {
+        node.ok("tenant", rpc, admin.clone()).await;
+        node.ok("app", "PutSecretValue", put.clone()).await;
+    }
+}
+
+#[tokio::test]
+async fn raise_lists_the_instance_admins_whose_writes_start_to_wait() {
+    let node = &start().await;
+    set_version(node, 25);
+    for (caller, id, name) in [("ruled", MAIN, "main"), ("free", OTHER, "other")] {
+        node.bind(caller, &[on_instance(Role::Admin, id)]);
+        node.template(caller, name, "secret-admin", &[]).await;
+    }
+    enable(node, "main").await;
+    let put = json!({"instanceId": "main", "name": "s", "value": "eA=="});
+    let mut create = put.clone();
+    create["settings"] = json!({"maxVersions": 1});
+    node.ok("ruled", "CreateSecret", create).await;
+    node.ok("ruled", "PutSecretValue", put.clone()).await;
+    let listed = node.ok("admin", "ListAccessChanges", json!({})).await;
+    let changes = listed["changes"].as_array().into_iter().flatten();
+    let waiting = changes.filter(|one| one["change"].as_str().unwrap().contains("approval"));
+    assert_eq!(waiting.map(|one| &one["caller"]).collect::<Vec<_>>(), ["ruled"], "{listed}");
+    set_version(node, 26);
+    gated(node, "ruled", "PutSecretValue", &put).await;
 }

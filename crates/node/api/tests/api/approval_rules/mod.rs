@@ -4,20 +4,24 @@
 mod every_rpc;
 mod exemptions;
 mod front_ends;
+mod previews;
 mod requests;
+mod restrictions;
 mod scopes;
+mod tenants;
 
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::{Grant, Scope};
 use twinkeep_core::approvals::Statement;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 
 use crate::node::{Json, ROLES, base64};
 
 /// May do everything.
 const OWNER: &str = "owner";
 /// They have no role.
-const APPROVERS: [&str; 2] = ["dee", "eli"];
+pub(crate) const APPROVERS: [&str; 2] = ["dee", "eli"];
 
 async fn start() -> Json {
     let node = Json::start().await;
@@ -26,7 +30,7 @@ async fn start() -> Json {
     node
 }
 
-fn rule(instance: &str, names: &[&str]) -> Value {
+pub(crate) fn rule(instance: &str, names: &[&str]) -> Value {
     let approver = |name: &&str| json!({"caller": name, "publicKey": base64(format!("{name:32}"))});
     json!({
         "instanceId": instance,
@@ -56,7 +60,7 @@ fn signature(id: &str, approver: &str) -> Value {
     json!({"approvalId": id, "approver": approver, "signature": base64([1; 64])})
 }
 
-async fn approve(node: &Json, id: &str) {
+pub(crate) async fn approve(node: &Json, id: &str) {
     for name in APPROVERS {
         node.ok(name, "ApproveChange", signature(id, name)).await;
     }
@@ -68,7 +72,7 @@ async fn with_approval(node: &Json, rpc: &str, body: Value) -> Value {
     node.ok(OWNER, rpc, body).await
 }
 
-async fn statement(node: &Json, id: &str) -> Statement {
+pub(crate) async fn statement(node: &Json, id: &str) -> Statement {
     let found = node.ok("dee", "ListApprovals", json!({"approvalId": id})).await;
     let encoded = found["approvals"][0]["statement"].as_str().unwrap();
     Statement::parse(&base64::engine::general_purpose::STANDARD.decode(encoded).unwrap()).unwrap()
@@ -85,4 +89,22 @@ async fn pending(node: &Json, caller: &str) -> usize {
 
 fn grant(instance: &str) -> Value {
     json!({"caller": "eve", "grants": [{"role": "ROLE_KEY_USER", "instanceId": instance}]})
+}
+
+/// Returns the lines that a request shows under a label, such as `now`.
+async fn shown(node: &Json, id: &str, label: &str) -> String {
+    let targets = statement(node, id).await.call.targets;
+    let values = targets.into_iter().filter(|(name, _)| name == label).map(|(_, value)| value);
+    values.collect::<Vec<_>>().join("\n")
+}
+
+fn put_policy(target: &Value, statements: Value) -> Value {
+    json!({"target": target, "document": json!({"Statement": statements}).to_string()})
+}
+
+fn set_version(node: &Json, version: u32) {
+    node.control.write(|state| {
+        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
+        ClusterRecord { version: ClusterVersion(version), ..cluster }.store(state);
+    });
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use twinkeep_core::approvals::{ApprovalChange, Approver, Rule};
 use twinkeep_core::key::KeyEvent;
-use twinkeep_core::record::{InstanceKind, InstanceRecord, Record as _};
+use twinkeep_core::record::{InstanceKind, InstanceRecord};
 use twinkeep_core::state::Table;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;

@@ -14,13 +14,11 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
-use twinkeep_core::policy::{Effect, Policy, PolicyChange};
-use twinkeep_core::record::{InstanceRecord, Origin, Record as _};
-use twinkeep_core::secret::{DatabaseConnection, RotationChange, Secret, SecretChange, SecretEdit};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Origin, Record as _};
+use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_state::command::Command;
 
-use crate::steps::AdmittedCall;
 use crate::steps::bearer::sha256;
 
 /// What a command changes, and the state that it expects there, for people.
@@ -36,52 +34,10 @@ pub(super) fn generates_key(command: &Command) -> bool {
     }
 }
 
-/// Tells whether a command only writes a secret's value, or removes Allow statements.
-///
-/// The state is no older than the revision that the command expects. If it is newer, `apply`
-/// refuses the command.
-pub(super) fn is_harmless(
-    state: &dyn Read,
-    call: &AdmittedCall,
-    command: &Command,
-) -> Result<bool, Fault> {
-    Ok(match command {
-        Command::Secret(change) => only_writes_value(state, call, change)?,
-        Command::Policy(change) => only_removes_allows(state, change)?,
-        _ => false,
-    })
-}
-
-fn only_writes_value(
-    state: &dyn Read,
-    call: &AdmittedCall,
-    change: &SecretChange,
-) -> Result<bool, Fault> {
-    let SecretChange::Edit { instance, name, edit: SecretEdit::Put(new, stages), .. } = change
-    else {
-        return Ok(matches!(change, SecretChange::Create(_) | SecretChange::CreateWith(..)));
-    };
-    let owner = InstanceRecord::load(state, instance)?;
-    let defaults = owner.map(|owner| owner.secret_defaults(name)).unwrap_or_default();
-    let secret = Secret::load(state, &(*instance, name.clone()))?;
-    let erased =
-        secret.as_ref().map(|one| one.pushed_out_by(new, stages, defaults)).unwrap_or_default();
-    // An application may replace its own values. A cluster admin may have migrated everyone's.
-    Ok(erased
-        .iter()
-        .all(|one| one.created_by == *call.caller() && !call.binding().is_cluster_admin()))
-}
-
-fn only_removes_allows(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault> {
-    let stored = change.place.stored(state)?.0;
-    let [old, new] = [&stored, &change.policy]
-        .map(|policy| policy.as_ref().map(Policy::statements).unwrap_or_default());
-    // The same statement also tests names in another case if it comes from an AWS policy.
-    let [was_aws, is_aws] =
-        [&stored, &change.policy].map(|policy| policy.as_ref().and_then(Policy::source).is_some());
-    Ok((was_aws == is_aws || new.is_empty())
-        && new.iter().all(|one| old.contains(one))
-        && old.iter().all(|one| one.effect == Effect::Allow || new.contains(one)))
+/// Tells whether the cluster version has the exemptions and the narrower reach of ADR 116.
+pub(super) fn has_reviews(state: &dyn Read) -> Result<bool, Fault> {
+    let cluster = ClusterRecord::load(state, &())?;
+    Ok(cluster.is_some_and(|one| one.version >= ClusterVersion::APPROVAL_REVIEWS))
 }
 
 /// Tells whether a command uses up a wrapping key. That needs the import's approval, but the
@@ -94,12 +50,6 @@ pub(super) fn is_step_of_import(command: &Command) -> bool {
             | LifecycleChange::ClaimImport { .. }
             | LifecycleChange::EndImport { .. }
     )
-}
-
-/// Tells whether a cluster admin's command can change the instance in which a caller's names or
-/// logins resolve.
-pub(super) const fn may_redirect_callers(command: &Command) -> bool {
-    matches!(command, Command::Binding(_) | Command::Policy(_) | Command::Login(_))
 }
 
 /// Returns the existing record that a command changes. Where the command expects a revision that

@@ -10,8 +10,9 @@ use twinkeep_proto::v1::method::ApprovalMode;
 use twinkeep_state::command::Command;
 use zeroize::Zeroizing;
 
-use super::commands::{Revised, may_redirect_callers, revised};
-use super::{Gating, fields};
+use super::commands::{Revised, revised};
+use super::redirect::{may_redirect_callers, takes_root_namespace};
+use super::{Gating, Proposed, fields, preview};
 use crate::error::CallError;
 use crate::limits::check;
 use crate::steps::AdmittedCall;
@@ -28,31 +29,11 @@ pub(super) struct Reach {
     pub(super) rules: Vec<InstanceId>,
 }
 
-pub(super) fn reach(call: &AdmittedCall, gating: &Gating, command: &Command) -> Reach {
-    let (instances, ruled) = (gating.instances(), &gating.rules.scopes);
-    // A new rule lets its approvers block cluster-wide changes, so it concerns all others.
-    let adds_rule = matches!(command, Command::Approval(change)
-        if matches!(&**change, ApprovalChange::PutRule(rule) if !ruled.contains(&rule.scope)));
-    let plans_policy = call.audit_record.plan.as_ref().is_some_and(|plan| plan.sets_policy());
-    let is_wide = match call.operation.method.approval {
-        ApprovalMode::Narrow => adds_rule,
-        _ => {
-            instances.is_empty()
-                || gating.reached.contains(&Resource::Cluster)
-                || call.binding().is_cluster_admin()
-                    && (plans_policy || may_redirect_callers(command))
-        }
-    };
-    let applies =
-        |scope: &InstanceId| is_wide || *scope == InstanceId::CLUSTER || instances.contains(scope);
-    let only = instances.first().filter(|_| instances.len() == 1 && !is_wide);
-    Reach {
-        scope: only.copied().unwrap_or(InstanceId::CLUSTER),
-        rules: ruled.iter().copied().filter(applies).collect(),
-    }
-}
-
 impl Gating {
+    fn is_cluster_wide(&self) -> bool {
+        self.reached.is_empty() || self.reached.contains(&Resource::Cluster)
+    }
+
     fn instances(&self) -> BTreeSet<InstanceId> {
         let instance = |resource: &Resource| match resource {
             Resource::Cluster => None,
@@ -63,6 +44,75 @@ impl Gating {
 }
 
 impl Changes {
+    pub(super) fn reach(
+        &self,
+        call: &AdmittedCall,
+        gating: &Gating,
+        command: &Command,
+    ) -> Result<Reach, CallError> {
+        let (instances, ruled) = (gating.instances(), &gating.rules.scopes);
+        // A new rule lets its approvers block cluster-wide changes, so it concerns all others.
+        let adds_rule = matches!(command, Command::Approval(change)
+            if matches!(&**change, ApprovalChange::PutRule(rule) if !ruled.contains(&rule.scope)));
+        let plans_policy = call.audit_record.plan.as_ref().is_some_and(|plan| plan.sets_policy());
+        let redirects = || {
+            // The request is kept only while there is a rule.
+            let Some(request) = &gating.request else { return Ok(false) };
+            let (view, now_ms) = (self.control().view(), self.clock.unix_ms());
+            may_redirect_callers(&*view, (call.caller(), request), command, now_ms)
+        };
+        let is_wide = match call.operation.method.approval {
+            ApprovalMode::Narrow => adds_rule || takes_root_namespace(command),
+            _ => {
+                gating.is_cluster_wide()
+                    || call.binding().is_cluster_admin() && (plans_policy || redirects()?)
+            }
+        };
+        let applies = |scope: &InstanceId| {
+            is_wide
+                || *scope == InstanceId::CLUSTER
+                || instances.contains(scope)
+                || gating.endangered.contains(scope)
+        };
+        let only = instances.first().filter(|_| instances.len() == 1 && !is_wide);
+        Ok(Reach {
+            scope: only.copied().unwrap_or(InstanceId::CLUSTER),
+            rules: ruled.iter().copied().filter(applies).collect(),
+        })
+    }
+
+    /// Prepares a described call for its approvers. The digest stays, so that nodes of every
+    /// release find the request, and changes to other records do not void it.
+    pub(super) fn presented(
+        &self,
+        call: &AdmittedCall,
+        gating: &Gating,
+        command: &Command,
+        mut described: GatedCall,
+    ) -> Result<GatedCall, CallError> {
+        described.fields.iter_mut().for_each(fields::redact);
+        let Some(previewer) = gating.previewer else { return Ok(described) };
+        let mut visible = Vec::from_iter(gating.instances());
+        let mut tenants = described.rules.clone();
+        tenants.retain(|scope| *scope != InstanceId::CLUSTER);
+        let is_wide = gating.is_cluster_wide();
+        let is_shared = !is_wide && tenants.iter().any(|scope| !visible.contains(scope));
+        if is_wide {
+            visible.push(InstanceId::CLUSTER);
+            visible.extend(tenants.first().filter(|_| tenants.len() == 1));
+        }
+        let parts = previewer(&Proposed {
+            state: &*self.control().view(),
+            command,
+            requester: call.caller(),
+            wall_ms: self.clock.unix_ms(),
+            visible: (!is_wide || !tenants.is_empty()).then_some(visible),
+            is_shared,
+        })?;
+        preview::add(&mut described, parts);
+        Ok(described)
+    }
+
     /// Returns the call's series and description.
     pub(super) fn describe(
         &self,
@@ -113,7 +163,9 @@ fn resolved(call: &AdmittedCall, gating: &Gating) -> Result<Vec<(String, String)
     }
     for id in gating.instances() {
         let instance = call.records().instance(id)?;
-        found.extend(instance.map(|one| ("instance".to_owned(), format!("{} ({id})", one.name))));
+        found.extend(
+            instance.map(|one| (GatedCall::INSTANCE.to_owned(), format!("{} ({id})", one.name))),
+        );
     }
     for resource in &gating.reached {
         if let Resource::Key(_, id) = resource {

@@ -40,6 +40,52 @@ pub(super) fn read(method: Method, request: Bytes) -> Option<(Fields, Zeroizing<
     Some((fields, bare))
 }
 
+/// Writes the fields of a message of `twinkeep.v1` as lines, with its secrets hidden.
+#[must_use]
+pub fn field_lines(name: &str, message: Option<impl prost::Message>) -> Vec<String> {
+    message.map(|message| lines(name, message.encode_to_vec().into())).unwrap_or_default()
+}
+
+fn lines(name: &str, encoded: Bytes) -> Vec<String> {
+    let kind = pool().get_message_by_name(&format!("twinkeep.v1.{name}"));
+    let mut message = DynamicMessage::decode(kind.expect("the name is a message's"), encoded)
+        .expect("the message was just encoded");
+    let mut fields = Fields::new();
+    add_message(&mut fields, "", &mut message);
+    fields.iter_mut().for_each(redact);
+    fields.into_iter().map(|(path, value)| format!("{path}: {value}")).collect()
+}
+
+/// Hides what is confidential although its field is no secret: a role id, which is half of a login,
+/// and a private key in a file of certificates.
+pub(super) fn redact((path, value): &mut (String, String)) {
+    if path.ends_with("role_id") {
+        "(hidden)".clone_into(value);
+    } else if path.ends_with("_pem") {
+        let public = public_blocks(value);
+        value.zeroize();
+        *value = public;
+    }
+}
+
+/// Keeps the certificates, requests and public keys of a PEM text. It finds them anywhere, so that
+/// no other block can hide one that a parser would accept.
+fn public_blocks(text: &str) -> String {
+    let block = |rest: &str| {
+        let mut parts = rest.split("-----");
+        match (parts.next(), parts.next()) {
+            (Some(label), Some(body))
+                if label.contains("CERTIFICATE") || label.ends_with("PUBLIC KEY") =>
+            {
+                format!("-----BEGIN {label}-----{body}-----END {label}-----")
+            }
+            _ => "(a block that is not public is hidden)".to_owned(),
+        }
+    };
+    let blocks: Vec<_> = text.split("-----BEGIN ").skip(1).map(block).collect();
+    if blocks.is_empty() { "(no PEM block)".to_owned() } else { blocks.join("\n") }
+}
+
 fn add_message(fields: &mut Fields, prefix: &str, message: &mut DynamicMessage) {
     for field in message.descriptor().fields() {
         let path = format!("{prefix}{}", field.name());
@@ -92,4 +138,18 @@ fn pool() -> &'static DescriptorPool {
         DescriptorPool::decode(twinkeep_proto::FILE_DESCRIPTOR_SET)
             .expect("our own descriptors decode")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_block_neither_hides_a_certificate_nor_shows_a_key() {
+        let [key, certificate] = ["-----BEGIN PRIVATE KEY-----k", "-----BEGIN CERTIFICATE-----c"];
+        let hidden = "(a block that is not public is hidden)";
+        let shown = format!("{certificate}-----END CERTIFICATE-----");
+        assert_eq!(public_blocks(&format!("k{key}{certificate}")), format!("{hidden}\n{shown}"));
+        assert_eq!(public_blocks(&format!("{certificate}{key}")), format!("{shown}\n{hidden}"));
+    }
 }

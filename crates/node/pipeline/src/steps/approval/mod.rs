@@ -5,12 +5,16 @@
 
 mod commands;
 mod describe;
+mod exempt;
 mod fields;
+mod preview;
+mod redirect;
 
 use bytes::Bytes;
 use twinkeep_core::access::Resource;
 use twinkeep_core::approvals::{ApprovalChange, GatedCall, Guard, Request, RuleIndex};
 use twinkeep_core::clock::Utc;
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, Token};
 use twinkeep_proto::v1::method::{ApprovalMode, CREATE_KEY};
@@ -18,6 +22,8 @@ use twinkeep_state::command::{Command, Proposal};
 use zeroize::Zeroizing;
 
 use self::commands::Revised;
+pub use self::fields::field_lines;
+pub use self::preview::{Previewer, Proposed};
 use super::AdmittedCall;
 use super::change::{Changes, Done, unexpected_outcome};
 use super::message::RequestMessage;
@@ -32,6 +38,10 @@ pub(super) struct Gating {
     request: Option<Bytes>,
     /// The resources that the call was authorized on.
     reached: Vec<Resource>,
+    /// Other instances that the call can harm.
+    endangered: Vec<InstanceId>,
+    /// Describes the call's effect.
+    previewer: Option<Previewer>,
     /// The approved request that the call has found, and the target that it was found for.
     approved: Option<(Request, Option<Revised>)>,
     /// Whether a command has spent that approval, which covers the rest of the call.
@@ -51,12 +61,14 @@ impl AdmittedCall {
     pub(super) async fn read_approval_rules(
         &self,
         message: &dyn RequestMessage,
+        previewer: Previewer,
     ) -> Result<(), CallError> {
         let control = self.records().control();
         let mut gating =
             Gating { rules: RuleIndex::current(&*control.view())?, ..Gating::default() };
         if !gating.rules.scopes.is_empty() {
             fields::prepare().await;
+            gating.previewer = Some(previewer);
             // A request for a target's old revision would replace the one that was approved.
             control.catch_up(self.deadline).await?;
             gating.rules = RuleIndex::current(&*control.view())?;
@@ -73,6 +85,13 @@ impl AdmittedCall {
             && !gating.reached.contains(&resource)
         {
             gating.reached.push(resource);
+        }
+    }
+
+    /// Makes the call need the rule of an instance that it does not name, but can harm.
+    pub fn endangers(&self, instance: InstanceId) {
+        if let Some(gating) = self.gating.lock().as_mut() {
+            gating.endangered.push(instance);
         }
     }
 
@@ -140,7 +159,7 @@ impl Changes {
         if RuleIndex::current(&*self.control().view())?.revision != guard.rules {
             return Err(CallError::ConcurrentChange);
         }
-        let reach = describe::reach(call, &gating, command);
+        let reach = self.reach(call, &gating, command)?;
         if reach.rules.is_empty() {
             // Older nodes know no guards. A rule proves the version, whatever the cache holds.
             let has_guards = !gating.rules.scopes.is_empty()
@@ -167,7 +186,10 @@ impl Changes {
                 }
                 let request = match stored.into_iter().find(|one| one.digest == described.digest) {
                     Some(request) => request,
-                    None => self.store_request(call, guard, series, described).await?,
+                    None => {
+                        let described = self.presented(call, &gating, command, described)?;
+                        self.store_request(call, guard, series, described).await?
+                    }
                 };
                 self.check_approved(call, &request)?;
                 if let Some(gating) = call.gating.lock().as_mut() {
@@ -187,7 +209,7 @@ impl Changes {
         }
         Ok(is_alone
             && method.approval == ApprovalMode::ExemptIf
-            && commands::is_harmless(&*self.control().view(), call, command)?)
+            && exempt::is_harmless(&*self.control().view(), call, command)?)
     }
 
     async fn store_request(

@@ -5,6 +5,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 
 use super::{AuditFields, request, response};
+use crate::parse::field;
 
 impl AuditFields {
     /// Adds the request that gates a call, and who has approved it.
@@ -46,3 +47,8 @@ request!(ApproveChangeRequest, |m, a| {
 response!(ApproveChangeResponse);
 request!(RejectChangeRequest, |m, a| a.parsed::<ApprovalId>("approval", &m.approval_id));
 response!(RejectChangeResponse);
+request!(SetApprovalReasonRequest, |m, a| {
+    a.parsed::<ApprovalId>("approval", &m.approval_id);
+    field::reason(&m.reason).iter().for_each(|reason| a.detail("reason", reason));
+});
+response!(SetApprovalReasonResponse);

@@ -107,6 +107,8 @@ impl LoneAdmin {
             // Both would make the owner's names resolve in another instance.
             ("GrantRoles", grant(OWNER, &other)),
             ("SetDefaultInstances", json!({"caller": OWNER, "instanceIds": [other]})),
+            // It would take the Vault clients that send this namespace.
+            ("CreateInstance", json!({"name": "root", "type": "INSTANCE_TYPE_SOFTWARE"})),
             ("UpdateSecret", json!({"name": "prod-a", "settings": {"maxVersions": 1}})),
             ("PatchSecretValue", json!({"name": "prod-c", "patch": base64("{}")})),
             ("PutSecretValue", json!({"name": "prod-c", "value": "eA=="})),

@@ -1,0 +1,84 @@
+//! Changes in one instance that can harm another, and what its approvers learn of the rest.
+
+use twinkeep_core::access::Role;
+
+use super::*;
+use crate::hsm_assignment::{SECURITY_DOMAIN, login};
+use crate::node::{MAIN, OTHER, on_instance};
+
+/// Vault clients send the namespace `root` to mean none, and would reach the new instance.
+#[tokio::test]
+async fn instance_named_root_needs_every_rule() {
+    let node = &start().await;
+    enable(node, "main").await;
+    gated(node, OWNER, "UpdateInstance", &json!({"instanceId": "other", "name": "root"})).await;
+    with_approval(
+        node,
+        "CreateInstance",
+        json!({"name": "root", "type": "INSTANCE_TYPE_SOFTWARE"}),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn password_of_a_protected_hsm_user_is_not_tried_through_another_instance() {
+    let node = &crate::hsm_assignment::start().await;
+    enable(node, "main").await;
+    let connect = |endpoint: &str, user: &str| {
+        let mut request = login("other", &[endpoint], user);
+        request["password"] = json!("guess");
+        request["securityDomainPem"] = json!(SECURITY_DOMAIN);
+        request
+    };
+    // Another endpoint can lead to the same HSM.
+    gated(node, "admin", "ConnectHsm", &connect("hsm-second", "KMSUSER")).await;
+    let request = connect("hsm-main", "kmsuser");
+    let id = gated(node, "admin", "ConnectHsm", &request).await;
+    assert!(!node.hsms.was_asked());
+    approve(node, &id).await;
+    assert_eq!(node.reason("admin", "ConnectHsm", request.clone()).await, "HSM_REJECTED");
+    assert_ne!(gated(node, "admin", "ConnectHsm", &request).await, id);
+    let own_user = connect("hsm-main", "second");
+    assert_eq!(node.reason("admin", "ConnectHsm", own_user).await, "HSM_REJECTED");
+}
+
+fn role(name: &str, role_id: &str) -> Value {
+    let name = json!({"instanceId": "other", "mount": "approle", "name": name});
+    json!({"role": {"name": name, "caller": "web", "appRole": {"roleId": role_id}}})
+}
+
+#[tokio::test]
+async fn approver_neither_reads_the_role_id_of_another_tenant_nor_rejects_its_change() {
+    let node = &start().await;
+    node.ok(OWNER, "PutApprovalRule", rule("other", &["fay", "gus"])).await;
+    let first = gated(node, OWNER, "PutApprovalRule", &rule("main", &APPROVERS)).await;
+    for name in ["fay", "gus"] {
+        node.ok(name, "ApproveChange", signature(&first, name)).await;
+    }
+    node.ok(OWNER, "PutApprovalRule", rule("main", &APPROVERS)).await;
+
+    // The role would take the logins of `main` that have this id and name no instance.
+    let id = gated(node, OWNER, "PutLoginRole", &role("web", "canary")).await;
+    let call = statement(node, &id).await.call;
+    assert_eq!(call.rules, [MAIN, OTHER]);
+    assert!(!format!("{call:?}").contains("canary"), "{call:?}");
+    let reject = json!({"approvalId": id});
+    assert_eq!(node.reason("dee", "RejectChange", reject.clone()).await, "PERMISSION_DENIED");
+    node.ok("fay", "RejectChange", reject).await;
+}
+
+#[tokio::test]
+async fn cluster_admins_change_that_redirects_nobody_concerns_only_its_instance() {
+    let node = &start().await;
+    node.ok(OWNER, "GrantRoles", grant("other")).await;
+    node.bind("shop", &[on_instance(Role::KeyUser, MAIN)]);
+    enable(node, "main").await;
+    let policy = |caller| json!({"target": {"caller": caller, "instanceId": "other"}, "template": "secret-reader"});
+    node.ok(OWNER, "PutPolicy", policy("eve")).await;
+    let created = node.ok(OWNER, "PutLoginRole", role("web", "")).await;
+    node.ok(OWNER, "CreateSecretId", json!({"role": created["role"]["name"]})).await;
+    assert_eq!(pending(node, "dee").await, 0);
+
+    let id = gated(node, OWNER, "PutPolicy", &policy("shop")).await;
+    assert!(shown(node, &id, "adds access").await.contains("default instances"));
+}
