@@ -16,7 +16,8 @@ const TIMEOUT_SECONDS_DEFAULT: u64 = 60;
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(5);
 const HEDGE_FLOOR: Duration = Duration::from_secs(1);
 /// The environment supplies a group only if the block sets none of its arguments.
-const GROUPS: [&[&str]; 4] = [
+const GROUPS: [&[&str]; 5] = [
+    &["approval_reason"],
     &["endpoints"],
     &["zone"],
     &["ca_file", "ca_pem"],
@@ -33,6 +34,7 @@ pub(crate) fn schema() -> Schema {
         optional("private_key_file", Text, "Path of that certificate's private key."),
         optional("token_file", Text, "Path of a bearer token or JWT, instead of a certificate."),
         optional("token", Text, "The token itself.").sensitive(),
+        optional("approval_reason", Text, "Tells approvers why the changes are needed; one line."),
         optional("timeout_seconds", Number(1..=3600), "Deadline of each call; by default 60."),
     ];
     Schema { description: "Connects to one Twinkeep cluster as one caller.", attributes }
@@ -44,7 +46,10 @@ pub(crate) async fn connect(config: Value) -> anyhow::Result<Client> {
     let client =
         builder(&config).context("in the provider block or its TWINKEEP_* variables")?.build()?;
     client.get_caller_identity(v1::GetCallerIdentityRequest::default()).await?;
-    Ok(client)
+    Ok(match config["approval_reason"].as_str() {
+        "" => client,
+        reason => client.with_approval_reason(reason),
+    })
 }
 
 fn with_environment(mut config: Value, variable: impl Fn(&str) -> Option<String>) -> Value {

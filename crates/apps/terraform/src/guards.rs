@@ -15,12 +15,7 @@ pub(crate) async fn check(
     change: Change<'_>,
     replaced: &[&str],
 ) -> Result<()> {
-    let action = match (change.old, change.new) {
-        (Value::Null, _) => Action::Create,
-        (_, Value::Null) => Action::Destroy,
-        _ if replaced.is_empty() => Action::Update,
-        _ => Action::Replace,
-    };
+    let action = Action::of(change, replaced);
     if action == Action::Replace && resource.holds_data() {
         check_known(change, replaced)?;
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `plugin` | the handshake, mutual TLS and the RPCs of plugin protocol 6 |
 //! | `guards` | the checks that fail an unsafe plan |
+//! | `approvals` | what an approval rule will do with a plan |
 //! | `lifecycle` | refresh and apply, the same for every resource type |
 //! | `resources`, `data_sources` | each type's schema, and its calls to the cluster |
 //! | `connection` | the `provider` block and the client |
@@ -11,6 +12,7 @@
 //!
 //! Every error ends as the text of a diagnostic, so the crate uses `anyhow`.
 
+mod approvals;
 mod connection;
 mod data_sources;
 mod guards;

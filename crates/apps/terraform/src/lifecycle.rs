@@ -20,6 +20,15 @@ pub(crate) struct Managed {
 impl Managed {
     pub(crate) async fn refresh(&mut self, session: &Session) -> anyhow::Result<()> {
         self.require_last_apply(session)?;
+        if self.private.successor.is_set() {
+            let id = self.private.successor["id"].as_str();
+            session.warn(
+                format!("A replacement by {id} is unfinished"),
+                "The old resource and its successor both exist. Finish the replacement, or destroy \
+                 the resource."
+                    .to_owned(),
+            );
+        }
         self.state = match self.resource.read(session, &self.state).await? {
             Some(mut observed) => {
                 self.private.respell("", &mut observed);
@@ -47,6 +56,7 @@ impl Managed {
     }
 
     async fn destroy(&mut self, session: &Session) -> anyhow::Result<()> {
+        self.drop_successor(session).await?;
         if let Err(error) = self.resource.delete(session, &self.state).await {
             if error.downcast_ref().and_then(Error::reason) != Some(ErrorReason::InstanceReleased) {
                 return Err(error);
@@ -76,13 +86,57 @@ impl Managed {
                     self.resource.update(session, Change { old, new: planned }, &wanted).await;
                 updated.map_err(with_untaint_advice)?;
             }
+        } else if self.needs_successor(planned) {
+            self.replace(session, planned, &wanted).await?;
         } else {
+            self.drop_successor(session).await?;
             // After a failure the prior state stays, and the next refresh shows what was done.
             self.resource.update(session, change, &wanted).await?;
         }
         let observed = self.observe(session).await?;
         self.private.record("", &attributes, change, &observed);
         self.state = plan::applied(&attributes, planned, &observed);
+        Ok(())
+    }
+
+    /// Tells whether an update stands for a replacement, as it does under an approval rule.
+    fn needs_successor(&self, planned: &Value) -> bool {
+        let replaced = plan::replaced(&self.resource.schema().attributes, &self.state, planned);
+        // A login role keeps its name, and a put changes its issuer.
+        replaced.iter().any(|name| *name != "issuer")
+    }
+
+    /// Creates the successor, and then deletes the old resource. If that deletion fails or waits,
+    /// the state stays, and the next apply continues.
+    async fn replace(
+        &mut self,
+        session: &Session,
+        planned: &Value,
+        wanted: &Value,
+    ) -> anyhow::Result<()> {
+        let attributes = self.resource.schema().attributes;
+        let successor = &self.private.successor;
+        let is_created = successor.is_set()
+            && plan::applied(&attributes, planned, successor) == *successor
+            && self.resource.read(session, successor).await?.is_some();
+        if !is_created {
+            self.drop_successor(session).await?;
+            let id = self.resource.create(session, wanted).await?;
+            self.private.successor = plan::applied(&attributes, planned, &object! { id: id });
+        }
+        let deleted = self.resource.delete(session, &self.state).await;
+        deleted.context("its successor exists, but the old resource is not deleted yet")?;
+        self.state = std::mem::take(&mut self.private.successor);
+        Ok(())
+    }
+
+    /// Deletes the successor of a replacement that the configuration no longer asks for.
+    async fn drop_successor(&mut self, session: &Session) -> anyhow::Result<()> {
+        if self.private.successor.is_set() {
+            let deleted = self.resource.delete(session, &self.private.successor).await;
+            deleted.context("cannot delete the successor that an earlier apply created")?;
+            self.private.successor = Value::Null;
+        }
         Ok(())
     }
 

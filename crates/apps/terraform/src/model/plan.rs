@@ -50,6 +50,16 @@ pub(crate) fn planned(attributes: &[Attribute], prior: &Value, config: &Value) -
     plan
 }
 
+/// Returns the plan of an update in which a successor takes the resource's place.
+pub(crate) fn succeeded(attributes: &[Attribute], prior: &Value, config: &Value) -> Value {
+    let plan = planned(attributes, prior, config);
+    build(attributes, |attribute| match attribute.mode {
+        Mode::Output(_) => Value::Unknown,
+        Mode::Inherited if config[attribute.name].is_null() => Value::Unknown,
+        _ => plan[attribute.name].clone(),
+    })
+}
+
 /// Returns the attributes whose change forces a replacement.
 pub(crate) fn replaced(attributes: &[Attribute], prior: &Value, plan: &Value) -> Vec<&'static str> {
     let change = Change { old: prior, new: plan };
@@ -79,6 +89,18 @@ pub(crate) enum Action {
     Update,
     Replace,
     Destroy,
+}
+
+impl Action {
+    /// `replaced` are the attributes that force a replacement.
+    pub(crate) const fn of(change: Change<'_>, replaced: &[&str]) -> Self {
+        match (change.old, change.new) {
+            (Value::Null, _) => Self::Create,
+            (_, Value::Null) => Self::Destroy,
+            _ if replaced.is_empty() => Self::Update,
+            _ => Self::Replace,
+        }
+    }
 }
 
 /// The difference between a state and a plan.

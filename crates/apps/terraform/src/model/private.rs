@@ -19,6 +19,9 @@ pub(crate) struct Private {
     pub(crate) cluster: Option<(String, u64)>,
     /// Raft log index of the last apply. A node behind it might report a new key as missing.
     pub(crate) state_index: u64,
+    /// The state of a replacement that exists, while the old resource is not deleted yet.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub(crate) successor: Value,
     /// By attribute path.
     spellings: BTreeMap<String, Spelling>,
 }

@@ -13,9 +13,10 @@ use super::proto::{
     ServerCapabilities, StateResponse, UpgradeRequest, ValidateRequest,
 };
 use super::wire::{self, decode, encode, errors};
+use crate::approvals::Ruled;
 use crate::connection::{self, Session};
 use crate::lifecycle::Managed;
-use crate::model::plan::{self, Change};
+use crate::model::plan::{self, Action, Change};
 use crate::model::private::Private;
 use crate::model::schema::conform;
 use crate::model::validate::problems;
@@ -113,10 +114,15 @@ impl Provider for Service {
             state: decode(request.state)?,
             private: Private::decode(&request.private),
         };
-        let result = async { managed.refresh(&self.session()?).await }.await;
+        let (result, warnings) = match self.session() {
+            Ok(session) => (managed.refresh(&session).await, session.warnings()),
+            Err(error) => (Err(error), Vec::new()),
+        };
+        let mut diagnostics = errors(&format!("Cannot read {}", request.type_name), &result);
+        diagnostics.extend(warnings.into_iter().map(wire::warning));
         Ok(Response::new(ReadResponse {
             state: encode(&managed.state),
-            diagnostics: errors(&format!("Cannot read {}", request.type_name), &result),
+            diagnostics,
             private: managed.private.encode(),
         }))
     }
@@ -125,10 +131,22 @@ impl Provider for Service {
         let request = request.into_inner();
         let resource = find(resources::ALL, &request.type_name)?;
         let (attributes, prior) = (resource.schema().attributes, decode(request.prior)?);
-        let planned = plan::planned(&attributes, &prior, &decode(request.config)?);
+        let config = decode(request.config)?;
+        let planned = plan::planned(&attributes, &prior, &config);
         let replaced = plan::replaced(&attributes, &prior, &planned);
         let (session, change) = (self.session().ok(), Change { old: &prior, new: &planned });
-        let result = guards::check(resource, session.as_ref(), change, &replaced).await;
+        let result = async {
+            guards::check(resource, session.as_ref(), change, &replaced).await?;
+            let Some(session) = &session else { return Ok(false) };
+            let action = Action::of(change, &replaced);
+            let ruled = Ruled::of(session, &request.type_name, action, change).await?;
+            ruled.map_or(Ok(false), |one| one.review(session).map(|()| one.replaces_in_order()))
+        }
+        .await;
+        let (planned, replaced) = match result {
+            Ok(true) => (plan::succeeded(&attributes, &prior, &config), Vec::new()),
+            _ => (planned, replaced),
+        };
         let mut diagnostics = errors("Refused change", &result);
         diagnostics.extend(session.into_iter().flat_map(Session::warnings).map(wire::warning));
         Ok(Response::new(PlanResponse {

@@ -211,7 +211,7 @@ impl Resource for Key {
 }
 
 /// Finds a key by id or alias.
-pub(super) async fn find(session: &Session, key: &str) -> Result<Option<v1::Key>> {
+pub(crate) async fn find(session: &Session, key: &str) -> Result<Option<v1::Key>> {
     let request = v1::DescribeKeyRequest { key_id: key.into(), ..Default::default() };
     Ok(found(session.client.describe_key(request).await)?.and_then(|response| response.key))
 }

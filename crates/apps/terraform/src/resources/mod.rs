@@ -103,7 +103,7 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 /// Whether the node or the cluster version is too old for a call.
-fn is_old_cluster(error: &Error) -> bool {
+pub(crate) fn is_old_cluster(error: &Error) -> bool {
     matches!(error, Error::Other { code: Code::Unimplemented, .. })
         || error.reason() == Some(ErrorReason::ClusterVersionTooLow)
 }

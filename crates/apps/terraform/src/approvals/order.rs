@@ -1,0 +1,77 @@
+//! Refuses a plan that, under a rule, would stop in a state with less protection than both the old
+//! and the new configuration, or without access that both give.
+//!
+//! As in `resources::conflicts`, each change is recorded, and the one that is planned second fails.
+//! The provider cannot see `depends_on`. It compares names, because ids may still be unknown.
+
+use anyhow::{Result, bail};
+use parking_lot::Mutex;
+use twinkeep_core::policy::Glob;
+
+/// A step of the plan. `policy` identifies the resource that takes it.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// A new Deny waits for approval.
+    WaitingDeny {
+        policy: String,
+        caller: String,
+    },
+    /// A caller gets access, or loses a Deny.
+    Opens {
+        policy: String,
+        caller: String,
+    },
+    /// A new Deny on reading the secrets with these names waits for approval.
+    WaitingDenyOfSecrets(Glob),
+    WritesSecret(String),
+    /// The policy of this key or secret is destroyed, and has a Deny.
+    DropsDeny(String),
+    /// This key or secret is destroyed.
+    Destroys(String),
+    /// A role binding, policy or login role in the state stays.
+    Keeps(String),
+    Creates(String),
+}
+
+static PLANNED: Mutex<Vec<Step>> = Mutex::new(Vec::new());
+
+pub(super) fn record(step: Step) -> Result<()> {
+    let mut planned = PLANNED.lock();
+    if !planned.contains(&step) {
+        planned.iter().try_for_each(|other| check(&step, other).and(check(other, &step)))?;
+        planned.push(step);
+    }
+    Ok(())
+}
+
+fn check(one: &Step, other: &Step) -> Result<()> {
+    match (one, other) {
+        (Step::WaitingDeny { policy, caller }, Step::Opens { policy: opener, caller: name })
+            if policy != opener
+                && (Glob::new(caller).matches(name) || Glob::new(name).matches(caller)) =>
+        {
+            bail!(
+                "the plan gives {name} access while a Deny in {policy} waits for approval. Apply \
+                 that policy first with -target."
+            )
+        }
+        (Step::WaitingDenyOfSecrets(names), Step::WritesSecret(name)) if names.matches(name) => {
+            bail!(
+                "the plan writes secret {name} at once, while a Deny on it waits for approval. \
+                 Apply a policy that only denies kms:GetSecretValue, which needs no approval from \
+                 cluster version 26, and add the rest in the next apply. If the policy does not \
+                 depend on this change, you can instead apply it first with -target."
+            )
+        }
+        (Step::DropsDeny(target), Step::Destroys(destroyed)) if target == destroyed => bail!(
+            "the plan deletes the Deny of {target} first, and {target} would stay without it \
+             until its own deletion is approved. Remove the policy from the state with `terraform \
+             state rm`; it is deleted together with its key or secret."
+        ),
+        (Step::Keeps(kept), Step::Creates(created)) if kept == created => bail!(
+            "the plan creates {kept}, which is in the state. A forced replacement would destroy \
+             it first, and its creation would then wait for approval. Change it in place."
+        ),
+        _ => Ok(()),
+    }
+}
