@@ -5,12 +5,12 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use twinkeep_core::control::{Guarantee, is_off};
 
 use super::mark::Mark;
-use super::queue::{Batch, Change, Failure, Queue};
+use super::queue::{Batch, Change, Failure, Queue, has_only_notes};
 use super::{Durability, OpenError, keys};
 use crate::engine::{self, Change as RowChange, DEFAULT, Engine};
 use crate::identity::Identity;
@@ -21,6 +21,13 @@ use crate::record;
 /// A removal of at least this many entries uses one range tombstone instead of a tombstone per
 /// entry. Every range tombstone slows reads until it is compacted away.
 const RANGE_DELETE_FROM: u64 = 64;
+
+/// One write is often followed by another: a key's marker, or its caller's next request. A sync of
+/// notes alone would make that one wait, so notes are held for this many times the last write's
+/// duration, counted from its start.
+const NOTE_HOLD_WRITES: u32 = 3;
+/// Keeps the hold well below the time after which a probe reports the disk as hung.
+const NOTE_HOLD_MAX: Duration = Duration::from_millis(1200);
 
 pub(super) struct Writer {
     rows: Arc<dyn Engine>,
@@ -58,9 +65,14 @@ impl Writer {
     /// Writes until the log closes or fails.
     pub(super) fn run(mut self) {
         let queue = Arc::clone(&self.queue);
-        while let Some(batch) = queue.take() {
+        let mut hold_notes = Instant::now();
+        while let Some(batch) = queue.take(hold_notes) {
+            let (began, is_background) = (Instant::now(), has_only_notes(&batch.changes));
             if !self.process_batch(batch) {
                 return;
+            }
+            if !is_background {
+                hold_notes = began + (began.elapsed() * NOTE_HOLD_WRITES).min(NOTE_HOLD_MAX);
             }
         }
         if let Some(Err(error)) = self.mark.map(|mark| mark.sync()) {
