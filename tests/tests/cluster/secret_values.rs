@@ -25,6 +25,33 @@ async fn get(client: &Client, name: &str) -> Result<v1::GetSecretValueResponse, 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn thousand_creations_succeed_beside_a_thousand_deletions() -> anyhow::Result<()> {
+    use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+    let cluster = Cluster::small().await?;
+    let client = &cluster.client("app")?;
+    let create = |prefix: &'static str| {
+        let calls = (0..1000).map(move |number| {
+            let (name, value) = (format!("{prefix}/{number}"), "value".into());
+            client.create_secret(v1::CreateSecretRequest { name, value, ..Default::default() })
+        });
+        stream::iter(calls).buffer_unordered(64).try_collect::<Vec<_>>()
+    };
+    create("old").await?;
+    let deletions = (0..1000).map(|number| {
+        let name = format!("old/{number}");
+        client.delete_secret(v1::DeleteSecretRequest { name, force: true, ..Default::default() })
+    });
+    let deletions = stream::iter(deletions).buffer_unordered(64).try_collect::<Vec<_>>();
+    tokio::try_join!(create("new"), deletions)?;
+    cluster.succeeds(
+        r#"twinkeep secret list --output json |
+               jq -e '[.secrets[].name | .[:4]] == [range(1000) | "new/"]'"#,
+    )?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     cluster.succeeds(example(include_str!("../../../docs/guides/secrets.md"))?)?;

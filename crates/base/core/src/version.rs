@@ -102,6 +102,8 @@ impl ClusterVersion {
     pub const KEY_CERTIFICATES: Self = Self(25);
     /// Adds approval rules.
     pub const APPROVALS: Self = Self(25);
+    /// Lets a secret be created while other secrets are deleted.
+    pub const INDEPENDENT_SECRETS: Self = Self(26);
     /// Adds certificates and login tokens that cannot be renewed, leases of KV version 1 mounts,
     /// and separate limits for renewed and revoked tokens.
     pub const FINAL_LIFETIMES: Self = Self(26);

@@ -106,7 +106,9 @@ fn trimmed_outcomes_and_the_secret_journal_keep_their_bytes() {
     };
     let trimmed = StoredOutcome::Trimmed(Applied::Binding(Box::new(binding())));
     check("trimmed-outcomes", &(trimmed, StoredOutcome::Secret(Box::new(summary))));
-    check("secret-journal", &JournalEntry { instance, number: 1025, name: name("db") });
+    let entry = JournalEntry { instance, number: 1025, name: name("db"), deleted_at: None };
+    check("secret-journal", &entry);
+    check("secret-journal-deletion", &JournalEntry { deleted_at: Some(Revision::FIRST), ..entry });
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! The names of an instance's most recently created and deleted secrets, from which nodes update
-//! their sort orders. Kept from cluster version 23.
+//! their sort orders. Kept from cluster version 23. From version 26, it also tells a replayed
+//! creation from one that only overlaps with the deletion of another secret.
 
 use super::SecretName;
-use crate::id::InstanceId;
+use crate::id::{InstanceId, Revision};
 use crate::record::Record;
 use crate::record::index::{has_bounded_state, load_number, store_number};
 use crate::state::{Fault, Read, Table, Write};
@@ -20,6 +21,9 @@ pub struct JournalEntry {
     /// The secret's name.
     #[n(2)]
     pub name: SecretName,
+    /// For a deletion, the revision of the instance's [`SecretCount`](super::SecretCount) before it.
+    #[n(3)]
+    pub deleted_at: Option<Revision>,
 }
 
 impl JournalEntry {
@@ -56,15 +60,42 @@ impl JournalEntry {
         (after..=last).skip(1).take(limit).map(name).collect()
     }
 
+    /// Tells whether each step from revision `seen` to `now` is known to have deleted a secret with
+    /// another name.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn only_others_deleted(
+        state: &dyn Read,
+        (instance, name): (InstanceId, &SecretName),
+        seen: Revision,
+        now: Revision,
+    ) -> Result<bool, Fault> {
+        let mut unexplained = (seen.get()..now.get()).rev().peekable();
+        for number in (1..=Self::last(state, instance)?.unwrap_or(0)).rev() {
+            let entry = Self::load(state, &(instance, number))?;
+            let Some(entry) = entry.filter(|entry| entry.number == number) else { break };
+            let Some(revision) = entry.deleted_at else { continue };
+            if entry.name == *name || unexplained.next() != Some(revision.get()) {
+                break;
+            }
+            if unexplained.peek().is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Records that a secret changed, if the cluster version has the journal.
     pub fn append(
         state: &mut dyn Write,
         instance: InstanceId,
         name: &SecretName,
+        deleted_at: Option<Revision>,
     ) -> Result<(), Fault> {
         if has_bounded_state(state)? {
             let number = Self::last(&*state, instance)?.unwrap_or(0).saturating_add(1);
-            Self { instance, number, name: name.clone() }.store(state);
+            Self { instance, number, name: name.clone(), deleted_at }.store(state);
             store_number(state, &Self::prefix(instance), number);
         }
         Ok(())

@@ -132,8 +132,20 @@ impl Apply<'_> {
             return Err(SecretRefusal::Exists(name).into());
         }
         let count = SecretCount::of(self.state, instance)?;
-        check_revision(count.revision, expected)?;
         let max = owner.settings.terms.secrets.map_or(SECRETS_MAX, u64::from).min(SECRETS_MAX);
+        // A replay must neither bring a deleted secret back, nor succeed where the quota refused it.
+        let deletions = count.revision.get().saturating_sub(expected.get());
+        let is_unaffected = deletions > 0
+            && count.secrets.saturating_add(deletions) < max
+            && JournalEntry::only_others_deleted(
+                self.state,
+                (instance, &name),
+                expected,
+                count.revision,
+            )?;
+        if !is_unaffected {
+            check_revision(count.revision, expected)?;
+        }
         if count.secrets >= max {
             let what = "secrets in this instance, including those scheduled for deletion; an \
                         admin can raise the quota with `twinkeep instance upgrade --secrets`";
@@ -171,6 +183,7 @@ impl Apply<'_> {
         version.iter().for_each(|version| version.value.store(self.state));
         store_indexed(self.state, &secret, None);
         SecretCount { secrets: count.secrets + 1, ..count }.store(self.state);
+        JournalEntry::append(self.state, instance, &secret.name, None)?;
         self.index_secret(&secret, true)?;
         Ok(secret)
     }
@@ -329,11 +342,14 @@ impl Apply<'_> {
         .store(self.state);
         Erasure { index: self.index }.store(self.state);
         secret.keys().into_iter().try_for_each(|key| self.remove_secret_use(key))?;
+        let deleted_at = ClusterRecord::load(self.state, &())?
+            .filter(|cluster| cluster.version >= ClusterVersion::INDEPENDENT_SECRETS)
+            .map(|_| count.revision);
+        JournalEntry::append(self.state, secret.instance, &secret.name, deleted_at)?;
         self.index_secret(secret, false)
     }
 
     fn index_secret(&mut self, secret: &Secret, exists: bool) -> Result<(), Fault> {
-        JournalEntry::append(self.state, secret.instance, &secret.name)?;
         let mut instances = SecretInstances::load(self.state, &secret.name)?
             .map(|index| index.instances)
             .unwrap_or_default();

@@ -128,6 +128,61 @@ fn replay_brings_back_neither_an_old_value_nor_a_deleted_secret() {
     assert!(matches!(refusal(&mut node, create()), Refusal::RevisionMismatch { .. }));
 }
 
+/// Creates a secret as a proposer that has seen no deletion.
+fn create_named(name: &str, number: u8) -> Command {
+    let (name, version, expected) = (name.parse().unwrap(), version(number), Revision::FIRST);
+    let (description, tags) = Default::default();
+    SecretChange::Create(Create { instance: INSTANCE, name, description, tags, version, expected })
+        .into()
+}
+
+#[test]
+fn deletion_refuses_only_the_outdated_creation_of_the_same_name() {
+    for version in [ClusterVersion::APPROVALS, ClusterVersion::INDEPENDENT_SECRETS] {
+        let mut node = raised(version);
+        succeeds(&mut node, create());
+        let delete = edit(&node, SecretEdit::ForceDelete);
+        succeeds(&mut node, delete);
+        if version < ClusterVersion::INDEPENDENT_SECRETS {
+            let refused = refusal(&mut node, create_named("other", 2));
+            assert!(matches!(refused, Refusal::RevisionMismatch { .. }));
+        } else {
+            succeeds(&mut node, create_named("other", 2));
+            succeeds(&mut node, create_named("third", 3));
+        }
+        assert!(matches!(refusal(&mut node, create()), Refusal::RevisionMismatch { .. }));
+    }
+}
+
+#[test]
+fn outdated_creation_is_refused_if_the_journal_or_the_quota_leaves_doubt() {
+    use twinkeep_core::secret::{JournalEntry, SECRETS_MAX, SecretCount};
+    let doubts: [fn(&mut Node, SecretCount); 3] = [
+        |node, count| SecretCount { secrets: SECRETS_MAX - 1, ..count }.store(&mut node.state),
+        // As after a change of a database connection.
+        |node, count| {
+            SecretCount { revision: count.revision.next().unwrap(), ..count }
+                .store(&mut node.state);
+        },
+        |node, _| {
+            for _ in 0..JournalEntry::KEPT {
+                JournalEntry::append(&mut node.state, INSTANCE, &"x".parse().unwrap(), None)
+                    .unwrap();
+            }
+        },
+    ];
+    for doubt in doubts {
+        let mut node = raised(ClusterVersion::INDEPENDENT_SECRETS);
+        succeeds(&mut node, create());
+        let delete = edit(&node, SecretEdit::ForceDelete);
+        succeeds(&mut node, delete);
+        let count = SecretCount::of(&node.state, INSTANCE).unwrap();
+        doubt(&mut node, count);
+        let refused = refusal(&mut node, create_named("other", 2));
+        assert!(matches!(refused, Refusal::RevisionMismatch { .. }));
+    }
+}
+
 #[test]
 fn deletion_waits_for_its_window_and_after_a_clock_step_for_an_operator() {
     let mut node = raised(ClusterVersion::SECRETS);

@@ -201,7 +201,8 @@ async fn sort_order_reads_only_the_created_and_deleted_secrets_from_version_23()
     add("h").await;
     node.control.write(|state| {
         let number = JournalEntry::last(state, MAIN).unwrap().unwrap() + JournalEntry::KEPT;
-        JournalEntry { instance: MAIN, number, name: "a".parse().unwrap() }.store(state);
+        let name = "a".parse().unwrap();
+        JournalEntry { instance: MAIN, number, name, deleted_at: None }.store(state);
     });
     assert!(!reads_few(["h", "g43"]).await, "an overwritten entry rebuilds the order");
 }
