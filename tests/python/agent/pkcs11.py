@@ -20,7 +20,8 @@ from harness import eventually, process, shell
 
 assert "TWINKEEP_TEST_ISOLATED" in os.environ, "this script mounts a directory; run it through its test"
 MODULE, GRPC_PORT, HTTPS_PORT = sys.argv[1:]
-GUIDE = (harness.REPOSITORY / "docs/guides/pkcs11.md").read_text()
+PAGES = ["docs/guides/pkcs11.md", "docs/reference/pkcs11.md"]
+GUIDE = "".join((harness.REPOSITORY / page).read_text() for page in PAGES)
 CLUSTER = f"""
 endpoints = [
     {{ zone = "a", address = "127.0.1.1:{GRPC_PORT}" }}, {{ zone = "b", address = "127.0.2.1:{GRPC_PORT}" }},

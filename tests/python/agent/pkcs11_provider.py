@@ -1,4 +1,4 @@
-"""nginx and HAProxy with OpenSSL's pkcs11-provider, set up as in docs/guides/pkcs11.md."""
+"""nginx and HAProxy with OpenSSL's pkcs11-provider, set up as in docs/reference/pkcs11.md."""
 
 import os
 import re
@@ -19,7 +19,7 @@ from harness import eventually, process, shell
 
 assert "TWINKEEP_TEST_ISOLATED" in os.environ, "this script mounts a directory; run it through its test"
 MODULE, GRPC_PORT, HTTPS_PORT = sys.argv[1:]
-GUIDE = (harness.REPOSITORY / "docs/guides/pkcs11.md").read_text()
+GUIDE = (harness.REPOSITORY / "docs/reference/pkcs11.md").read_text()
 CLUSTER = f"""
 endpoints = [{{ zone = "a", address = "127.0.1.1:{GRPC_PORT}" }}]
 root = "callers/endpoint-root.pem"

@@ -55,7 +55,8 @@ def server(command, port=None, env=None):
 
 def agent(*more_fingerprints):
     """Sets up an agent that prefers zone a."""
-    fingerprints = '", "'.join([shell(recipe("Set up", "sh")).splitlines()[-1], *more_fingerprints])
+    commands = recipe("Set up", "sh").replace("twinkeep access", "twinkeep --as admin access")
+    fingerprints = '", "'.join([shell(commands).splitlines()[-1], *more_fingerprints])
     nodes = ", ".join(
         f'{{ zone = "{zone}", address = "127.0.{net}.1:{sys.argv[1]}" }}' for net, zone in enumerate("ab", 1)
     )

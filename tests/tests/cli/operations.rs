@@ -253,6 +253,8 @@ impl Workstation {
         for (ours, theirs) in [
             ("operator-1.age", "ann.age"),
             ("operator-2.age", "bob.age"),
+            ("operator-1.age", "operator-1.age"),
+            ("operator-2.age", "operator-2.age"),
             ("passphrase", "share-1.txt"),
             ("callers/recovery-bundle", "recovery-bundle"),
         ] {

@@ -38,18 +38,28 @@ struct Step {
     shown_output: Option<&'static str>,
 }
 
+/// Returns the info string and the text of each code block.
+pub(crate) fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap_or((block, "")))
+}
+
+/// Returns the commands of an `sh` block, or those that save a block marked `file=NAME`.
+pub(crate) fn commands(info: &str, text: &str) -> Option<String> {
+    match info.split_once(" file=") {
+        Some((_, name)) => Some(format!("cat >{name} <<'END_OF_FILE'\n{text}END_OF_FILE\n")),
+        None => (info == "sh").then(|| text.to_owned()),
+    }
+}
+
 fn steps(page: &'static str) -> anyhow::Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
-    for block in page.split("```").skip(1).step_by(2) {
-        let (info, text) = block.split_once('\n').context("a block has no content")?;
+    for (info, text) in blocks(page) {
         if info == "text" {
             steps.last_mut().context("output without a command")?.shown_output = Some(text);
-        } else if let Some((_, name)) = info.split_once(" file=") {
-            let commands = format!("cat >{name} <<'END_OF_FILE'\n{text}END_OF_FILE\n");
-            steps.push(Step { commands, shown_output: None });
         } else {
-            ensure!(info == "sh", "a block of the kind {info:?} would not be tested");
-            steps.push(Step { commands: text.to_owned(), shown_output: None });
+            let commands = commands(info, text)
+                .with_context(|| format!("a block of the kind {info:?} would not be tested"))?;
+            steps.push(Step { commands, shown_output: None });
         }
     }
     Ok(steps)

@@ -70,10 +70,13 @@ impl Clients {
         Ok(())
     }
 
-    /// Follows a section of the guide: runs its shell blocks, and saves the others under the name
-    /// in their first line.
+    /// Follows a section of the guide or its recipes: runs its shell blocks, and saves the others
+    /// under the name in their first line.
     fn recipe(&self, heading: &str) -> anyhow::Result<String> {
-        let guide = std::fs::read_to_string(format!("{TESTS}/../docs/guides/aws.md"))?;
+        let guide = concat!(
+            include_str!("../../../docs/guides/aws.md"),
+            include_str!("../../../docs/reference/aws-recipes.md")
+        );
         let start = format!("{heading}\n");
         let section = guide
             .split("\n##")
@@ -90,6 +93,10 @@ impl Clients {
                 }
             }
         }
+        let script = script
+            .replace("twinkeep access", "twinkeep --as admin access")
+            .replace("https://$KMS_HOST:7103", "$AWS_ENDPOINT_URL")
+            .replace("$KMS_CA_FILE", "$AWS_CA_BUNDLE");
         self.run(&script)
     }
 }

@@ -7,6 +7,8 @@ use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use twinkeep_tests::{Cluster, eventually, in_private_network};
 
+use super::secret_values::example;
+
 const PAGE: &str = include_str!("../../../docs/guides/json-api.md");
 const CURL: &str = "curl --silent --show-error --noproxy '*' --cacert callers/endpoint-root.pem";
 const APP: &str = "--cert callers/app.pem --key callers/app.key";
@@ -30,10 +32,9 @@ async fn documented_commands_work_and_are_audited() -> anyhow::Result<()> {
         return Ok(());
     }
     let cluster = Cluster::small().await?;
-    let script = PAGE.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
-    let script =
-        script.context("no example")?.replace("https://127.0.1.1:7103", &url(&cluster, "a1")?);
-    let printed = cluster.succeeds(&format!("export no_proxy='*'; ln -s . .dev\n{script}"))?;
+    let script = example(PAGE)?.replace("https://$KMS_HOST:7103", &url(&cluster, "a1")?);
+    let variables = "export no_proxy='*' KMS_CA_FILE=callers/endpoint-root.pem";
+    let printed = cluster.succeeds(&format!("{variables}\n{script}"))?;
     ensure!(printed.ends_with("\nhello\nready\n"), "{printed}");
 
     let a1 = cluster.node("a1")?.client_address;
@@ -42,7 +43,7 @@ async fn documented_commands_work_and_are_audited() -> anyhow::Result<()> {
             "twinkeep audit tail --node {a1} --output json | grep '\"Decrypt\"'"
         ))
     })?;
-    ensure!(record.contains("\"https\"") && record.contains("\"app\""), "{record}");
+    ensure!(record.contains("\"https\"") && record.contains("\"json-app\""), "{record}");
 
     let (_, document) = curl(&cluster, "", "/openapi.json")?;
     ensure!(serde_json::from_str::<Value>(&document)?["paths"]["/v1/Encrypt"]["post"].is_object());

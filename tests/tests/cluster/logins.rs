@@ -7,7 +7,7 @@ use super::secret_values::example;
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    cluster.succeeds(example(include_str!("../../../docs/guides/logins.md"))?)?;
+    cluster.succeeds(&example(include_str!("../../../docs/guides/logins.md"))?)?;
     let (a1, own) = (cluster.node("a1")?.client_address, "twinkeep --config own.toml");
     let login = format!("{own} login --role-id $(jq -r .role_id role.json) --secret-id-file");
     let admin = |command: &str| format!("twinkeep --as admin access {command}");

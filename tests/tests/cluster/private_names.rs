@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use twinkeep_tests::{Cluster, eventually, in_private_network};
 
 const ADMIN: &str = "twinkeep --as admin";
-const PAGE: &str = include_str!("../../../docs/guides/instances.md");
+const PAGE: &str = include_str!("../../../docs/reference/instances.md");
 
 /// Enables `main` and creates a second VPC. Returns the instance's name.
 async fn prepare(cluster: &Cluster) -> anyhow::Result<String> {

@@ -11,11 +11,10 @@ use twinkeep_tests::clocks::{DAY_S, set_clocks, start_with_clocks};
 use twinkeep_tests::{Cluster, eventually};
 
 /// Returns the first shell example of a page.
-pub(super) fn example(page: &str) -> anyhow::Result<&str> {
-    page.split("```sh\n")
-        .nth(1)
-        .and_then(|rest| rest.split("```").next())
-        .context("the page has no example")
+pub(super) fn example(page: &str) -> anyhow::Result<String> {
+    let block = page.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
+    let block = block.context("the page has no example")?;
+    Ok(block.replace("twinkeep access", "twinkeep --as admin access"))
 }
 
 async fn get(client: &Client, name: &str) -> Result<v1::GetSecretValueResponse, Error> {
@@ -54,7 +53,7 @@ async fn thousand_creations_succeed_beside_a_thousand_deletions() -> anyhow::Res
 #[tokio::test(flavor = "multi_thread")]
 async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    cluster.succeeds(example(include_str!("../../../docs/guides/secrets.md"))?)?;
+    cluster.succeeds(&example(include_str!("../../../docs/guides/secrets.md"))?)?;
     cluster.succeeds(
         r#"head -c 65535 /dev/urandom | cat - <(printf '\0') >binary
            printf '\xef\xbb\xbf two\r\nlines \n' >text

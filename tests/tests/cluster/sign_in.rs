@@ -31,7 +31,7 @@ fn repeated_claim_is_shown_and_read_back(cluster: &Cluster) -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_and_revoked_even_without_a_record() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    cluster.succeeds(example(include_str!("../../../docs/guides/access.md"))?)?;
+    cluster.succeeds(&example(include_str!("../../../docs/guides/access.md"))?)?;
     repeated_claim_is_shown_and_read_back(&cluster)?;
     let (ann, renewed) = (as_caller("ann", "ann"), as_caller("new", "ann"));
     cluster.succeeds(

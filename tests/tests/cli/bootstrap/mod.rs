@@ -6,6 +6,7 @@ mod approval_rule;
 mod configure;
 mod grow;
 mod guide;
+mod main_guides;
 mod renewal;
 mod restore;
 mod resume;

@@ -11,7 +11,7 @@ use twinkeep_tests::{Cluster, eventually, in_private_network, program, tools};
 
 use crate::{terraform, tutorial};
 
-const GUIDE: &str = include_str!("../../../../docs/guides/database-rotation.md");
+const PAGE: &str = include_str!("../../../../docs/reference/database-rotation.md");
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
 const PASSWORD: &str = "initial-password";
 const LOG_FILTER: &str = "info,openraft=error,tokio_postgres=trace";
@@ -344,7 +344,8 @@ fn browser_sets_up_and_rotates_a_secret() -> Result<()> {
 #[test]
 fn guide_prints_what_it_shows() -> Result<()> {
     let Some(environment) = Kind::Postgres.environment() else { return Ok(()) };
-    let example = GUIDE.split("\n## ").nth(1).context("the guide has no example")?;
+    let example = PAGE.split("\n## ").find(|section| section.starts_with("Example with"));
+    let example = example.context("the page has no example")?;
     // PostgreSQL refuses to run as root. The PID namespace ends the server if a step fails.
     let mut bash = std::process::Command::new("unshare");
     bash.args(["--map-user=65534", "--pid", "--fork", "--mount-proc", "bash"]);
