@@ -5,6 +5,6 @@
 mod handlers;
 
 pub use handlers::{
-    ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary,
-    Namespace, NamespaceError, Operations, PolicyDraft, Rpc, XksStatus, maintenance,
+    ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, Namespace,
+    NamespaceError, Operations, PolicyDraft, Rpc, XksStatus, maintenance,
 };

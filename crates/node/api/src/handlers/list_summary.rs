@@ -30,29 +30,16 @@ pub enum ListKind {
     Secrets,
 }
 
-/// What a node knows about one caller's list without reading it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ListSummary {
-    /// Changes with the list's records and with the caller's access to them. It is local to this
-    /// process, and must not reach the caller: hidden entries change it too.
-    pub version: u64,
-    /// The number of entries, if it is stored and the caller may see them all.
-    pub total: Option<usize>,
-}
-
 impl Directory<'_> {
-    /// Summarizes the list of an instance for the holder of an AccessKey; the list of instances has
-    /// [`InstanceId::CLUSTER`]. Call this before reading the list. It leaves no audit record, so
-    /// use the result only together with a call of the list's RPC.
+    /// Returns the version of an instance's list for the holder of an AccessKey; the list of
+    /// instances has [`InstanceId::CLUSTER`]. Call this before reading the list.
+    ///
+    /// The version changes with the list's records and with the caller's access to them. It is
+    /// local to this process, and must not reach the caller: hidden entries change it too.
     ///
     /// Returns `None` if only the RPC can tell, for example that the instance does not exist.
     #[must_use]
-    pub fn list_summary(
-        &self,
-        peer: &Peer,
-        kind: ListKind,
-        instance: InstanceId,
-    ) -> Option<ListSummary> {
+    pub fn list_version(&self, peer: &Peer, kind: ListKind, instance: InstanceId) -> Option<u64> {
         let Principal::AccessKey(signed) = &peer.principal else { return None };
         let list = match kind {
             ListKind::Instances => List::Instances,
@@ -72,9 +59,17 @@ impl Directory<'_> {
         for attached in policies_in(&caller, instance) {
             minicbor::to_vec(attached).ok()?.hash(&mut version);
         }
-        let total = self.stored_total(&caller, kind, instance).ok()?;
-        let total = total.and_then(|total| usize::try_from(total).ok());
-        Some(ListSummary { version: version.finish(), total })
+        Some(version.finish())
+    }
+
+    /// Returns the length of a list that has a [version](Self::list_version), if it is stored and
+    /// the caller may see all entries. This leaves no audit record, so use the result only together
+    /// with a call of the list's RPC.
+    #[must_use]
+    pub fn list_total(&self, peer: &Peer, kind: ListKind, instance: InstanceId) -> Option<usize> {
+        let Principal::AccessKey(signed) = &peer.principal else { return None };
+        let caller = self.caches.records.caller_in(signed.caller(), None).ok()?;
+        usize::try_from(self.stored_total(&caller, kind, instance).ok()??).ok()
     }
 
     fn stored_total(

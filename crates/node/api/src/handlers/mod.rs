@@ -36,5 +36,5 @@ pub use self::operations::{Directory, EncodedRpc, EncodedStreamRpc, Operations, 
 pub use access_points::ClientKeyError;
 pub use accounts::{Home, PolicyDraft};
 pub use external::XksStatus;
-pub use list_summary::{ListKind, ListSummary};
+pub use list_summary::ListKind;
 pub use mounts::{Namespace, NamespaceError};

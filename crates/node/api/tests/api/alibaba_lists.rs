@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::list::List;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::{Secret, SecretCount};
@@ -102,6 +103,26 @@ async fn first_page_of_keys_or_secrets_does_not_count_them() {
         assert!(page["TotalCount"].as_u64().unwrap() > u64::from(COPIES), "{page}");
         assert!(rows < 200, "{action} read {rows} rows");
     }
+}
+
+#[tokio::test]
+async fn repeated_page_reads_no_rows_of_other_instances() {
+    let node = start().await;
+    node.key(KeySpec::Aes256).await;
+    let client = Client::new(&node, "key-admin").await;
+    let (mut rows, mut last) = (Vec::new(), MAIN);
+    for numbers in [0..10, 10..200_u128] {
+        for number in numbers {
+            last = InstanceId::from_bytes((u128::MAX - number).to_be_bytes());
+            node.control.create_instance(&format!("tenant-{number}"), last, &node.custody);
+        }
+        assert_eq!(client.total("ListKeys").await, 1);
+        rows.push(client.call("ListKeys", &[]).await.1);
+    }
+    assert!(rows[1] <= rows[0], "{rows:?}");
+    let key = json!({"instanceId": last.to_string(), "spec": "KEY_SPEC_AES_256"});
+    node.ok("key-admin", "CreateKey", key).await;
+    assert_eq!(client.total("ListKeys").await, 2);
 }
 
 #[tokio::test]

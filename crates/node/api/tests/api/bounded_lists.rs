@@ -101,6 +101,21 @@ async fn key_lists_skip_destroyed_keys_from_version_23() {
 }
 
 #[tokio::test]
+async fn page_of_keys_reads_the_same_rows_at_ten_times_the_keys() {
+    let node = start().await;
+    let key = create(&node, "z", "no").await;
+    let mut rows = Vec::new();
+    for numbers in [0..200, 200..2000] {
+        copy(&node, (key, "z"), numbers);
+        let before = node.control.rows_read();
+        node.ok("key-admin", "ListKeys", json!({"instanceId": "main"})).await;
+        rows.push(node.control.rows_read() - before);
+    }
+    println!("{rows:?} rows");
+    assert!(rows[1] <= rows[0] && rows[0] < 400, "{rows:?}");
+}
+
+#[tokio::test]
 async fn credentials_of_a_caller_are_listed_without_those_of_others_from_version_23() {
     let node = start_old().await;
     let issue = async |caller| {

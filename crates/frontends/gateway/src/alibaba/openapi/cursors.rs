@@ -23,7 +23,7 @@ const IDLE_MAX_MS: u64 = 60_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cursor {
     pub(super) instance: InstanceId,
-    /// The [version](twinkeep_api::ListSummary::version) in which `rows` was counted.
+    /// The [version](twinkeep_api::Directory::list_version) in which `rows` was counted.
     pub(super) version: u64,
     /// The number of rows before the position.
     pub(super) rows: usize,
@@ -40,6 +40,8 @@ impl Cursor {
 /// What is known about one list of one caller.
 #[derive(Default)]
 pub(super) struct KnownList {
+    /// A version of the caller's list of instances, and their ids.
+    instances: Mutex<Option<(u64, Arc<[String]>)>>,
     /// For each instance, a version and the number of rows in it.
     totals: Mutex<HashMap<InstanceId, (u64, usize)>>,
     /// Oldest first.
@@ -47,6 +49,14 @@ pub(super) struct KnownList {
 }
 
 impl KnownList {
+    pub(super) fn instances(&self, version: u64) -> Option<Arc<[String]>> {
+        self.instances.lock().clone().filter(|(read_in, _)| *read_in == version).map(|(_, ids)| ids)
+    }
+
+    pub(super) fn set_instances(&self, version: u64, ids: Arc<[String]>) {
+        *self.instances.lock() = Some((version, ids));
+    }
+
     pub(super) fn total(&self, instance: InstanceId, version: u64) -> Option<usize> {
         let (counted_in, total) = *self.totals.lock().get(&instance)?;
         (counted_in == version).then_some(total)

@@ -1,11 +1,15 @@
 //! Numbered pages, filters, and the instances that a list covers.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use twinkeep_api::ListKind;
+use twinkeep_core::id::InstanceId;
 use twinkeep_proto::v1;
 
+use super::cursors::KnownList;
 use super::error::{Code, Error};
 use super::params::{Params, invalid};
 use super::session::Session;
@@ -159,23 +163,42 @@ impl Session<'_> {
 
     /// Returns the instances to list: the named ones, the caller's defaults, or all that it sees.
     /// An empty id lets the RPC choose the endpoint's instance, or the only one.
-    pub(super) async fn scope(&self, named: Option<Vec<String>>) -> Result<Vec<String>, Error> {
+    pub(super) async fn scope(
+        &self,
+        named: Option<Vec<String>>,
+        known: &KnownList,
+    ) -> Result<Arc<[String]>, Error> {
         if let Some(mut named) = named {
             named.sort();
             named.dedup();
-            return Ok(named);
+            return Ok(named.into());
         }
         if self.client.peer().instance.is_some() {
-            return Ok(vec![String::new()]);
+            return Ok([String::new()].into());
         }
         let defaults = self.defaults(&LISTING_ROLES).await?;
         if !defaults.is_empty() {
-            return Ok(defaults);
+            return Ok(defaults.into());
         }
-        match self.instances().await {
-            Ok(all) => Ok(all.into_iter().map(|instance| instance.instance_id).collect()),
-            Err(error) if error.code == Code::DENIED => Ok(vec![String::new()]),
-            Err(error) => Err(error),
+        match self.instance_ids(known).await {
+            Err(error) if error.code == Code::DENIED => Ok([String::new()].into()),
+            ids => ids,
         }
+    }
+
+    /// Returns the ids of [`Self::instances`], and reads them all only if they may have changed.
+    async fn instance_ids(&self, known: &KnownList) -> Result<Arc<[String]>, Error> {
+        let directory = self.client.operations().directory();
+        let version =
+            directory.list_version(self.client.peer(), ListKind::Instances, InstanceId::CLUSTER);
+        if let Some(ids) = version.and_then(|version| known.instances(version)) {
+            // Authorizes and audits their use.
+            rpc!(self, ListInstancesRequest { page_size: 1 })?;
+            return Ok(ids);
+        }
+        let all = self.instances().await?;
+        let ids: Arc<[_]> = all.into_iter().map(|instance| instance.instance_id).collect();
+        version.into_iter().for_each(|version| known.set_instances(version, Arc::clone(&ids)));
+        Ok(ids)
     }
 }

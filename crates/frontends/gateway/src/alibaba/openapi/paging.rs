@@ -1,8 +1,8 @@
 //! Fills a numbered page from RPCs that have page tokens.
 //!
 //! A page needs the total of each instance in the list, and the position of its first row. The
-//! total is stored, or else counted once for each version of the instance's list. The position
-//! comes from the page before. Reading N entries in order therefore reads O(N) rows.
+//! total is read or counted once for each version of the instance's list. The position comes from
+//! the page before. Reading N entries in order therefore reads O(N) rows.
 
 use std::ops::Range;
 
@@ -88,18 +88,18 @@ pub(super) async fn fill<T: Entry>(
     let Principal::AccessKey(signed) = &peer.principal else {
         return Err(Code::INTERNAL.with("the request has no AccessKey"));
     };
-    let instances = match T::KIND {
-        ListKind::Instances => vec![InstanceId::CLUSTER.to_string()],
-        _ => session.scope(selection.instances).await?,
-    };
     // Policies may depend on the source address.
     let source = peer.remote.map(|address| address.ip());
     let description = format!("{:?}", (T::KIND, &selection.filter, source, peer.instance));
     let now_ms = session.client.operations().directory().unix_ms();
     let known = session.cursors.list(signed.caller(), &description, now_ms);
+    let instances = match T::KIND {
+        ListKind::Instances => [InstanceId::CLUSTER.to_string()].into(),
+        _ => session.scope(selection.instances, &known).await?,
+    };
     let is_filtered = selection.filter.is_some();
     let (mut denial, mut unread, mut is_allowed) = (None, None, false);
-    for instance in &instances {
+    for instance in instances.iter() {
         let reader = Reader { session, instance, known: &known, is_filtered, rows: &rows };
         match reader.part::<T>(page.window()).await {
             Ok((total, shown)) => {
@@ -139,22 +139,24 @@ impl<F> Reader<'_, F> {
         F: Fn(&T) -> Vec<Value>,
     {
         let client = &self.session.client;
-        let id = self.instance_id::<T>().await?;
-        let summary = id.and_then(|id| {
-            client.operations().directory().list_summary(client.peer(), T::KIND, id)
-        });
+        let (directory, id) = (client.operations().directory(), self.instance_id::<T>().await?);
+        let version = id.and_then(|id| directory.list_version(client.peer(), T::KIND, id));
         // An instance's status changes with time, which no version reflects.
-        let summary = summary.filter(|_| !(self.is_filtered && T::KIND == ListKind::Instances));
-        let (Some(id), Some(summary)) = (id, summary) else {
+        let version = version.filter(|_| !(self.is_filtered && T::KIND == ListKind::Instances));
+        let (Some(id), Some(version)) = (id, version) else {
             let mut cursor = Cursor::first(InstanceId::CLUSTER, 0);
             let (total, shown) = self.read::<T>(&mut cursor, &window, true).await?;
             return Ok((total, Some(shown)));
         };
-        let stored = summary.total.filter(|_| !self.is_filtered);
-        let Some(total) = stored.or_else(|| self.known.total(id, summary.version)) else {
-            let mut cursor = Cursor::first(id, summary.version);
+        let stored = || {
+            let total =
+                (!self.is_filtered).then(|| directory.list_total(client.peer(), T::KIND, id));
+            total.flatten().inspect(|total| self.known.set_total(id, version, *total))
+        };
+        let Some(total) = self.known.total(id, version).or_else(stored) else {
+            let mut cursor = Cursor::first(id, version);
             let (total, shown) = self.read::<T>(&mut cursor, &window, true).await?;
-            self.known.set_total(id, summary.version, total);
+            self.known.set_total(id, version, total);
             if !shown.is_empty() {
                 self.known.add(cursor);
             }
@@ -164,7 +166,7 @@ impl<F> Reader<'_, F> {
         if window.is_empty() {
             return Ok((total, None));
         }
-        let nearest = self.known.nearest(id, summary.version, window.start);
+        let nearest = self.known.nearest(id, version, window.start);
         Ok((total, Some(self.resume::<T>(nearest, &window).await?)))
     }
 
