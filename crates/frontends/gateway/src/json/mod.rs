@@ -119,8 +119,9 @@ fn parse_any_form(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Bounds nesting and the number of values before anything is allocated for them.
-pub(crate) fn check_shape(body: &[u8]) -> Result<(), String> {
+/// Bounds nesting and the number of values before anything is allocated for them. Returns that
+/// number, in which an empty object or list counts as one.
+pub(crate) fn check_shape(body: &[u8]) -> Result<usize, String> {
     let (mut depth, mut values, mut rest) = (0_usize, 0, body);
     while let Some(byte) = rest.split_off_first() {
         match byte {
@@ -137,7 +138,7 @@ pub(crate) fn check_shape(body: &[u8]) -> Result<(), String> {
     if values > VALUES_MAX {
         return Err(format!("the body has more than {VALUES_MAX} values; split the request"));
     }
-    Ok(())
+    Ok(values)
 }
 
 /// Skips the rest of a string, including its closing quote.

@@ -199,7 +199,7 @@ struct Incoming {
     head: Parts,
     target: Target,
     body: Bytes,
-    token: Zeroizing<String>,
+    token: Zeroizing<Box<str>>,
     peer: Arc<Peer>,
     namespace: Option<Namespace>,
 }
@@ -220,7 +220,7 @@ impl Incoming {
             ("", Some((scheme, token))) if scheme.eq_ignore_ascii_case("bearer") => token,
             (token, _) => token,
         };
-        let (peer, token) = (sender(&head, token), Zeroizing::new(token.to_owned()));
+        let (peer, token) = (sender(&head, token), Zeroizing::new(token.into()));
         Self { head, target, body: Bytes::new(), token, peer, namespace: None }
     }
 
@@ -238,7 +238,7 @@ impl Incoming {
             login.jwt.zeroize();
             self.peer = Arc::new(peer_as(Principal::Anonymous, &self.head));
         }
-        self.token = Zeroizing::new(login.jwt);
+        self.token = Zeroizing::new(Zeroizing::new(login.jwt).as_str().into());
         Ok(())
     }
 
@@ -459,7 +459,7 @@ fn sender(head: &Parts, token: &str) -> Arc<Peer> {
         let why = "missing client token; send a Twinkeep token or a JWT in X-Vault-Token";
         return Arc::new(peer_as(Principal::Rejected(why), head));
     }
-    let header = Zeroizing::new(["Bearer ", token].concat());
+    let header = Zeroizing::new(["Bearer ", token].concat().into_boxed_str());
     let peer = peer_as(Principal::Anonymous, head);
     Arc::new(peer.with_authorization(Some(header.as_bytes()), head.extensions.get()))
 }

@@ -29,17 +29,22 @@ pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
     if body.trim_ascii().is_empty() {
         return Ok(Map::new());
     }
-    check_shape(body).map_err(Error::invalid)?;
+    let values = check_shape(body).map_err(Error::invalid)?;
     let at = |problem: &str, error: serde_json::Error| {
         let (line, column) = (error.line(), error.column());
         Error::invalid(format!(
             "failed to parse JSON input at line {line}, column {column}: {problem}"
         ))
     };
-    let object: Option<_> =
+    let object: Option<Map<_, _>> =
         serde_json::from_slice(body).map_err(|error| at("send one object, in UTF-8", error))?;
-    check_unique_keys(body, str::to_owned).map_err(|error| at("give each field once", error))?;
-    Ok(object.unwrap_or_default())
+    let object = object.unwrap_or_default();
+    // If each value became a member, none is nested and none has replaced another.
+    if object.len() != values {
+        check_unique_keys(body, str::to_owned)
+            .map_err(|error| at("give each field once", error))?;
+    }
+    Ok(object)
 }
 
 /// Tells whether a body is a form. `curl -d` gives JSON a form's content type too.
@@ -65,7 +70,8 @@ pub(super) fn parse_form(body: &[u8]) -> Result<Map<String, Value>, Error> {
 /// Overwrites the strings of a value, which may be plaintexts.
 pub(super) fn wipe(value: &mut Value) {
     match value {
-        Value::String(text) => text.zeroize(),
+        // A `String` is wiped byte by byte, and a `str` in bulk.
+        Value::String(text) => text.as_mut_str().zeroize(),
         Value::Array(items) => items.iter_mut().for_each(wipe),
         Value::Object(fields) => fields.values_mut().for_each(wipe),
         _ => {}

@@ -1,6 +1,9 @@
 //! Responses in Vault's envelope.
 
+use std::io::Write as _;
+
 use axum::response::{IntoResponse as _, Response};
+use base64::Engine as _;
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -10,8 +13,11 @@ use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
 
 use super::error::Error;
-use crate::encoding::wiped;
+use crate::encoding::{BASE64, wiped};
 use crate::http::json_response;
+
+/// Room for the envelope's members that follow the data.
+const ENVELOPE_BYTES: usize = 256;
 
 pub(super) type Outcome = Result<Reply, Error>;
 
@@ -35,6 +41,15 @@ impl Reply {
 
     pub(super) fn data(data: &(impl Serialize + ?Sized)) -> Self {
         Self::open().member("data", data).member("auth", &())
+    }
+
+    /// As [`Self::data`], for an object that is written member by member.
+    pub(super) fn object(fill: impl FnOnce(&mut Object<'_>)) -> Self {
+        let mut reply = Self::open();
+        reply.body.extend_from_slice(br#""data":"#);
+        Object::write(&mut reply.body, fill);
+        reply.body.extend_from_slice(br#""auth":null,"#);
+        reply
     }
 
     /// Also repeats the members of `data` at the top level, as the older `sys/` paths do.
@@ -94,10 +109,7 @@ impl Reply {
     }
 
     fn member(mut self, name: &str, value: &(impl Serialize + ?Sized)) -> Self {
-        serde_json::to_writer(&mut *self.body, name).expect("a string serializes");
-        self.body.push(b':');
-        serde_json::to_writer(&mut *self.body, value).expect("our responses have string keys");
-        self.body.push(b',');
+        Object(&mut self.body).member(name, value);
         self
     }
 
@@ -112,16 +124,72 @@ impl Reply {
         // Vault names the engine only with this status.
         let mount_type = if self.status == StatusCode::OK { mount_type } else { "" };
         let warnings = Some(std::mem::take(&mut self.warnings)).filter(|all| !all.is_empty());
-        let lease_s = self.lease_s;
-        let Self { status, mut body, .. } = self
-            .member("request_id", &request.map(|id| id.to_string()).unwrap_or_default())
-            .member("lease_duration", &lease_s)
-            .member("warnings", &warnings)
-            .member("mount_type", mount_type);
+        let Self { status, mut body, lease_s, .. } = self;
+        body.extend_from_slice(br#""request_id":""#);
+        request.iter().for_each(|id| write!(body, "{id}").expect("a vector takes all bytes"));
+        body.extend_from_slice(br#"","#);
+        let mut envelope = Object(&mut body);
+        envelope.member("lease_duration", &lease_s);
+        envelope.member("warnings", &warnings);
+        envelope.member("mount_type", mount_type);
         body.extend_from_slice(br#""lease_id":"","renewable":false,"wrap_info":null}"#);
         body.push(b'\n');
         json_response(status, wiped(std::mem::take(&mut *body)))
     }
+}
+
+/// A JSON object that is being written. Each value is followed by a comma.
+pub(super) struct Object<'a>(&'a mut Vec<u8>);
+
+impl Object<'_> {
+    fn write(json: &mut Vec<u8>, fill: impl FnOnce(&mut Object<'_>)) {
+        json.push(b'{');
+        fill(&mut Object(json));
+        close(json, b'}');
+    }
+
+    fn name(&mut self, name: &str) {
+        serde_json::to_writer(&mut *self.0, name).expect("a string serializes");
+        self.0.push(b':');
+    }
+
+    pub(super) fn member(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
+        self.name(name);
+        serde_json::to_writer(&mut *self.0, value).expect("our responses have string keys");
+        self.0.push(b',');
+    }
+
+    /// Adds bytes as base64, after a prefix that needs no escaping. `serde_json` would spend longer
+    /// on looking for characters to escape than the encryption took.
+    pub(super) fn base64(&mut self, name: &str, prefix: &str, bytes: &[u8]) {
+        self.name(name);
+        let (json, len) = (&mut *self.0, 4 * bytes.len().div_ceil(3));
+        json.reserve(prefix.len() + len + ENVELOPE_BYTES);
+        json.push(b'"');
+        json.extend_from_slice(prefix.as_bytes());
+        let start = json.len();
+        json.resize(start + len, 0);
+        BASE64.encode_slice(bytes, &mut json[start..]).expect("3 bytes give 4 characters");
+        json.extend_from_slice(br#"","#);
+    }
+
+    /// Adds a list with an object for each item.
+    pub(super) fn list<T>(
+        &mut self,
+        name: &str,
+        items: impl Iterator<Item = T>,
+        fill: impl Fn(&mut Object<'_>, T),
+    ) {
+        self.name(name);
+        self.0.push(b'[');
+        items.for_each(|item| Self::write(self.0, |object| fill(object, item)));
+        close(self.0, b']');
+    }
+}
+
+fn close(json: &mut Vec<u8>, bracket: u8) {
+    json.pop_if(|last| *last == b',');
+    json.extend_from_slice(&[bracket, b',']);
 }
 
 /// Writes a time as RFC 3339, in UTC.

@@ -65,7 +65,9 @@ fn types_are_as_loose_as_in_vault() {
     assert_eq!(params.seconds("d").unwrap(), Some(5400));
     assert_eq!(params.base64("b").unwrap().unwrap(), "hi");
     assert!(params.number("f").unwrap_err().message.starts_with("f must be an integer"));
-    assert!(parse_body(br#"{"a":1,"a":2}"#).unwrap_err().message.ends_with("each field once"));
+    for body in [r#"{"a":1,"a":2}"#, r#"{"a":{"b":1,"b":2}}"#, r#"{"a":[],"b":",","a":1}"#] {
+        assert!(parse_body(body.as_bytes()).unwrap_err().message.ends_with("each field once"));
+    }
 }
 
 proptest! {

@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use http::StatusCode;
-use serde::Serialize;
 use serde_json::Value;
 use twinkeep_pipeline::limits::{BATCH_PARALLEL, BUSY_RETRY};
 use twinkeep_proto::v1::ErrorReason;
@@ -12,8 +11,8 @@ use twinkeep_proto::v1::ErrorReason;
 use crate::limits::{VAULT_BATCH_ITEMS_MAX, VAULT_BATCH_WAIT_MAX};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
-use crate::vault::params::{Params, wipe};
-use crate::vault::reply::{Outcome, Reply};
+use crate::vault::params::Params;
+use crate::vault::reply::{Object, Outcome, Reply};
 
 /// How a path reports the items of a batch. Vault's paths differ in this.
 pub(super) struct Style {
@@ -21,6 +20,27 @@ pub(super) struct Style {
     pub(super) fails_request: bool,
     /// A member that every result has, and its value if the operation gave none.
     pub(super) always: Option<(&'static str, Value)>,
+}
+
+/// The result of an operation on one item.
+pub(super) trait Output {
+    /// Adds its members to an object.
+    fn write(&self, object: &mut Object<'_>);
+
+    /// Tells whether it has the member that [`Style::always`] names.
+    fn has(&self, _name: &str) -> bool {
+        true
+    }
+}
+
+impl Output for Value {
+    fn write(&self, object: &mut Object<'_>) {
+        self.as_object().into_iter().flatten().for_each(|(name, value)| object.member(name, value));
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
 }
 
 /// Returns the items of a batch, or `None` for a single request.
@@ -36,13 +56,14 @@ pub(super) fn items(params: Params<'_>) -> Result<Option<Vec<Params<'_>>>, Error
     })
 }
 
-pub(super) async fn run<'a, T: Serialize, F: Future<Output = Result<T, Error>>>(
+pub(super) async fn run<'a, T: Output, F: Future<Output = Result<T, Error>>>(
     call: &Call<'a>,
     style: Style,
     operation: impl Fn(Params<'a>) -> F,
 ) -> Outcome {
     let Some(items) = items(call.params)? else {
-        return Ok(Reply::data(&operation(call.params).await?));
+        let output = operation(call.params).await?;
+        return Ok(Reply::object(|data| output.write(data)));
     };
     let partial = call.params.status("partial_failure_response_code", StatusCode::BAD_REQUEST)?;
     let operations = call.client.operations();
@@ -87,40 +108,39 @@ pub(super) async fn run<'a, T: Serialize, F: Future<Output = Result<T, Error>>>(
         failed if failed < items.len() => partial,
         _ => StatusCode::BAD_REQUEST,
     };
-    Ok(reply(&style, &items, results).with_status(status))
+    Ok(reply(&style, &items, &results).with_status(status))
 }
 
-fn may_be_stale(result: &Result<Value, Error>) -> bool {
+fn may_be_stale<T>(result: &Result<T, Error>) -> bool {
     result.as_ref().is_err_and(Error::may_be_stale)
 }
 
 /// Keeps an error that concerns one item. Any other fails the request, so that clients see a denial
 /// or retry.
-fn of_item(result: Result<impl Serialize, Error>) -> Result<Result<Value, Error>, Error> {
+fn of_item<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error> {
     match result {
-        Ok(data) => Ok(Ok(serde_json::json!(data))),
         Err(error)
             if error.status != StatusCode::BAD_REQUEST || error.is(ErrorReason::NotFound) =>
         {
             Err(error)
         }
-        Err(error) => Ok(Err(error)),
+        result => Ok(result),
     }
 }
 
-fn reply(style: &Style, items: &[Params<'_>], results: Vec<Result<Value, Error>>) -> Reply {
-    let shown = results.into_iter().zip(items).map(|(result, item)| {
-        let mut data = result.unwrap_or_else(|error| serde_json::json!({ "error": error.message }));
-        data["reference"] = item.text("reference").ok().flatten().unwrap_or_default().into();
-        if let Some((name, default)) = &style.always
-            && data.get(name).is_none()
-        {
-            data[name] = default.clone();
-        }
-        data
-    });
-    let mut data = Value::from_iter([("batch_results", Value::Array(shown.collect()))]);
-    let reply = Reply::data(&data);
-    wipe(&mut data);
-    reply
+fn reply(style: &Style, items: &[Params<'_>], results: &[Result<impl Output, Error>]) -> Reply {
+    Reply::object(|data| {
+        data.list("batch_results", results.iter().zip(items), |object, (result, item)| {
+            match result {
+                Ok(output) => output.write(object),
+                Err(error) => object.member("error", &error.message),
+            }
+            object.member("reference", &item.text("reference").ok().flatten().unwrap_or_default());
+            if let Some((name, default)) = &style.always
+                && !result.as_ref().is_ok_and(|output| output.has(name))
+            {
+                object.member(name, default);
+            }
+        });
+    })
 }

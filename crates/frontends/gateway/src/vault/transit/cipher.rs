@@ -1,47 +1,45 @@
 //! `encrypt`, `decrypt`, `rewrap`, `datakey` and `random`.
 
 use base64::Engine as _;
-use base64::display::Base64Display;
 use bytes::Bytes;
-use serde::{Serialize, Serializer};
 use serde_json::json;
 use twinkeep_proto::v1::{self, ErrorReason};
 
-use super::batch::{self, Style};
+use super::batch::{self, Output, Style};
 use super::key::Key;
 use super::{encoding, manage};
 use crate::encoding::BASE64;
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::params::Params;
-use crate::vault::reply::{Outcome, Reply};
+use crate::vault::reply::{Object, Outcome, Reply};
 
-/// Bytes that are written as base64 straight into the response, which is wiped.
-struct Base64(Bytes);
-
-impl Serialize for Base64 {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&Base64Display::new(&self.0, &*BASE64))
-    }
-}
-
-#[derive(Serialize)]
 struct Encrypted {
-    ciphertext: String,
+    ciphertext: Bytes,
     key_version: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    plaintext: Option<Base64>,
+    plaintext: Option<Bytes>,
 }
 
 impl Encrypted {
-    fn new(key_version: u32, ciphertext: &[u8]) -> Self {
-        Self { ciphertext: encoding::write(key_version, ciphertext), key_version, plaintext: None }
+    const fn new(key_version: u32, ciphertext: Bytes) -> Self {
+        Self { ciphertext, key_version, plaintext: None }
     }
 }
 
-#[derive(Serialize)]
-struct Decrypted {
-    plaintext: Base64,
+impl Output for Encrypted {
+    fn write(&self, object: &mut Object<'_>) {
+        object.base64("ciphertext", &encoding::prefix(self.key_version), &self.ciphertext);
+        object.member("key_version", &self.key_version);
+        self.plaintext.iter().for_each(|plaintext| object.base64("plaintext", "", plaintext));
+    }
+}
+
+struct Decrypted(Bytes);
+
+impl Output for Decrypted {
+    fn write(&self, object: &mut Object<'_>) {
+        object.base64("plaintext", "", &self.0);
+    }
 }
 
 /// The parameters that these paths share.
@@ -107,7 +105,7 @@ async fn encrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Erro
         ..Default::default()
     };
     let done = key.fast(request).await?;
-    Ok(Encrypted::new(done.key_version, &done.ciphertext))
+    Ok(Encrypted::new(done.key_version, done.ciphertext))
 }
 
 pub(super) async fn decrypt(call: &Call<'_>) -> Outcome {
@@ -127,7 +125,7 @@ async fn decrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Decrypted, Erro
         derivation_context,
         ..Default::default()
     };
-    Ok(Decrypted { plaintext: Base64(key.fast(request).await?.plaintext) })
+    Ok(Decrypted(key.fast(request).await?.plaintext))
 }
 
 pub(super) async fn rewrap(call: &Call<'_>) -> Outcome {
@@ -166,7 +164,7 @@ async fn rewrap_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error
         ..Default::default()
     };
     let done = key.fast(request).await?;
-    Ok(Encrypted::new(done.destination_key_version, &done.ciphertext))
+    Ok(Encrypted::new(done.destination_key_version, done.ciphertext))
 }
 
 pub(super) async fn data_key(call: &Call<'_>) -> Outcome {
@@ -189,8 +187,8 @@ pub(super) async fn data_key(call: &Call<'_>) -> Outcome {
             };
             let done = key.fast(request).await?;
             Encrypted {
-                plaintext: Some(Base64(done.plaintext)),
-                ..Encrypted::new(done.key_version, &done.ciphertext)
+                plaintext: Some(done.plaintext),
+                ..Encrypted::new(done.key_version, done.ciphertext)
             }
         }
         "wrapped" => {
@@ -203,11 +201,11 @@ pub(super) async fn data_key(call: &Call<'_>) -> Outcome {
                 ..Default::default()
             };
             let done = key.fast(request).await?;
-            Encrypted::new(done.key_version, &done.ciphertext)
+            Encrypted::new(done.key_version, done.ciphertext)
         }
         _ => return Err(Error::invalid("use datakey/plaintext/NAME or datakey/wrapped/NAME")),
     };
-    Ok(Reply::data(&data))
+    Ok(Reply::object(|object| data.write(object)))
 }
 
 pub(super) async fn random(call: &Call<'_>) -> Outcome {

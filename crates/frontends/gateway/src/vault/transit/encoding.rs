@@ -13,8 +13,12 @@ const DER_SEQUENCE: u8 = 0x30;
 /// Precedes a length from 128 to 255.
 const DER_LONG: u8 = 0x81;
 
+pub(super) fn prefix(version: u32) -> String {
+    format!("vault:v{version}:")
+}
+
 pub(crate) fn write(version: u32, bytes: &[u8]) -> String {
-    let mut text = format!("vault:v{version}:");
+    let mut text = prefix(version);
     BASE64.encode_string(bytes, &mut text);
     text
 }
