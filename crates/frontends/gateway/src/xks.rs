@@ -172,6 +172,7 @@ impl<'a> Target<'a> {
                 principal: Principal::Anonymous,
                 instance: Some(instance),
                 spare: connection.spare.clone(),
+                last_token: connection.last_token.clone(),
                 vault_request: None,
             };
             Some(Self { peer, status: operations.directory().xks_status(instance)?, action, key })

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metrics::counter;
 use parking_lot::Mutex;
+use twinkeep_audit::call::Resource;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::credential::{JwtIssuer, JwtIssuers, KeySource};
 use twinkeep_core::id::Revision;
@@ -20,6 +21,7 @@ use crate::metrics::JWKS_FETCHES_TOTAL;
 use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Signed, UNTRUSTED, Unverified};
 use crate::state::cache::Bounded;
 use crate::state::records::Records;
+use crate::steps::message::AuditFields;
 
 /// How long a token's signature is not checked again.
 const VERIFIED_MS: u64 = 60_000;
@@ -48,8 +50,18 @@ pub struct Verified {
     pub claims: Claims,
     /// The issuer whose key verified it.
     pub issuer: IssuerName,
+    /// Its name in audit records.
+    pub(crate) audit_resources: Vec<Resource>,
     revision: Revision,
     checked_ms: UnixMs,
+}
+
+/// Returns the resources that name a JWT in audit records.
+pub(crate) fn audit_resources(issuer: &IssuerName, claims: &Claims) -> Vec<Resource> {
+    let mut fields = AuditFields::default();
+    fields.detail("jwt-issuer", issuer);
+    fields.detail("jwt-subject", &claims.subject);
+    fields.resources
 }
 
 impl Verified {
@@ -146,6 +158,7 @@ impl Jwts {
             match keys.and_then(|keys| token.verify(issuer, &keys, checked_ms)) {
                 Ok(claims) => {
                     let verified = Arc::new(Verified {
+                        audit_resources: audit_resources(name, &claims),
                         claims,
                         issuer: name.clone(),
                         revision: *revision,

@@ -1,8 +1,9 @@
 //! Checks short-lived tokens against the replicated state, and caches the results.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use twinkeep_audit::call::Resource;
 use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
@@ -23,6 +24,7 @@ use crate::state::cache::Bounded;
 use crate::state::caller::account;
 use crate::state::records::{Cached, Records, Stamped};
 use crate::state::tenant::Tenant;
+use crate::steps::message::AuditFields;
 
 /// Room for about 20,000 tokens.
 const CACHE_BYTES: usize = 32 << 20;
@@ -46,6 +48,7 @@ pub struct ShortLived {
     pub(crate) account: CallerName,
     /// The rows that the other fields depend on.
     rows: Vec<Stamped>,
+    audit_resources: OnceLock<Vec<Resource>>,
 }
 
 impl ShortLived {
@@ -68,13 +71,38 @@ impl ShortLived {
             }
             _ => None,
         };
-        let rows = reader.rows;
-        Ok(Self { claims, expires_ms, limit_ms, is_revoked, role, identity, account, rows })
+        let (rows, audit_resources) = (reader.rows, OnceLock::new());
+        Ok(Self {
+            claims,
+            expires_ms,
+            limit_ms,
+            is_revoked,
+            role,
+            identity,
+            account,
+            rows,
+            audit_resources,
+        })
     }
 
     /// Returns its id.
     pub const fn id(&self) -> TokenId {
         self.claims.own.id
+    }
+
+    /// Returns the resources that name it in audit records, with the role or credential behind it.
+    pub(crate) fn audit_resources(&self) -> &[Resource] {
+        self.audit_resources.get_or_init(|| {
+            let mut fields = AuditFields::default();
+            fields.detail("token", self.id());
+            self.claims.aws_session.iter().for_each(|name| fields.detail("aws-session", name));
+            match &self.claims.source {
+                Source::Role { key, .. } => fields.detail("login-role", key),
+                Source::Token { id, .. } => fields.detail("parent-token", id),
+                Source::Jwt { issuer, .. } => fields.detail("jwt-issuer", &issuer.0),
+            }
+            fields.resources
+        })
     }
 
     /// Returns it as the state is now.
@@ -91,7 +119,7 @@ impl ShortLived {
 
     pub(super) fn heap_bytes(&self) -> usize {
         let role = self.role.as_ref().and_then(|role| minicbor::to_vec(role).ok());
-        1024 + role.map_or(0, |bytes| 2 * bytes.len())
+        1344 + role.map_or(0, |bytes| 2 * bytes.len())
     }
 }
 

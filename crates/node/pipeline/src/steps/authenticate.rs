@@ -13,7 +13,6 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::state::Fault;
 
 use super::bearer::Presented;
-use super::holder::Holder;
 use super::message::AuditFields;
 use super::principal::{Peer, Principal};
 use crate::error::{CallError, Unauthenticated};
@@ -155,6 +154,7 @@ impl Authenticated {
                 let left =
                     Duration::from_millis(known.expires_ms.unwrap_or(0).saturating_sub(now_ms));
                 bearer.connection.iter().for_each(|connection| connection.keep_for(left));
+                bearer.keep();
                 Ok(known)
             }
             // The token or its issuer may be newer than this node's state.
@@ -242,13 +242,10 @@ impl Authenticated {
     pub(super) fn annotate(&self, fields: &mut AuditFields) {
         match &self.proof {
             Proof::Token(token) => fields.detail("token", token.id),
-            Proof::ShortLived(token) => {
-                Holder::of_short_lived(token, true).annotate(fields);
-            }
+            Proof::ShortLived(token) => fields.add_missing(token.audit_resources()),
             Proof::ClientKey(key) => fields.detail("client-key", key.record.id),
             Proof::Jwt(verified, _) => {
-                fields.detail("jwt-issuer", &verified.issuer);
-                fields.detail("jwt-subject", &verified.claims.subject);
+                fields.resources.extend_from_slice(&verified.audit_resources)
             }
             Proof::Certificate(..) | Proof::AccessKey(_) => {}
         }

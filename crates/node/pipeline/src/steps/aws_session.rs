@@ -87,7 +87,7 @@ impl Gate {
         bearer: Zeroizing<String>,
         peer: &Peer,
     ) -> Result<SessionCheck, SignatureError> {
-        let bearer = Bearer::new(bearer, None);
+        let bearer = Bearer::new(&bearer);
         let known = short_lived(&bearer.0, peer, &self.caches, self.clock.unix_ms());
         let token = match known.map(|known| known.proof) {
             Ok(Proof::ShortLived(token)) => Some(token),

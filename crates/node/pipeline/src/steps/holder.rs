@@ -7,8 +7,7 @@ use twinkeep_audit::Text;
 use twinkeep_audit::call::{self, PrincipalKind, Resource};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::credential::CredentialId;
-use twinkeep_core::login::Source;
-use twinkeep_core::name::{CallerName, IssuerName};
+use twinkeep_core::name::CallerName;
 
 use super::authenticate::stored_token;
 use super::bearer::Presented;
@@ -16,6 +15,7 @@ use super::message::AuditFields;
 use super::{Gate, Peer, Principal};
 use crate::error::Unauthenticated;
 use crate::parse::jwt::Claims;
+use crate::state::jwts::audit_resources;
 use crate::state::logins::ShortLived;
 
 const REVOKED: &str = "revoked-credential";
@@ -49,17 +49,8 @@ impl Holder {
 
     /// Names a short-lived token, and the role or credential behind it.
     pub(super) fn of_short_lived(token: &ShortLived, is_valid: bool) -> Self {
-        let holder = Self { is_unlimited: true, ..Self::new(&token.claims.caller, is_valid) }
-            .with("token", token.id());
-        let holder = match &token.claims.aws_session {
-            Some(name) => holder.with("aws-session", name),
-            None => holder,
-        };
-        match &token.claims.source {
-            Source::Role { key, .. } => holder.with("login-role", key),
-            Source::Token { id, .. } => holder.with("parent-token", id),
-            Source::Jwt { issuer, .. } => holder.with("jwt-issuer", &issuer.0),
-        }
+        let credential = token.audit_resources().to_vec();
+        Self { credential, is_unlimited: true, ..Self::new(&token.claims.caller, is_valid) }
     }
 
     pub(super) fn with(mut self, kind: &'static str, id: impl Display) -> Self {
@@ -90,11 +81,7 @@ impl Holder {
 
     /// Names the credential in a record that does not name it yet.
     pub(super) fn annotate(&self, fields: &mut AuditFields) {
-        for resource in &self.credential {
-            if !fields.resources.contains(resource) {
-                fields.resources.push(resource.clone());
-            }
-        }
+        fields.add_missing(&self.credential);
     }
 }
 
@@ -145,18 +132,16 @@ impl Gate {
             return None;
         }
         let (all, now_ms) = (self.caches.records.jwt_issuers().ok()??, self.clock.unix_ms());
-        let holder = |issuer: &IssuerName, claims: &Claims| {
+        let holder = |claims: &Claims, credential| {
             *bearer.default_instance.lock() = claims.default_instance;
             let is_valid = refusal.is_none() && now_ms < claims.expires_ms;
-            Holder { is_unlimited: true, ..Holder::new(&claims.caller, is_valid) }
-                .with("jwt-issuer", issuer)
-                .with("jwt-subject", &claims.subject)
+            Holder { credential, is_unlimited: true, ..Holder::new(&claims.caller, is_valid) }
         };
         if let Some(known) = self.caches.jwts.known(&bearer.sha256, &all, now_ms) {
-            return Some(holder(&known.issuer, &known.claims));
+            return Some(holder(&known.claims, known.audit_resources.clone()));
         }
         let (issuer, claims) = self.caches.jwts.identify(&bearer.text, &all)?;
-        Some(holder(&issuer, &claims))
+        Some(holder(&claims, audit_resources(&issuer, &claims)))
     }
 
     /// Identifies the AccessKey or client key that a request names without an accepted signature.

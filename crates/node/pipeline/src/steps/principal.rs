@@ -12,7 +12,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_net::{ConnectInfo, SpareSlot};
 use twinkeep_pki::{Facts, Identity};
 
-use super::bearer::Bearer;
+use super::bearer::{Bearer, LastToken};
 use crate::error::Unauthenticated;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::records::Cached;
@@ -75,6 +75,8 @@ pub struct Peer {
     pub instance: Option<InstanceId>,
     /// Set if the connection was opened over the port's limit.
     pub spare: Option<Arc<SpareSlot>>,
+    /// Shared by the requests of the connection.
+    pub last_token: LastToken,
     /// The request, if it was sent to the Vault API.
     pub vault_request: Option<Arc<twinkeep_core::policy::VaultRequest>>,
 }
@@ -85,6 +87,7 @@ impl From<&ConnectInfo> for Peer {
             remote: Some(info.remote()),
             instance: info.instance(),
             spare: info.spare().cloned(),
+            last_token: LastToken::for_connection(),
             vault_request: None,
             principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
         }
@@ -102,7 +105,7 @@ impl Peer {
     ) -> Self {
         match (&self.principal, header) {
             (Principal::Anonymous, Some(header)) => Self {
-                principal: Bearer::parse(header, connection)
+                principal: Bearer::parse(header, connection, &self.last_token)
                     .map_or_else(Principal::Rejected, Principal::Bearer),
                 ..self
             },

@@ -161,6 +161,15 @@ impl AuditFields {
         }
     }
 
+    /// Adds those resources that the record does not have yet.
+    pub(super) fn add_missing(&mut self, resources: &[Resource]) {
+        for resource in resources {
+            if !self.resources.contains(resource) {
+                self.resources.push(resource.clone());
+            }
+        }
+    }
+
     /// Adds the key that an alias resolved to.
     pub(super) fn resolved_key(&mut self, instance: InstanceId, key: KeyId) {
         if !self
