@@ -32,11 +32,12 @@ use twinkeep_net::ConnectInfo;
 use twinkeep_net::budget::{Account, Metered};
 use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit};
 
-use crate::handler::Call;
+use crate::handler::{Call, Refusal};
 use crate::headers::Headers;
 use crate::request::Reframed;
 use crate::response::{self, ResponseBody};
 use crate::server::Server;
+use crate::status::LastFailure;
 
 /// The memory of an open call without its message: its task, headers and HTTP/2 stream.
 const CALL_BYTES: usize = 4 << 10;
@@ -47,6 +48,7 @@ pub struct Connection {
     peer: Arc<Peer>,
     tls: Option<ConnectInfo>,
     account: Arc<Account>,
+    last_failure: LastFailure,
 }
 
 impl Connection {
@@ -54,7 +56,13 @@ impl Connection {
     #[must_use]
     pub fn new(server: Arc<Server>, peer: Peer, tls: Option<ConnectInfo>) -> Arc<Self> {
         let account = server.budget.account(tls.clone(), CALL_BYTES);
-        Arc::new(Self { server, peer: Arc::new(peer), tls, account })
+        Arc::new(Self {
+            server,
+            peer: Arc::new(peer),
+            tls,
+            account,
+            last_failure: LastFailure::default(),
+        })
     }
 
     /// Serves requests until `stop` is cancelled, and then finishes those in progress.
@@ -111,9 +119,12 @@ impl Connection {
                     response::accepted(head.headers, id, body)
                 })
             } else {
-                until(deadline, self.call_generated(head, body)).await
+                until(deadline, self.call_generated(head, body)).await.map_err(Refusal::from)
             };
-            Ok(response.unwrap_or_else(Status::into_http))
+            Ok(response.unwrap_or_else(|refusal| match refusal {
+                Refusal::Call(failure) => self.last_failure.response(*failure),
+                Refusal::Request(status) => status.into_http(),
+            }))
         };
         responding.instrument(span)
     }
@@ -175,10 +186,10 @@ impl Connection {
 
 /// Cancels `work` at the caller's deadline. The pipeline's own deadline is earlier, so this mainly
 /// ends requests whose body does not arrive.
-async fn until<T>(
+async fn until<T, E: From<Status>>(
     deadline: Option<Instant>,
-    work: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     let Some(deadline) = deadline else { return work.await };
     timeout_at(deadline, work)
         .await

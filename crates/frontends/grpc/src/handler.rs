@@ -14,9 +14,9 @@ use tonic::{Code, Status};
 use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_net::budget::Account;
-use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit, RequestContext};
+use twinkeep_pipeline::{Failure, FrontEnd, Peer, RequestAudit, RequestContext};
+use twinkeep_proto::v1;
 use twinkeep_proto::v1::method::{self, Method};
-use twinkeep_proto::{metadata, v1};
 
 use crate::headers::Headers;
 use crate::request::{EncodedRequest, Messages, malformed, single};
@@ -24,8 +24,28 @@ use crate::response::{EncodedResponse, ResponseBody};
 use crate::status::status;
 use crate::stream;
 
-type Outcome = Result<(RequestId, ResponseBody), Status>;
+type Outcome = Result<(RequestId, ResponseBody), Refusal>;
 type Running<'a> = BoxFuture<'a, Outcome>;
+
+/// Why a request failed.
+pub(crate) enum Refusal {
+    /// The pipeline has failed its call, and audited that.
+    Call(Box<Failure>),
+    /// It did not become a call.
+    Request(Status),
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        Self::Call(Box::new(failure))
+    }
+}
+
+impl From<Status> for Refusal {
+    fn from(status: Status) -> Self {
+        Self::Request(status)
+    }
+}
 
 /// One public RPC.
 pub(crate) struct Route {
@@ -92,14 +112,11 @@ impl Call<'_> {
     pub(crate) async fn run(&self, body: Incoming) -> Outcome {
         let outcome = match self.start(body) {
             Ok(running) => running.await,
-            Err(status) => Err(status),
+            Err(status) => Err(status.into()),
         };
-        let Err(status) = outcome else { return outcome };
-        // The pipeline has audited every failure that has a request id.
-        if !status.metadata().contains_key(metadata::REQUEST_ID) {
-            Box::pin(self.audit_refusal(status.code())).await;
-        }
-        Err(status)
+        let Err(Refusal::Request(status)) = outcome else { return outcome };
+        Box::pin(self.audit_refusal(status.code())).await;
+        Err(status.into())
     }
 
     fn start(&self, body: Incoming) -> Result<Running<'_>, Status> {
@@ -128,7 +145,7 @@ impl Call<'_> {
 fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     Box::pin(async move {
         let request: R = single(body, call.account).await?;
-        let (id, response) = call.operations.call(call.context(), request).await.map_err(status)?;
+        let (id, response) = call.operations.call(call.context(), request).await?;
         Ok((id, ResponseBody::unary(&response)))
     })
 }
@@ -137,20 +154,20 @@ fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     Box::pin(async move {
         let messages = Messages::new(body, Arc::clone(call.account));
         let opened = stream::open(call.operations, call.context(), messages).await;
-        opened.map(|(id, driver)| (id, ResponseBody::stream(driver))).map_err(status)
+        opened.map(|(id, driver)| (id, ResponseBody::stream(driver))).map_err(Refusal::from)
     })
 }
 
 async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: Incoming) -> Outcome {
     let EncodedRequest(request) = single(body, call.account).await?;
     let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
-    let (id, response) = running.await.map_err(status)?;
+    let (id, response) = running.await?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
 
 async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: Incoming) -> Outcome {
     let EncodedRequest(request) = single(body, call.account).await?;
     let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
-    let (id, responses) = opening.await.map_err(status)?;
+    let (id, responses) = opening.await?;
     Ok((id, ResponseBody::stream(responses.map_ok(EncodedResponse).map_err(status))))
 }

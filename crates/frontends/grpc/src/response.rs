@@ -54,15 +54,19 @@ pub(crate) fn accepted(
     request: RequestId,
     body: ResponseBody,
 ) -> Response<ResponseBody> {
-    let mut id = HeaderValue::try_from(request.to_string()).expect("an id is written in ASCII");
-    // Not secret, but unique: this keeps it out of HPACK's dynamic table (RFC 7541, 7.1.3).
-    id.set_sensitive(true);
     headers.clear();
-    headers.insert(const { HeaderName::from_static(metadata::REQUEST_ID) }, id);
+    headers.insert(const { HeaderName::from_static(metadata::REQUEST_ID) }, id_header(request));
     headers.insert(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
     let mut response = Response::new(body);
     *response.headers_mut() = headers;
     response
+}
+
+pub(crate) fn id_header(request: RequestId) -> HeaderValue {
+    let mut id = HeaderValue::try_from(request.to_string()).expect("an id is written in ASCII");
+    // Not secret, but unique: this keeps it out of HPACK's dynamic table (RFC 7541, 7.1.3).
+    id.set_sensitive(true);
+    id
 }
 
 /// The body of every response. The default is empty, for a failure with its status in the headers.

@@ -1,5 +1,8 @@
 //! Failures as gRPC statuses.
 
+use std::sync::{Mutex, PoisonError};
+
+use http::{HeaderMap, HeaderName, Response};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -8,6 +11,8 @@ use twinkeep_pipeline::error::failure::Failure;
 use twinkeep_pipeline::error::reason::code_of;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
+
+use crate::response::id_header;
 
 /// The `domain` of every `ErrorInfo`.
 const ERROR_DOMAIN: &str = "twinkeep";
@@ -48,6 +53,35 @@ pub(crate) fn status(failure: Failure) -> Status {
     status
 }
 
+/// The last failure with a retry delay on a connection, and its response's headers.
+///
+/// A throttled caller gets the same failure again and again, and encoding a status costs more than
+/// the call that it refuses.
+#[derive(Default)]
+pub(crate) struct LastFailure(Mutex<Option<(Failure, HeaderMap)>>);
+
+impl LastFailure {
+    /// Returns the response with a failure's [`status`].
+    pub(crate) fn response<B: Default>(&self, failure: Failure) -> Response<B> {
+        if failure.retry_after.is_none() {
+            return status(failure).into_http();
+        }
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(last, _)| {
+            last.request = failure.request;
+            *last != failure
+        });
+        let (failure, headers) = last.get_or_insert_with(|| {
+            (failure.clone(), status(failure).into_http::<()>().into_parts().0.headers)
+        });
+        let mut response = Response::new(B::default());
+        *response.headers_mut() = headers.clone();
+        let name = const { HeaderName::from_static(metadata::REQUEST_ID) };
+        response.headers_mut().insert(name, id_header(failure.request));
+        response
+    }
+}
+
 fn id_value(request: RequestId) -> MetadataValue<tonic::metadata::Ascii> {
     let value = MetadataValue::try_from(request.to_string());
     let mut value = value.expect("an id is written in hex digits");
@@ -83,6 +117,22 @@ mod tests {
     fn leader() -> Leader {
         let node = twinkeep_core::id::NodeId::FIRST;
         Leader { node, address: "127.0.1.11:7101".parse().unwrap() }
+    }
+
+    #[test]
+    fn repeated_failure_gets_the_same_response_as_a_first_one() {
+        let last = LastFailure::default();
+        for (request, qps, ms) in [(1, 5, 20), (2, 5, 20), (3, 5, 21), (4, 6, 21), (5, 6, 21)] {
+            let error = CallError::Throttled {
+                instance: twinkeep_core::id::InstanceId::from_bytes([1; 16]),
+                qps,
+                retry_after: std::time::Duration::from_millis(ms),
+            };
+            let request = RequestId::from_bytes([request; 16]);
+            let failure = Failure::new(&error, request, method::ENCRYPT, None);
+            let expected = super::status(failure.clone()).into_http::<()>();
+            assert_eq!(last.response::<()>(failure).headers(), expected.headers());
+        }
     }
 
     #[test]

@@ -178,7 +178,7 @@ pub enum Decision {
 }
 
 /// One thing that a call touched.
-#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
 pub enum Resource {
     /// A key, and the version where one was chosen.
     #[n(1)]

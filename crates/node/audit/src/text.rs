@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// UTF-8 of at most `MAX` bytes.
@@ -67,6 +68,12 @@ impl<const MAX: usize> PartialEq for Text<MAX> {
 }
 
 impl<const MAX: usize> Eq for Text<MAX> {}
+
+impl<const MAX: usize> Hash for Text<MAX> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+    }
+}
 
 impl<const MAX: usize> fmt::Display for Text<MAX> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -51,7 +51,7 @@ pub fn number(name_of: &str) -> i32 {
 }
 
 /// A failed call, as any front end reports it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The call's id in the audit log.
     pub request: RequestId,

@@ -4,14 +4,15 @@
 //! Unknown senders share one budget. Each known credential has its own in each trail that its owner
 //! has access to, so that nobody else's flood hides it.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
-use twinkeep_audit::call::{Decision, Resources};
+use twinkeep_audit::call::{Decision, Resource, Resources};
 use twinkeep_audit::{Call, Log, Text};
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::CallerName;
 use twinkeep_proto::v1::ErrorReason as R;
 
 use super::holder::{Evidence, Holder};
@@ -41,14 +42,13 @@ pub(super) const fn is_countable(reason: R) -> bool {
 }
 
 /// A caller, its public key's digest, and the resources that name its credential.
-type Sender = (String, Option<[u8; 32]>, Vec<String>);
+type Sender = (Option<CallerName>, Option<[u8; 32]>, Vec<Resource>);
 /// Sender, address, operation and outcome.
-type Key = (Sender, Option<IpAddr>, String, String);
+type Key = (Sender, Option<IpAddr>, Text<64>, Text<48>);
 
 fn sender(call: &Call, holder: Option<&Holder>) -> Sender {
     holder.map_or_else(Sender::default, |holder| {
-        let credential = holder.credential.iter().map(ToString::to_string).collect();
-        (holder.name.to_string(), call.principal.credential, credential)
+        (Some(holder.name.clone()), call.principal.credential, holder.credential.clone())
     })
 }
 
@@ -83,49 +83,46 @@ struct Window {
 
 impl Window {
     /// Takes one record from a sender's budget, if any is left.
-    fn take(&mut self, sender: Sender, group: Group) -> bool {
+    fn take(&mut self, sender: &Sender, group: Group) -> bool {
         let (max, group_max) = group.recorded_max();
-        if self.recorded >= group_max {
+        if self.recorded >= group_max || self.recorded_by.get(sender).is_some_and(|own| *own >= max)
+        {
             return false;
         }
-        let own = self.recorded_by.entry(sender).or_default();
-        let has_room = *own < max;
-        *own += u32::from(has_room);
-        self.recorded += u32::from(has_room);
-        has_room
+        *self.recorded_by.entry(sender.clone()).or_default() += 1;
+        self.recorded += 1;
+        true
     }
 
-    fn count(&mut self, call: &Call, mut holder: Option<&Holder>) {
+    fn count(&mut self, call: &Call, sender: Sender, is_unlimited: bool) {
         let counts = &mut self.counts;
-        let mut key: Key = (
-            sender(call, holder),
-            call.source.map(|source| source.ip()),
-            call.operation.to_string(),
-            call.outcome.to_string(),
-        );
+        let address = call.source.map(|source| source.ip());
+        let mut key: Key = (sender, address, call.operation.clone(), call.outcome.clone());
         if counts.len() >= DETAILED_MAX && !counts.contains_key(&key) {
-            (key.1, key.2) = (None, String::new());
+            (key.1, key.2) = (None, Text::new(""));
         }
-        if counts.len() >= COUNTS_MAX
-            && holder.is_some_and(|holder| holder.is_unlimited)
-            && !counts.contains_key(&key)
-        {
-            (key.0, holder) = (Sender::default(), None);
+        if counts.len() >= COUNTS_MAX && is_unlimited && !counts.contains_key(&key) {
+            key.0 = Sender::default();
         }
         let summary =
             counts.entry(key).or_insert_with_key(|(sender, address, operation, outcome)| {
-                let mut call = call.clone();
-                (call.principal.name, call.principal.credential) =
-                    (Text::new(sender.0.clone()), sender.1);
+                let ((name, key_digest, credential), mut call) = (sender, call.clone());
+                call.principal.name =
+                    name.as_ref().map_or(Text::new(""), |name| Text::shared(name.to_shared()));
+                call.principal.credential = *key_digest;
                 Call {
                     source: address.map(|address| (address, 0).into()),
-                    operation: Text::new(operation.clone()),
+                    operation: operation.clone(),
                     client_trace: None,
-                    resources: Resources::new(holder.iter().flat_map(|one| one.credential.clone())),
+                    resources: Resources::new(credential.clone()),
                     algorithm: None,
                     context: None,
                     input_bytes: 0,
-                    decision: if outcome == "OK" { Decision::Allow } else { Decision::Deny },
+                    decision: if outcome.as_str() == "OK" {
+                        Decision::Allow
+                    } else {
+                        Decision::Deny
+                    },
                     backend: None,
                     latency_us: 0,
                     ..call
@@ -153,7 +150,7 @@ impl Refusals {
                 if windows
                     .entry(Group::Strangers)
                     .or_default()
-                    .take(Sender::default(), Group::Strangers)
+                    .take(&Sender::default(), Group::Strangers)
                 {
                     return true;
                 }
@@ -168,9 +165,10 @@ impl Refusals {
                 Some(_) => Group::Verified(call.instance),
             };
             let window = windows.entry(group).or_default();
-            let is_recorded = window.take(sender(call, holder), group);
+            let sender = sender(call, holder);
+            let is_recorded = window.take(&sender, group);
             if !is_recorded {
-                window.count(call, holder);
+                window.count(call, sender, holder.is_some_and(|holder| holder.is_unlimited));
             }
             is_recorded
         });
