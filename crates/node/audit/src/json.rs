@@ -3,13 +3,15 @@
 //! Names are those of the fields; what is absent is left out. Times are RFC 3339 in UTC with
 //! nanoseconds, ids are written as everywhere, digests as `sha256:` and hex.
 //!
-//! The text is written without an intermediate tree, because delivery converts every record.
+//! The text is written without an intermediate tree and mostly without `fmt`, because delivery
+//! converts every record.
 
-use std::fmt::Display;
 use std::io::Write as _;
+use std::net::SocketAddr;
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use twinkeep_core::id::{ClusterId, InstanceId, KeyId, RequestId};
 
 use crate::call::{Call, Context, Decision, PrincipalKind, Resource, Surface};
 use crate::record::{Entry, Mark, MarkEvent, Record};
@@ -29,7 +31,7 @@ impl Record {
         json.number("version", stamp.version.into());
         json.number("sequence", stamp.sequence);
         json.hex("event", "evt-", stamp.event.as_bytes());
-        json.safe("cluster", stamp.cluster);
+        json.hex("cluster", ClusterId::PREFIX, stamp.cluster.as_bytes());
         json.number("node", stamp.node.get());
         json.text("zone", stamp.zone.as_str());
         match &self.entry {
@@ -57,6 +59,8 @@ impl<'a> Object<'a> {
         }
     }
 
+    // Inline, so that the name is copied without a call.
+    #[inline(always)]
     fn field(&mut self, name: &'static str) -> &mut Vec<u8> {
         self.next_field();
         self.out.push(b'"');
@@ -65,26 +69,36 @@ impl<'a> Object<'a> {
         self.out
     }
 
+    #[inline(always)]
     fn number(&mut self, name: &'static str, value: u64) {
         serde_json::to_writer(self.field(name), &value).expect("a vector takes all bytes");
     }
 
+    #[inline(always)]
     fn text(&mut self, name: &'static str, value: &str) {
         quote(self.field(name), value);
     }
 
-    /// Adds a value that needs no escaping: an id or an address.
-    fn safe(&mut self, name: &'static str, value: impl Display) {
-        write!(self.field(name), "\"{value}\"").expect("a vector takes all bytes");
+    fn address(&mut self, name: &'static str, address: &SocketAddr) {
+        let out = self.field(name);
+        let SocketAddr::V4(address) = address else { return quote(out, &address.to_string()) };
+        let [a, b, c, d] = address.ip().octets().map(u16::from);
+        out.push(b'"');
+        for (number, end) in [a, b, c, d, address.port()].iter().zip(*b"...:\"") {
+            serde_json::to_writer(&mut *out, number).expect("a vector takes all bytes");
+            out.push(end);
+        }
     }
 
-    fn hex(&mut self, name: &'static str, prefix: &str, bytes: &[u8]) {
+    fn hex<const N: usize>(&mut self, name: &'static str, prefix: &str, bytes: &[u8; N]) {
         let out = self.field(name);
         out.push(b'"');
         out.extend_from_slice(prefix.as_bytes());
-        let start = out.len();
-        out.resize(start + 2 * bytes.len(), 0);
-        hex::encode_to_slice(bytes, &mut out[start..]).expect("each byte has two digits");
+        // Arithmetic on an array is vectorized, unlike the `hex` crate's table.
+        let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+        out.extend_from_slice(
+            bytes.map(|byte| [digit(byte >> 4), digit(byte & 15)]).as_flattened(),
+        );
         out.push(b'"');
     }
 }
@@ -121,9 +135,9 @@ fn quote(out: &mut Vec<u8>, text: &str) {
 fn put_call(json: &mut Object<'_>, call: &Call) {
     json.text("kind", "call");
     json.text("time", &rfc3339(call.time_unix_ns));
-    json.safe("request", call.request);
+    json.hex("request", RequestId::PREFIX, call.request.as_bytes());
     call.client_trace.iter().for_each(|trace| json.text("client_trace", trace.as_str()));
-    json.safe("instance", call.instance);
+    json.hex("instance", InstanceId::PREFIX, call.instance.as_bytes());
     {
         let mut principal = Object::open(json.field("principal"));
         principal.text("kind", principal_kind(call.principal.kind));
@@ -133,7 +147,7 @@ fn put_call(json: &mut Object<'_>, call: &Call) {
             .iter()
             .for_each(|key| principal.hex("credential", "sha256:", key));
     }
-    call.source.iter().for_each(|source| json.safe("source", source));
+    call.source.iter().for_each(|source| json.address("source", source));
     json.text("surface", surface(call.surface));
     json.text("operation", call.operation.as_str());
     put_resources(json.field("resources"), call.resources.listed());
@@ -207,10 +221,10 @@ fn put_resources(out: &mut Vec<u8>, resources: &[Resource]) {
         let mut json = Object::open(out);
         match resource {
             Resource::Key { id, version } => {
-                json.safe("key", id);
+                json.hex("key", KeyId::PREFIX, id.as_bytes());
                 version.iter().for_each(|version| json.number("version", version.get().into()));
             }
-            Resource::Instance { id } => json.safe("instance", id),
+            Resource::Instance { id } => json.hex("instance", InstanceId::PREFIX, id.as_bytes()),
             Resource::Node { id } => json.number("node", id.get()),
             Resource::Named { kind, name } => {
                 json.text("kind", kind.as_str());
