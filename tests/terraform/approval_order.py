@@ -10,7 +10,7 @@ variable "caller" { default = "web" }
 variable "name" { default = "one" }
 variable "roles" { default = 1 }
 
-data "twinkeep_instance" "main" { name = "main" }
+data "twinkeep_instance" "main" { instance = "main" }
 
 resource "twinkeep_role_binding" "web" {
   caller      = var.caller
@@ -30,7 +30,7 @@ SECRET = """
 variable "action" { default = "kms:*" }
 variable "name" { default = "one" }
 
-data "twinkeep_instance" "main" { name = "main" }
+data "twinkeep_instance" "main" { instance = "main" }
 
 resource "twinkeep_secret" "swift" {
   instance_id = data.twinkeep_instance.main.id
@@ -48,6 +48,27 @@ resource "twinkeep_policy" "job" {
   caller   = "job"
   name     = var.name
   document = jsonencode({ Statement = [{ Effect = "Deny", Action = "kms:Sign", Resource = "*" }] })
+}
+"""
+REPORTS = """
+resource "twinkeep_role_binding" "reports" {
+  caller      = "reports"
+  role        = "KEY_USER"
+  instance_id = data.twinkeep_instance.main.id
+}
+"""
+ROLE_ID = """
+variable "instance" { default = "main" }
+variable "name" { default = "fixed" }
+
+data "twinkeep_instance" "it" { instance = var.instance }
+
+resource "twinkeep_login_role" "fixed" {
+  instance_id = data.twinkeep_instance.it.id
+  mount       = "fixed-${var.instance}"
+  name        = var.name
+  caller      = "fixed-${var.instance}"
+  role_id     = "0123456789abcdef"
 }
 """
 ADMIN = "twinkeep --as admin"
@@ -72,6 +93,7 @@ def replacement_keeps_the_old_access_until_it_is_approved():
     shell(f"{ADMIN} access login-role list --instance main", "one")
     assert re.search(r"web .*KEY_USER", shell(f"{ADMIN} access list"))
     assert plan.count("needs approval") == 2 and "stays until its successor exists" in plan, plan
+    assert "ends the old role's tokens and secret ids" in plan, plan
     assert approve(stopped).count("reason       ticket 7") == 2
     assert access.apply()["login_role.web[\"0\"]"]["id"].endswith("/two")
     assert not re.search(r"web .*KEY_USER", shell(f"{ADMIN} access list"))
@@ -86,14 +108,29 @@ def lockouts_are_announced_or_refused():
     access.apply()
 
 
+def rename_that_keeps_its_role_id_is_refused():
+    fixed.set(name="renamed")
+    fixed.fails("plan", "role_id", "new one")
+
+
+def instance_without_a_rule_gets_only_warnings():
+    unruled.run("apply", "-auto-approve", "-replace=twinkeep_role_binding.web")
+    unruled_fixed.set(name="renamed")
+    assert "must be replaced" in words(unruled_fixed.run("plan"))
+    source = SECRET.split('resource "twinkeep_policy" "job"')[0].replace('= "main"', '= "other"')
+    plan = words(Workspace("unruled-secret", source + REPORTS).run("plan"))
+    assert "unsafe if another instance's rule applies" in plan, plan
+
+
 def secret_never_exists_without_its_deny():
     refused = secret.run("apply", "-auto-approve", code=1)
     assert "while a Deny on it waits" in words(refused), refused
     secret.set(action="kms:GetSecretValue")
-    assert "needs approval" not in words(secret.run("plan"))
+    assert "The apply stops" not in words(secret.run("plan"))
     secret.apply()
     read = ["twinkeep", "--token-file", "reports.token", "secret", "get", "swift/key"]
-    assert "PERMISSION_DENIED" in subprocess.run(read, cwd=HOME, capture_output=True, text=True, check=False).stderr
+    done = subprocess.run(read, cwd=HOME, capture_output=True, text=True, check=False)
+    assert "PERMISSION_DENIED" in done.stderr
     assert "terraform state rm" in words(secret.run("plan", "-destroy", code=1))
 
 
@@ -110,15 +147,24 @@ def replacement_continues_after_its_deletion_is_approved():
 shell("HOME=$PWD terraform-provider-twinkeep install")
 access = Workspace("access", ACCESS, {"TWINKEEP_APPROVAL_REASON": "ticket 7"})
 secret = Workspace("secret", SECRET)
-access.apply()
+shell(f"{ADMIN} instance create other")
+fixed = Workspace("fixed", ROLE_ID)
+unruled = Workspace("unruled", ACCESS.replace('= "main"', '= "other"'))
+unruled.set(caller="batch", roles=0)
+unruled_fixed = Workspace("unruled-fixed", ROLE_ID)
+unruled_fixed.set(instance="other")
+for workspace in access, fixed, unruled, unruled_fixed:
+    workspace.apply()
 shell(f"""
     {ADMIN} access put-policy --caller admin --instance main --template secret-admin
     {ADMIN} access put-policy --caller reports --instance main --template secret-reader
     {ADMIN} access create-token reports -o reports.token
-    {ADMIN} approval set-rule --approver ann=$(twinkeep approval key --out ann.age) \\
+    {ADMIN} approval set-rule --instance main --approver ann=$(twinkeep approval key --out ann.age) \\
       --approver bob=$(twinkeep approval key --out bob.age)
 """)
 replacement_keeps_the_old_access_until_it_is_approved()
 lockouts_are_announced_or_refused()
+rename_that_keeps_its_role_id_is_refused()
+instance_without_a_rule_gets_only_warnings()
 secret_never_exists_without_its_deny()
 replacement_continues_after_its_deletion_is_approved()

@@ -6,7 +6,7 @@
 mod order;
 mod policy;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tokio::sync::OnceCell;
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission;
@@ -42,6 +42,10 @@ pub(crate) struct Ruled<'a> {
     change: Change<'a>,
     /// Whether the rule applies whatever the change does to callers' default instances.
     is_certain: bool,
+    /// Whether its instance is known, and neither that nor the cluster has a rule.
+    is_unruled: bool,
+    /// Whether a login role's successor would need the role id that the old role still has.
+    keeps_role_id: bool,
     restrictions_exempt: bool,
 }
 
@@ -52,11 +56,12 @@ impl<'a> Ruled<'a> {
         kind: &'a str,
         action: Action,
         change: Change<'a>,
+        config: &Value,
     ) -> Result<Option<Self>> {
         // An unchanged resource asks for nothing, so an empty plan needs no quorum.
         if change.old == change.new {
             if is_access(kind) {
-                record(Step::Keeps(identity(kind, change.old)))?;
+                record(session, Step::Keeps(identity(kind, change.old)), false)?;
             }
             return Ok(None);
         }
@@ -77,11 +82,15 @@ impl<'a> Ruled<'a> {
             }
         };
         let has_rule = |scope: &str| rules.rule_scopes.iter().any(|one| one == scope);
-        let mut is_certain = has_rule("cluster");
+        let (mut is_certain, mut is_known) = (has_rule("cluster"), true);
         for state in [change.old, change.new].into_iter().filter(|state| state.is_set()) {
             is_certain = is_certain
                 || match instance(session, kind, state).await {
                     Value::Null => true,
+                    Value::Unknown => {
+                        is_known = false;
+                        false
+                    }
                     id => has_rule(id.as_str()),
                 };
         }
@@ -90,12 +99,19 @@ impl<'a> Ruled<'a> {
         let is_possible = is_access(kind)
             || kind == ALIAS && action == Action::Replace
             || kind != "twinkeep_instance" && change.new["instance_id"].has_unknown();
+        let keeps_role_id = kind == LOGIN_ROLE
+            && action == Action::Replace
+            && !config["role_id"].is_empty()
+            && change.affects(&["name"])
+            && !change.affects(&["role_id", "mount", "instance_id"]);
         let restrictions_exempt = rules.restrictions_exempt;
         Ok((is_certain || is_possible).then_some(Self {
             kind,
             action,
             change,
             is_certain,
+            is_unruled: is_known && !is_certain,
+            keeps_role_id,
             restrictions_exempt,
         }))
     }
@@ -103,12 +119,19 @@ impl<'a> Ruled<'a> {
     /// Tells whether the provider creates the successor before it deletes the old resource. It
     /// plans an update then, because Terraform would destroy first.
     pub(crate) fn replaces_in_order(&self) -> bool {
-        self.action == Action::Replace && (is_access(self.kind) || self.kind == ALIAS)
+        self.action == Action::Replace
+            && (is_access(self.kind) || self.kind == ALIAS)
+            && !self.keeps_role_id
     }
 
     /// Warns of what waits and of what takes effect at once, and refuses an unsafe combination.
     pub(crate) fn review(&self, session: &Session) -> Result<()> {
-        self.steps().into_iter().try_for_each(record)?;
+        ensure!(
+            !self.keeps_role_id || self.is_unruled,
+            "under an approval rule, a renamed login role is created before the old one is \
+             deleted, and the two cannot share a role_id. Give it a new one, or keep its name."
+        );
+        self.steps().into_iter().try_for_each(|step| record(session, step, self.is_unruled))?;
         // Terraform merges warnings with equal summaries.
         let state = if self.change.new.is_set() { self.change.new } else { self.change.old };
         let name = identity(self.kind, state);
@@ -123,6 +146,15 @@ impl<'a> Ruled<'a> {
                           applications have neither resource, unless it has create_before_destroy.";
             }
             session.warn(format!("The change of {name} {verb} approval"), detail.to_owned());
+        }
+        if (self.kind, self.action) == (LOGIN_ROLE, Action::Replace) {
+            session.warn(
+                format!("The change of {name} ends the old role's tokens and secret ids"),
+                "Its applications must sign in again, with new secret ids if they use any. To \
+                 avoid the gap, add the new role as a second resource, move the applications, and \
+                 then remove the old role."
+                    .to_owned(),
+            );
         }
         if self.revokes() {
             session.warn(
@@ -309,7 +341,15 @@ mod tests {
 
     fn update<'a>(kind: &'a str, old: &'a Value, new: &'a Value) -> Ruled<'a> {
         let (action, change) = (Action::Update, Change { old, new });
-        Ruled { kind, action, change, is_certain: true, restrictions_exempt: true }
+        Ruled {
+            kind,
+            action,
+            change,
+            is_certain: true,
+            is_unruled: false,
+            keeps_role_id: false,
+            restrictions_exempt: true,
+        }
     }
 
     #[test]

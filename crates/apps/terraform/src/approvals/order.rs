@@ -8,6 +8,8 @@ use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use twinkeep_core::policy::Glob;
 
+use crate::connection::Session;
+
 /// A step of the plan. `policy` identifies the resource that takes it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Step {
@@ -33,17 +35,31 @@ pub(super) enum Step {
     Creates(String),
 }
 
-static PLANNED: Mutex<Vec<Step>> = Mutex::new(Vec::new());
+/// Each step, and whether its instance is known to have no rule.
+static PLANNED: Mutex<Vec<(Step, bool)>> = Mutex::new(Vec::new());
 
-pub(super) fn record(step: Step) -> Result<()> {
-    let mut planned = PLANNED.lock();
-    if !planned.contains(&step) {
-        planned.iter().try_for_each(|other| check(&step, other).and(check(other, &step)))?;
-        planned.push(step);
+/// A conflict is only a warning if the step that would wait `is_unruled`.
+pub(super) fn record(session: &Session, step: Step, is_unruled: bool) -> Result<()> {
+    let (mut planned, new) = (PLANNED.lock(), (step, is_unruled));
+    if planned.contains(&new) {
+        return Ok(());
     }
+    for ((waiting, is_unruled), (other, _)) in
+        planned.iter().flat_map(|old| [(&new, old), (old, &new)])
+    {
+        match check(waiting, other) {
+            Err(conflict) if *is_unruled => session.warn(
+                "The plan is unsafe if another instance's rule applies to it".to_owned(),
+                format!("If one does, {conflict}"),
+            ),
+            result => result?,
+        }
+    }
+    planned.push(new);
     Ok(())
 }
 
+/// `one` is the step that waits, or that comes with a change that waits.
 fn check(one: &Step, other: &Step) -> Result<()> {
     match (one, other) {
         (Step::WaitingDeny { policy, caller }, Step::Opens { policy: opener, caller: name })
@@ -68,7 +84,7 @@ fn check(one: &Step, other: &Step) -> Result<()> {
              until its own deletion is approved. Remove the policy from the state with `terraform \
              state rm`; it is deleted together with its key or secret."
         ),
-        (Step::Keeps(kept), Step::Creates(created)) if kept == created => bail!(
+        (Step::Creates(created), Step::Keeps(kept)) if kept == created => bail!(
             "the plan creates {kept}, which is in the state. A forced replacement would destroy \
              it first, and its creation would then wait for approval. Change it in place."
         ),

@@ -139,7 +139,7 @@ impl Provider for Service {
             guards::check(resource, session.as_ref(), change, &replaced).await?;
             let Some(session) = &session else { return Ok(false) };
             let action = Action::of(change, &replaced);
-            let ruled = Ruled::of(session, &request.type_name, action, change).await?;
+            let ruled = Ruled::of(session, &request.type_name, action, change, &config).await?;
             ruled.map_or(Ok(false), |one| one.review(session).map(|()| one.replaces_in_order()))
         }
         .await;
