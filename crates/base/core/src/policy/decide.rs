@@ -250,10 +250,18 @@ impl<'a> Request<'a> {
                 request.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);
             }
         }
-        if let Subject::LoginRole(role) = subject {
+        if let Subject::LoginRole(role) = subject
+            && self.permission.is_delegable()
+        {
             // An instance's Deny of `*` stops a delegate, but not an admin.
             let by_role = decision.by_role;
-            let counts = |one: &Statement| counts(one) && (!by_role || one.names_login_role());
+            let names_role = |one: &Statement| {
+                one.resources.iter().any(|pattern| {
+                    matches!(pattern.kind, ResourceKind::LoginRole(_))
+                        && self.is_on(pattern, one.effect)
+                })
+            };
+            let counts = |one: &Statement| counts(one) && (!by_role || names_role(one));
             for attached in &binding.attached.policies {
                 if [InstanceId::CLUSTER, role.instance].contains(&attached.scope) {
                     self.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);

@@ -89,6 +89,19 @@ async fn only_a_login_role_resource_allows_and_every_matching_deny_holds() {
 }
 
 #[tokio::test]
+async fn instances_deny_takes_from_an_admin_only_the_secret_ids_of_the_roles_that_it_names() {
+    let node = three_roles().await;
+    let deny = json!([{"Effect": "Deny", "Action": "*", "Resource": ["*", WEB]}]);
+    node.policy(of_main("admin"), deny).await;
+    assert_eq!(create(&node, "admin", named("web")).await, DENIED);
+    assert_eq!(create(&node, "admin", named("db")).await, "OK");
+    node.ok("admin", "PutLoginRole", role(json!({}))).await;
+    for role in ["web", "db"] {
+        node.ok("admin", "DeleteLoginRole", json!({"role": named(role)})).await;
+    }
+}
+
+#[tokio::test]
 async fn statements_that_could_never_match_are_refused() {
     let node = three_roles().await;
     for (action, resource, words) in [
