@@ -4,10 +4,13 @@ use crate::access::{Grant, Role, Scope};
 use crate::clock::UnixMs;
 use crate::id::InstanceId;
 use crate::name::CallerName;
+use crate::record::index::{load_number, store_number};
 use crate::record::{Binding, Record, impl_record};
-use crate::state::{Fault, Read};
+use crate::state::{Fault, Read, Write};
 
 const PREFIX: &[u8] = b"former-admin/";
+/// Most records of a scope. A further revocation counts for every caller.
+const MAX: u64 = 10_000;
 
 /// A revoked admin role. Row of the cluster table: `former-admin/`, the scope, the caller's name.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -21,10 +24,35 @@ pub struct FormerAdmin {
 }
 
 impl FormerAdmin {
-    /// Returns what the rows of a scope start with.
+    /// Returns what the rows of a scope start with. The row with this key holds their number.
     #[must_use]
     pub fn prefix(scope: InstanceId) -> Vec<u8> {
         [PREFIX, scope.as_bytes()].concat()
+    }
+
+    /// Returns the row with the time of the last revocation that found no room.
+    fn overflow_row(scope: InstanceId) -> Vec<u8> {
+        [Self::prefix(scope), b"*".to_vec()].concat()
+    }
+
+    /// Stores the record, or its time for all callers if the scope is full.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn remember(&self, state: &mut dyn Write) -> Result<(), Fault> {
+        if Self::load(&*state, &self.key)?.is_none() {
+            let (count_row, overflow_row) =
+                (Self::prefix(self.key.0), Self::overflow_row(self.key.0));
+            let count = load_number(&*state, &count_row)?;
+            if count >= MAX {
+                let until_ms = load_number(&*state, &overflow_row)?.max(self.until_ms);
+                store_number(state, &overflow_row, until_ms);
+                return Ok(());
+            }
+            store_number(state, &count_row, count + 1);
+        }
+        self.store(state);
+        Ok(())
     }
 
     /// Returns the scope that a grant administers, if it is an admin role on more than a key.
@@ -56,7 +84,8 @@ impl FormerAdmin {
         let mut latest = None;
         for scope in scopes {
             let former = Self::load(state, &(scope, caller.clone()))?;
-            latest = latest.max(former.map(|one| one.until_ms));
+            let overflow = Some(load_number(state, &Self::overflow_row(scope))?);
+            latest = latest.max(former.map(|one| one.until_ms)).max(overflow.filter(|ms| *ms > 0));
         }
         Ok(latest)
     }

@@ -84,7 +84,7 @@ impl Apply<'_> {
         let lost = old.iter().flat_map(|old| &old.grants).filter(|one| !new.grants.contains(one));
         for scope in lost.copied().filter_map(FormerAdmin::scope_of) {
             let until_ms = now_ms(self.state)?.max(self.signed_ms);
-            FormerAdmin { key: (scope, new.caller.clone()), until_ms }.store(self.state);
+            FormerAdmin { key: (scope, new.caller.clone()), until_ms }.remember(self.state)?;
         }
         Ok(())
     }

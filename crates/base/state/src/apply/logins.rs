@@ -199,9 +199,11 @@ impl Apply<'_> {
         for new in DeletedRole::of(role, self.signed_ms) {
             if let Some(old) = DeletedRole::load(self.state, &new.index_row)? {
                 self.state.delete(Table::Cluster, &due_row(old.expires_ms, &old));
+                old.remove(self.state)?;
             }
-            new.store(self.state);
-            self.state.put(Table::Cluster, &due_row(new.expires_ms, &new), new.own_row());
+            if new.insert(self.state)? {
+                self.state.put(Table::Cluster, &due_row(new.expires_ms, &new), new.own_row());
+            }
         }
         Ok(())
     }
@@ -336,7 +338,8 @@ impl Apply<'_> {
                     (needed_ms >= before_ms).then(|| SecretId { needed_ms, ..secret.clone() });
                 self.replace_secret_id(Some(&secret), kept.as_ref())?;
             } else if row.starts_with(DeletedRole::PREFIX) {
-                self.state.delete(Table::Cluster, &row);
+                let Some(role) = load_row::<DeletedRole>(&*self.state, &row)? else { continue };
+                role.remove(self.state)?;
             } else if let Some(token) = load_row::<TokenState>(&*self.state, &row)? {
                 self.state.delete(Table::Cluster, &row);
                 token.room.add(self.state, &token.owner, -1)?;

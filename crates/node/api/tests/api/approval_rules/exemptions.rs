@@ -97,6 +97,33 @@ async fn former_admin_needs_approval_to_push_out_what_it_wrote_as_admin() {
 }
 
 #[tokio::test]
+async fn every_caller_counts_as_a_former_admin_beyond_the_limit() {
+    use twinkeep_core::approvals::FormerAdmin;
+    use twinkeep_core::record::index::{load_number, store_number};
+    let node = &start().await;
+    let (row, view) = (FormerAdmin::prefix(MAIN), || node.control.view());
+    let dismiss = async |name: &str| {
+        let grants = json!([{"role": "ROLE_ADMIN", "instanceId": "main"}]);
+        for rpc in ["GrantRoles", "RevokeRoles"] {
+            node.ok(OWNER, rpc, json!({"caller": name, "grants": grants})).await;
+        }
+    };
+    let until_ms =
+        |name: &str, id| FormerAdmin::until_ms(&*view(), &name.parse().unwrap(), id).unwrap();
+    for name in ["a", "b", "a"] {
+        dismiss(name).await;
+    }
+    assert_eq!(load_number(&*view(), &row).unwrap(), 2);
+    node.control.write(|state| store_number(state, &row, 9_999));
+    dismiss("c").await;
+    assert_eq!(until_ms("app", MAIN), None);
+    dismiss("d").await;
+    assert_eq!(FormerAdmin::load(&*view(), &(MAIN, "d".parse().unwrap())).unwrap(), None);
+    assert!(until_ms("d", MAIN) >= until_ms("c", MAIN));
+    assert_eq!((until_ms("app", MAIN), until_ms("app", OTHER)), (until_ms("d", MAIN), None));
+}
+
+#[tokio::test]
 async fn admin_role_in_another_instance_does_not_gate_an_applications_writes() {
     let node = &start().await;
     node.bind("tenant", &[on_instance(Role::Admin, OTHER)]);

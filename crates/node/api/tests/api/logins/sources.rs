@@ -113,6 +113,26 @@ async fn login_to_a_deleted_role_is_in_its_instances_trail_for_32_days() {
 }
 
 #[tokio::test]
+async fn deleted_roles_are_remembered_up_to_a_limit() {
+    use twinkeep_core::record::index::{load_number, store_number};
+    let row = [b"login-deleted/count/".as_slice(), MAIN.as_bytes()].concat();
+    for (before, is_named) in [(7, true), (10_000, false)] {
+        let node = start(json!({}), json!({})).await;
+        node.control.write(|state| store_number(state, &row, before));
+        node.ok("admin", "DeleteLoginRole", json!({"role": name("main")})).await;
+        assert_ne!(node.reason("", "Login", proof()).await, "OK");
+        assert_eq!(last_record(&node).contains("approle/web"), is_named);
+        let count = || load_number(&*node.control.view(), &row).unwrap();
+        assert_eq!(count() > before, is_named);
+        for _ in 0..70 {
+            node.clock.advance(Duration::from_hours(12));
+            node.control.apply(None, Command::Clock { unix_ms: node.clock.unix_ms() });
+        }
+        assert_eq!(count(), before);
+    }
+}
+
+#[tokio::test]
 async fn vault_lists_a_used_up_secret_id_whose_token_works() {
     let node = start(json!({}), json!({"uses": 1})).await;
     node.bind("ann", &[on_instance(Role::Admin, MAIN)]);
