@@ -5,6 +5,8 @@
 //! This reads the text again, so it also works for the policies of earlier releases. Every node
 //! applies it, so its result may change only with a cluster version.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use twinkeep_core::arn::{Account, role_name};
 use twinkeep_core::id::InstanceId;
@@ -14,13 +16,17 @@ use twinkeep_core::record::Record as _;
 use twinkeep_core::state::{Fault, Read};
 
 /// Returns the policy of a key in an instance with these conditions instead of its own. The
-/// ARNs that gain from it are bound to the instance's present roles. Other formats stay unchanged.
+/// ARNs that gain from it are bound to the instance's present roles, unless they are bound already.
+/// Other formats stay unchanged.
 ///
 /// # Errors
 /// [`Fault`] when the store fails.
 pub fn add(state: &dyn Read, instance: InstanceId, policy: &Policy) -> Result<Policy, Fault> {
     let Some(text) = policy.source() else { return Ok(policy.clone()) };
     let json: Value = serde_json::from_str(text).unwrap_or_default();
+    // An approval or an exemption was decided for these roles, even if one is deleted by now.
+    let bound = policy.favored_arns().filter_map(|arn| Some((arn.resource.as_str(), arn.role?)));
+    let bound: BTreeMap<_, _> = bound.collect();
     let mut statements = policy.statements().to_vec();
     for (statement, written) in statements.iter_mut().zip(items(&json["Statement"])) {
         if statement.principals.is_empty() {
@@ -33,7 +39,12 @@ pub fn add(state: &dyn Read, instance: InstanceId, policy: &Policy) -> Result<Po
             if let Test::Principal(arns) | Test::PrincipalArn(arns) = &mut condition.test
                 && condition.negated == (statement.effect == Effect::Deny)
             {
-                arns.iter_mut().try_for_each(|arn| bind(state, instance, arn))?;
+                for arn in arns {
+                    match bound.get(arn.resource.as_str()) {
+                        Some(role) => arn.role = Some(*role),
+                        None => bind(state, instance, arn)?,
+                    }
+                }
             }
             statement.conditions.push(condition);
         }

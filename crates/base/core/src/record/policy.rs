@@ -1,5 +1,6 @@
 //! Policies, as they are stored in the record of a caller, key or secret.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use super::vault_acl::VaultAcl;
@@ -81,6 +82,34 @@ impl Policy {
             let favored = statement.conditions.iter().filter(move |one| one.negated == is_deny);
             favored.filter_map(|one| one.test.arns()).flatten()
         })
+    }
+
+    /// Returns the names, in lower case, that this policy's ARN patterns could match differently in
+    /// `new`. A pattern learns a caller's path from the [favored ARNs](Self::favored_arns).
+    #[must_use]
+    pub fn respelled_in(&self, new: &Self) -> Vec<String> {
+        fn has_pattern(policy: &Policy) -> bool {
+            let conditions = policy.statements.iter().flat_map(|one| &one.conditions);
+            let mut arns = conditions.filter_map(|one| one.test.arns()).flatten();
+            arns.any(|arn| arn.is_pattern() && arn.resource.as_str() != "*")
+        }
+        if !has_pattern(self) || !has_pattern(new) {
+            return Vec::new();
+        }
+        // The first spelling that fits a credential counts, so the order matters.
+        let mut spellings = BTreeMap::<String, [Vec<&Glob>; 2]>::new();
+        for (side, policy) in [self, new].into_iter().enumerate() {
+            for arn in policy.favored_arns().filter(|arn| !arn.is_pattern()) {
+                let known =
+                    &mut spellings.entry(arn.name().to_ascii_lowercase()).or_default()[side];
+                if !known.contains(&&arn.resource) {
+                    known.push(&arn.resource);
+                }
+            }
+        }
+        // A first spelling lifts no Deny, which also tests the bare name.
+        spellings.retain(|_, [old, new]| !new.starts_with(old));
+        spellings.into_keys().collect()
     }
 
     /// Returns the callers that an Allow statement names, possibly several times.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use twinkeep_core::approvals::RuleIndex;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{Binding, InstanceRecord, Record};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
 use twinkeep_core::state::{Fault, Table};
 use twinkeep_core::tenancy::{self, no_defaults_row};
 
@@ -17,11 +18,21 @@ impl Apply<'_> {
     /// Follows a cluster admin's change of a caller's access: adds the instances that it `granted`,
     /// and removes those without access. The last ones stay, or another tenant's grant would take
     /// over the caller's names between a revocation and the next grant.
+    ///
+    /// Under an approval rule, only a grant removes any. A revocation needs no approval, and fewer
+    /// defaults can lift a Deny on accounts.
     pub(super) fn follow_access(
         &mut self,
         caller: &CallerName,
         granted: &BTreeSet<InstanceId>,
     ) -> Result<(), Fault> {
+        if granted.is_empty()
+            && !RuleIndex::current(self.state)?.scopes.is_empty()
+            && ClusterRecord::load(self.state, &())?
+                .is_some_and(|cluster| cluster.version >= ClusterVersion::ACCOUNT_NAMES)
+        {
+            return Ok(());
+        }
         self.infer_defaults(caller, |binding, accessible| {
             let defaults = &binding.attached.defaults.instances;
             accessible.retain(|id| granted.contains(id) || defaults.contains(id));

@@ -35,7 +35,7 @@ impl Apply<'_> {
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::SECRETS)?;
         let PolicyChange { place, mut policy, expected, origin } = change;
-        // The proposer has done this too, unless the version was raised meanwhile.
+        // The proposer has done this too, but the version may have risen or a role appeared since.
         if let Some(policy) = &mut policy
             && cluster.version >= ClusterVersion::ACCOUNT_NAMES
         {

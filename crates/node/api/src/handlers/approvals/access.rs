@@ -10,7 +10,9 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
 use twinkeep_core::login::{LoginChange, LoginRole, Method, RoleKey};
 use twinkeep_core::name::{CallerName, IssuerName};
-use twinkeep_core::policy::{Class, Effect, Glob, Policy, Request, Statement, Subject, Target};
+use twinkeep_core::policy::{
+    Arn, Class, Effect, Glob, Policy, Request, Statement, Subject, Target, Test,
+};
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, Record as _};
 use twinkeep_core::secret::{Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
@@ -35,7 +37,15 @@ pub(super) fn added(proposed: &Proposed<'_>, after: &dyn Read) -> Result<Option<
             let (old, new) = (change.place.stored(before)?.0, change.place.stored(after)?.0);
             let mut lines =
                 widened(&statements(target, old.as_ref()), &statements(target, new.as_ref()));
-            for caller in target.allowed_callers(new.as_ref()) {
+            let both = old.as_ref().zip(new.as_ref());
+            for name in both.map(|(old, new)| old.respelled_in(new)).unwrap_or_default() {
+                lines.push(format!(
+                    "{name} may escape a Deny or meet an Allow: ARN patterns see another path"
+                ));
+            }
+            for caller in
+                &target.allowed_callers(old.as_ref()) | &target.allowed_callers(new.as_ref())
+            {
                 lines.extend(moved_defaults(proposed, after, &caller)?);
             }
             lines
@@ -192,7 +202,7 @@ fn moved_defaults(
     proposed: &Proposed<'_>,
     after: &dyn Read,
     caller: &CallerName,
-) -> Result<Option<String>, Fault> {
+) -> Result<Lines, Fault> {
     let defaults = |state: &dyn Read| -> Result<Vec<InstanceId>, Fault> {
         let binding = Binding::load(state, caller)?;
         Ok(binding.map(|one| one.attached.defaults.instances).unwrap_or_default())
@@ -200,7 +210,12 @@ fn moved_defaults(
     let (old, new) = (defaults(proposed.state)?, defaults(after)?);
     let names = new.iter().filter(|id| !old.contains(id)).map(|id| scope_name(after, *id));
     let names = names.collect::<Result<Lines, _>>()?.join(", ");
-    Ok((!names.is_empty()).then(|| format!("{caller}'s default instances gain {names}")))
+    let gained = (!names.is_empty()).then(|| format!("{caller}'s default instances gain {names}"));
+    // The approvers may not know the instance, so it stays unnamed.
+    let lost = old.iter().any(|id| !new.contains(id)).then(|| {
+        format!("{caller} loses a default instance, which changes how account conditions match it")
+    });
+    Ok(gained.into_iter().chain(lost).collect())
 }
 
 /// Returns the new lines that are no Deny, and the Denies that are gone or have changed.
@@ -223,10 +238,43 @@ pub(super) fn statements(target: &Target, policy: Option<&Policy>) -> Lines {
     for one in policy.map(Policy::statements).unwrap_or_default() {
         match target {
             Target::Caller(caller, _) => lines.push(statement(caller.as_str(), one)),
-            _ => lines.extend(one.principals.iter().map(|who| statement(who.as_str(), one))),
+            _ => {
+                let line = |who: &Glob| statement(who.as_str(), &for_principal(one, who.as_str()));
+                lines.extend(one.principals.iter().map(line));
+            }
         }
     }
+    // A user and a role with one name are one caller.
+    lines.dedup();
     lines
+}
+
+/// Removes the other principals from a statement's conditions, and marks the ARNs of roles.
+fn for_principal(statement: &Statement, who: &str) -> Statement {
+    let mut own = statement.clone();
+    for condition in &mut own.conditions {
+        let keeps_all = condition.negated || who.contains('*');
+        let is_favored = condition.negated == (statement.effect == Effect::Deny);
+        match &mut condition.test {
+            Test::Caller(names) => names.retain(|name| keeps_all || name.matches(who)),
+            Test::Principal(arns) | Test::PrincipalArn(arns) => {
+                arns.retain(|arn| {
+                    keeps_all || arn.is_pattern() || arn.name().eq_ignore_ascii_case(who)
+                });
+                arns.iter_mut().filter(|_| is_favored).for_each(mark_binding);
+            }
+            _ => {}
+        }
+    }
+    own
+}
+
+fn mark_binding(arn: &mut Arn) {
+    let resource = arn.resource.as_str();
+    if resource.starts_with("role/") && !arn.is_pattern() {
+        let binding = arn.role.map_or("unbound".to_owned(), |id| format!("bound to {id}"));
+        arn.resource = Glob::new(format!("{resource} ({binding})"));
+    }
 }
 
 fn statement(who: &str, statement: &Statement) -> String {
@@ -285,7 +333,10 @@ fn let_in(state: &dyn Read, class: Class, subjects: [Subject<'_>; 2]) -> Result<
         if !is_candidate {
             continue;
         }
-        let caller = Caller::of(binding);
+        let mut caller = Caller::of(binding);
+        if let Some(instance) = subjects[1].instance() {
+            caller = caller.with_roles(instance, state)?;
+        }
         let is_gained = |permission: &&Permission| {
             let [old, new] = subjects.map(|subject| {
                 let request = Request::new(**permission, subject, None);

@@ -206,7 +206,7 @@ async fn secrets(node: &Json) -> Value {
 
 fn access() -> Value {
     let role = json!({"instanceId": "main", "mount": "approle", "name": "r"});
-    let deny = json!({"Statement": [{"Effect": "Deny", "Action": "Decrypt", "Resource": "*"}]});
+    let deny = json!({"Statement": [{"Effect": "Deny", "Action": "TagKey", "Resource": "*"}]});
     json!([
         [
             "IssueCallerCertificate",

@@ -1,6 +1,7 @@
 //! Approval rules through the pipeline. This node accepts any signature; the core's tests use real
 //! ones.
 
+mod aws_policies;
 mod every_rpc;
 mod exemptions;
 mod front_ends;

@@ -65,9 +65,10 @@ async fn settings_show_their_old_and_new_values() {
     node.ok(OWNER, "UpdateRotationPolicy", json!({"keyId": key, "periodDays": 30})).await;
     enable(node, "").await;
     let secret = json!({"instanceId": "main", "name": "s", "numbers": [1]});
+    let deletion = json!({"keyId": key, "pendingWindowDays": 7});
     for (rpc, body, before, afterwards) in [
         ("UpdateRotationPolicy", json!({"keyId": key, "periodDays": 90}), ": 30", ": 90"),
-        ("ScheduleKeyDeletion", json!({"keyId": key}), "ENABLED", "PENDING_DELETION"),
+        ("ScheduleKeyDeletion", deletion, "ENABLED", "PENDING_DELETION"),
         ("DestroySecretVersions", secret, "v1: Active", "v1: Destroyed"),
         ("UpdateInstance", json!({"instanceId": "main", "name": "x"}), "name: main", "name: x"),
         ("PutApprovalRule", rule("", &["dee", "fay"]), "eli", "fay"),

@@ -165,3 +165,20 @@ async fn deny_waits_before_cluster_version_26() {
     let put = put_policy(&target, json!([on_caller("Deny", "Decrypt")]));
     gated(node, OWNER, "PutPolicy", &put).await;
 }
+
+#[tokio::test]
+async fn delegating_secret_ids_waits_and_so_does_each_delegated_one() {
+    let node = &start().await;
+    let role = json!({"instanceId": "main", "mount": "approle", "name": "web"});
+    node.ok(OWNER, "PutLoginRole", json!({"role": {"name": role, "caller": "web", "appRole": {}}}))
+        .await;
+    enable(node, "main").await;
+    let target = json!({"caller": "ci", "name": "p", "instanceId": "main"});
+    let resource = "login-role/approle/web";
+    let allow = json!([{"Effect": "Allow", "Action": "CreateSecretId", "Resource": resource}]);
+    with_approval(node, "PutPolicy", put_policy(&target, allow)).await;
+    let create = json!({"role": role});
+    approve(node, &gated(node, "ci", "CreateSecretId", &create).await).await;
+    node.ok("ci", "CreateSecretId", create).await;
+    node.ok(OWNER, "DeletePolicy", json!({"target": target})).await;
+}

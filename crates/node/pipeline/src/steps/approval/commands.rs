@@ -14,6 +14,7 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
+use twinkeep_core::policy::Policy;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Origin, Record as _};
 use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange};
 use twinkeep_core::state::{Fault, Read};
@@ -90,7 +91,16 @@ pub(super) fn target(state: &dyn Read, command: &Command) -> Result<Option<Revis
         }
         Command::Policy(change) => {
             let origin = change.origin.map(|origin| format!(" ({origin})")).unwrap_or_default();
-            revised(format!("policy {}{origin}", change.place.target), change.expected)
+            let (name, revision) =
+                revised(format!("policy {}{origin}", change.place.target), change.expected);
+            // The same text allows other credentials once one of its roles is deleted.
+            let arns = change.policy.iter().flat_map(Policy::favored_arns);
+            let bound: Vec<_> = arns.filter(|arn| arn.role.is_some()).collect();
+            if bound.is_empty() {
+                return Ok(Some((name, revision)));
+            }
+            let (name, roles) = fingerprinted(name, Some(bound));
+            (name, format!("{revision}, login roles in {roles}"))
         }
         _ => return setting(state, command),
     }))

@@ -9,7 +9,7 @@ use twinkeep_core::approvals::FormerAdmin;
 use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySource};
 use twinkeep_core::login::{LoginChange, LoginRole, Method, RoleSettings};
 use twinkeep_core::name::IssuerName;
-use twinkeep_core::policy::{Effect, Policy, PolicyChange, Statement, Target};
+use twinkeep_core::policy::{Condition, Effect, Policy, PolicyChange, Statement, Target, Test};
 use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_core::secret::{Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
@@ -75,6 +75,10 @@ fn only_restricts(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault
     if was_aws != is_aws && !new.is_empty() && !old.is_empty() {
         return Ok(false);
     }
+    let both = stored.as_ref().zip(change.policy.as_ref());
+    if both.is_some_and(|(old, new)| !old.respelled_in(new).is_empty()) {
+        return Ok(false);
+    }
     let mut denies = old.iter().filter(|one| one.effect == Effect::Deny);
     if !has_reviews(state)? {
         return Ok(new.iter().all(|one| old.contains(one)) && denies.all(|one| new.contains(one)));
@@ -92,8 +96,18 @@ fn only_restricts(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault
 
 /// Tells whether two statements are equal, except that `wide` may have more principals.
 fn is_within(narrow: &Statement, wide: &Statement) -> bool {
-    narrow.principals.iter().all(|one| wide.principals.contains(one))
-        && *wide == Statement { principals: wide.principals.clone(), ..narrow.clone() }
+    // An AWS policy repeats its principals in a condition.
+    let implies = |(narrow, wide): (&Condition, &Condition)| match (&narrow.test, &wide.test) {
+        (Test::Principal(some), Test::Principal(all)) if !narrow.negated && !wide.negated => {
+            some.iter().all(|one| all.contains(one))
+        }
+        _ => narrow == wide,
+    };
+    let (principals, conditions) = (wide.principals.clone(), wide.conditions.clone());
+    narrow.principals.iter().all(|one| principals.contains(one))
+        && narrow.conditions.len() == conditions.len()
+        && narrow.conditions.iter().zip(&conditions).all(implies)
+        && *wide == Statement { principals, conditions, ..narrow.clone() }
 }
 
 fn only_removes_callers(state: &dyn Read, change: &LoginChange) -> Result<bool, Fault> {
