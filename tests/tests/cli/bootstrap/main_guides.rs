@@ -52,6 +52,11 @@ fn commands_run_from_the_page_on_a_host_from_setup() -> anyhow::Result<()> {
     shell.succeeds(&format!(
         "umask 077; printf %064d 7 >twinkeep-unseal; {SETUP} --address 127.0.1.1"
     ))?;
+    let denied = shell.succeeds(
+        "twinkeep access issue-certificate nobody --out . >&2
+         twinkeep --certificate nobody.pem --private-key nobody.key access list 2>&1 || true",
+    )?;
+    ensure!(denied.contains("access grant") && !denied.contains("--as"), "{denied}");
     follow_guides(&shell, "")
 }
 

@@ -20,7 +20,7 @@ use twinkeep_dev::Layout;
 use twinkeep_pki::credential::CredentialError;
 
 use crate::ui::duration;
-use crate::ui::exit::{Advice, NEW_CERTIFICATE};
+use crate::ui::exit::{Advice, IS_DEVELOPMENT, NEW_CERTIFICATE};
 use crate::ui::output::{Format, time};
 pub(crate) use caller_files::{CallerFiles, Unmatched};
 pub(crate) use file::Endpoint;
@@ -87,7 +87,7 @@ pub(crate) struct Context {
     pub(crate) wait_for_approval: bool,
     /// If a change needs approval, tell the approvers why you want it.
     #[arg(long, global = true, value_name = "TEXT")]
-    #[arg(value_parser = crate::commands::approval::parse_reason)]
+    #[arg(value_parser = crate::ui::parse::approval_reason)]
     approval_reason: Option<String>,
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t)]
@@ -362,6 +362,7 @@ impl Context {
     /// Returns the context of a development cluster, with the caller of `--as`.
     pub(crate) fn dev(&self, layout: &Layout) -> anyhow::Result<Config> {
         let caller = self.caller.as_deref().unwrap_or(DEV_CALLER);
+        IS_DEVELOPMENT.store(true, std::sync::atomic::Ordering::Relaxed);
         let callers = layout.path("callers");
         let certificate = callers.join(format!("{caller}.pem"));
         if self.certificate.is_none() && !certificate.exists() {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{BuildError, Error, Outcome};
@@ -12,9 +13,11 @@ use super::output::Format;
 
 /// How a caller gets a certificate.
 pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep \
-                                          access issue-certificate`; in a development cluster add \
-                                          `--as admin`. If no admin is left, see `twinkeep \
-                                          recover admin-order --help`";
+                                          access issue-certificate`. If no admin is left, see \
+                                          `twinkeep recover admin-order --help`";
+
+/// Whether the command calls a development cluster, the only kind that has `--as admin`.
+pub(crate) static IS_DEVELOPMENT: AtomicBool = AtomicBool::new(false);
 
 /// An error context: what failed, and a hint that only the call site knows.
 #[derive(Debug, Clone, Copy)]
@@ -151,10 +154,13 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::NotAssigned) => return None,
         (Some(error), _) if error.reason() == Some(ErrorReason::CeremonyNotYours) => return None,
         (Some(error), _) if error.reason() == Some(ErrorReason::NodeNotLost) => return None,
+        (Some(Error::Denied(_)), _) if IS_DEVELOPMENT.load(Ordering::Relaxed) => {
+            "add `--as admin` to call as the admin, who can check access with `twinkeep access \
+             list` or `access explain`, and give it with `access grant` or `access put-policy`"
+        }
         (Some(Error::Denied(_)), _) => {
             "an admin can check access with `twinkeep access list` or `access explain`, and give \
-             it with `twinkeep access grant` or `access put-policy`; in a development cluster add \
-             `--as admin`"
+             it with `twinkeep access grant` or `access put-policy`"
         }
         (Some(Error::Unauthenticated(_)), _) => {
             "`twinkeep context show` shows the credential in use; sign in again with `twinkeep \

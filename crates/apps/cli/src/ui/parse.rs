@@ -14,6 +14,14 @@ use super::output::plain;
 const NODE_ID_FORM: &str =
     "give a node id, which is a number such as 3; `twinkeep cluster members` lists them under NODE";
 
+/// Checks a reason before the call that it explains opens a request.
+pub(crate) fn approval_reason(text: &str) -> Result<String, &'static str> {
+    let is_valid = (1..=256).contains(&text.trim().chars().count());
+    (is_valid && !text.contains(char::is_control))
+        .then(|| text.trim().to_owned())
+        .ok_or("give 1 to 256 characters on one line")
+}
+
 /// An unset shell variable must not turn an option off.
 pub(crate) fn not_empty(text: &str) -> Result<String, &'static str> {
     Some(text.trim().to_owned())

@@ -43,16 +43,8 @@ pub(crate) struct SetReason {
     #[command(flatten)]
     request: Id,
     /// One line of at most 256 characters.
-    #[arg(value_parser = parse_reason)]
+    #[arg(value_parser = crate::ui::parse::approval_reason)]
     reason: String,
-}
-
-/// Checks a reason before the call that it explains opens a request.
-pub(crate) fn parse_reason(text: &str) -> Result<String, &'static str> {
-    let is_valid = (1..=256).contains(&text.trim().chars().count());
-    (is_valid && !text.contains(char::is_control))
-        .then(|| text.trim().to_owned())
-        .ok_or("give 1 to 256 characters on one line")
 }
 
 fn parse_id(text: &str) -> Result<String, &'static str> {
