@@ -52,6 +52,7 @@ fn imports_point_to_lower_layers() {
         "login",
         "membership",
         "mount",
+        "namesakes",
         "network",
         "policy",
         "rate_limit",

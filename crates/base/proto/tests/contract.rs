@@ -120,8 +120,9 @@ fn outside_batches_no_two_calls_share_a_permission() {
     let mut seen = std::collections::BTreeMap::new();
     // ReEncryptSecret has the permission of UpdateSecret, which existing policies name (ADR 47).
     // ForgetAlias completes DeleteAlias, and ListAccessChanges is a paged part of Diagnose.
-    let shares =
-        |name: &str| ["ReEncryptSecret", "ForgetAlias", "ListAccessChanges"].contains(&name);
+    // A requester explains a request with the permission to withdraw it (ADR 116).
+    let shared = ["ReEncryptSecret", "ForgetAlias", "ListAccessChanges", "SetApprovalReason"];
+    let shares = |name: &str| shared.contains(&name);
     // ValidatePolicy is the ExplainAccess of a draft (ADR 82), and ListResourceAccess of all
     // callers. ReportAgent, like GetCallerIdentity, is open to every caller.
     let reads = ["ValidatePolicy", "ListResourceAccess", "ReportAgent"];

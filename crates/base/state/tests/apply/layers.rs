@@ -6,6 +6,6 @@ use twinkeep_testkit::layers::assert_layered;
 fn imports_point_to_lower_layers() {
     assert_layered(
         concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
-        &[&["command", "idempotency"], &["apply", "recovery"]],
+        &[&["arn_conditions", "command", "idempotency"], &["apply", "recovery"]],
     );
 }

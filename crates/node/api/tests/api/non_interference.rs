@@ -392,6 +392,7 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                     "ciphertextCrc32c",
                     "policyPermissions",
                     "token",
+                    "etag",
                 ];
                 !name.ends_with("UnixMs") && !varies.contains(&name.as_str())
             });
