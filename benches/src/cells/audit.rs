@@ -1,5 +1,5 @@
-//! What audit delivery costs under full load, how large stored records are, and how fast a search
-//! is.
+//! The memory of audit delivery under full load, the size of stored records, and the speed of a
+//! search.
 
 use std::path::Path;
 use std::time::Instant;
@@ -22,21 +22,15 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let admin = |bench: &Bench, command: &str| {
         bench.nodes.cluster().succeeds(&format!("twinkeep --as admin audit {command}"))
     };
-    let (mut off, mut on, mut grown, mut flush_s) = (0.0, 0.0, 0, 0.0_f64);
-    for _ in 0..if bench.is_quick() { 1 } else { 3 } {
-        let [without] =
-            bench.compare("Encrypt 1 KiB without delivery", Effort::Gate, [&subject]).await?;
-        let before = resident_bytes(process)?;
-        admin(bench, &format!("enable --bucket 'file://{}'", bucket.display()))?;
-        let [with] = bench.compare("Encrypt 1 KiB with delivery", Effort::Gate, [&subject]).await?;
-        let began = Instant::now();
-        admin(bench, "flush")?;
-        flush_s = flush_s.max(began.elapsed().as_secs_f64());
-        grown = grown.max(resident_bytes(process)?.saturating_sub(before));
-        admin(bench, "disable")?;
-        (off, on) = (off + without.rate.median(), on + with.rate.median());
-    }
-    bench.report.add("Encrypt with delivery, to without", on / off, "×", Target::AtLeast(0.9));
+    bench.measure(&subject, Effort::Gate).await?;
+    let before = resident_bytes(process)?;
+    admin(bench, &format!("enable --bucket 'file://{}'", bucket.display()))?;
+    bench.compare("Encrypt 1 KiB with delivery", Effort::Gate, [&subject]).await?;
+    let began = Instant::now();
+    admin(bench, "flush")?;
+    let flush_s = began.elapsed().as_secs_f64();
+    let grown = resident_bytes(process)?.saturating_sub(before);
+    admin(bench, "disable")?;
     bench.report.add("memory for delivery", grown as f64 / MIB, "MiB", Target::AtMost(64.0));
     bench.show("flush after full load", flush_s, "s");
     stored(bench).await

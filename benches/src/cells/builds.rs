@@ -7,30 +7,38 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use twinkeep_client::v1::crypto_stream_request::Body;
-use twinkeep_client::v1::{Algorithm, KeySpec};
+use twinkeep_client::v1::{self, Algorithm, KeySpec};
 use twinkeep_tests::Node;
 
 use super::footprint::restart;
 use super::requests::{self, ENCRYPT, ENCRYPT_BATCH};
+use super::{callers, production};
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::load::sample::count;
 use crate::load::tally::Tally;
 use crate::load::window::Window;
 use crate::load::wire::frame;
+use crate::scale::new_instance;
 use crate::servers::cluster::{APP, Nodes};
+use crate::servers::vault;
 use crate::subject::{Load, Subject};
 use crate::system::cores;
 
 /// The names of [`calls`], and the operations in each.
-const CALLS: [(&str, f64); 6] = [
+const CALLS: [(&str, f64); 8] = [
     ("unary Encrypt 1 KiB", 1.0),
     ("JSON Encrypt over HTTP/1.1", 1.0),
     ("signed AWS Encrypt over HTTP/1.1", 1.0),
     ("streamed Encrypt 1 KiB", 1.0),
     ("batch item of 32 B", 100.0),
     ("streamed Sign P-256", 1.0),
+    ("transit encrypt over HTTP/1.1", 1.0),
+    ("unary Encrypt with a JWT", 1.0),
 ];
+/// These follow [`CALLS`], and are only counted. Delivery stays on, so it comes last.
+const THROTTLED: &str = "throttled Encrypt";
+const DELIVERED: &str = "unary Encrypt with a login token, a policy and delivery";
 
 const WARM_UPS_MAX: usize = 5;
 
@@ -41,11 +49,15 @@ type Counts = [f64; 2];
 /// Only threads that run these modules are counted. The work of the others, such as heartbeats and
 /// the compression of a full segment, depends on time and not on the calls. The second name is the
 /// first in releases up to 0.3.0.
-const CALL_MODULES: [&str; 3] =
-    ["twinkeep_pipeline::steps::audit", "twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
+const CALL_MODULES: [&str; 4] = [
+    "twinkeep_pipeline::steps::audit",
+    "twinkeep_api::pipeline::audit",
+    "twinkeep_audit::writer",
+    "twinkeep_audit::json",
+];
 
 /// Returns the calls at a node, with a `fraction` of their usual number in flight.
-async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 6]> {
+async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 8]> {
     let (grpc, key_id) = (nodes.server(node, APP)?, nodes.cluster().first_key()?);
     let encrypt = requests::encrypt(&key_id, 1024);
     let batch = Call::same(ENCRYPT_BATCH, frame(&requests::encrypt_batch(&key_id, 32, 100)));
@@ -53,18 +65,34 @@ async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[S
     let sign =
         requests::sign(&nodes.create_key(node, KeySpec::EcP256).await?, Algorithm::EcdsaSha256);
     let (https, stream) = (nodes.with_token(node, APP).await?, Load::Stream(256 / fraction));
+    let unary = Call::same(ENCRYPT, frame(&encrypt));
+    let unary = Subject::alone(grpc.clone(), unary, Load::Unary(64 / fraction));
+    let jwt = nodes.grpc_with_bearer(node, &callers::jwt(nodes.cluster(), APP)?)?;
+    let transit = super::vault::node(nodes, node).await?;
     Ok([
-        Subject::alone(
-            grpc.clone(),
-            Call::same(ENCRYPT, frame(&encrypt)),
-            Load::Unary(64 / fraction),
-        ),
+        unary.clone(),
         Subject::alone(https, requests::encrypt_json(&key_id), Load::Http1(64 / fraction)),
         Subject { load: Load::Http1(64 / fraction), ..super::aws::subject(nodes, node).await? },
         Subject::alone(grpc.clone(), requests::on_stream(&Body::Encrypt(encrypt)), stream),
         Subject::alone(grpc.clone(), batch, Load::Unary(16 / fraction)),
         Subject::alone(grpc, requests::on_stream(&Body::Sign(sign)), stream),
+        Subject::alone(transit, vault::encrypt(1024), Load::Http1(64 / fraction)),
+        Subject { server: jwt, ..unary },
     ])
+}
+
+/// Returns an Encrypt in a new instance with a quota.
+async fn throttled(nodes: &Nodes, qps: i32) -> anyhow::Result<Call> {
+    let (admin, app) = (nodes.cluster().client("admin")?, nodes.cluster().client(APP)?);
+    let specification = Some(v1::InstanceSpecification { qps: Some(qps), ..Default::default() });
+    let request =
+        v1::CreateInstanceRequest { specification, ..new_instance("throttled".to_owned()) };
+    let instance_id =
+        admin.create_instance(request).await?.instance.context("no instance")?.instance_id;
+    app.require_state_index(admin.state_index());
+    let request = v1::CreateKeyRequest { instance_id, ..nodes.cluster().new_key()? };
+    let key = app.create_key(request).await?.key.context("no key")?;
+    Ok(Call::same(ENCRYPT, frame(&requests::encrypt(&key.key_id, 1024))))
 }
 
 /// Compares the rates of two fresh clusters.
@@ -97,16 +125,15 @@ pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
         println!("skipped: needs valgrind (scripts/setup bench)");
         return Ok(());
     }
-    let time = Duration::from_secs(if bench.is_quick() { 1 } else { 4 });
-    let own = count_calls(bench.start_second_cluster()?, time, bench.profiles()).await?;
-    for ((name, _), own) in CALLS.iter().zip(&own) {
+    let is_quick = bench.is_quick();
+    let own = count_calls(bench.start_second_cluster()?, is_quick, bench.profiles()).await?;
+    for (name, own) in &own {
         for (what, own) in COUNTED.iter().zip(own) {
             bench.show(format!("{what} of a {name}"), own.round(), "");
         }
     }
     let Some(other) = bench.start_other_build()? else { return Ok(()) };
-    for (((name, _), own), other) in
-        CALLS.iter().zip(own).zip(count_calls(other, time, None).await?)
+    for ((name, own), (_, other)) in own.into_iter().zip(count_calls(other, is_quick, None).await?)
     {
         for ((what, own), other) in COUNTED.iter().zip(own).zip(other) {
             bench.show(format!("{what} of a {name}, to the other build"), own / other, "×");
@@ -115,16 +142,22 @@ pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restarts a follower under callgrind, and returns the counts of each of [`CALLS`]. Keeps the
+/// Restarts a follower under callgrind, and returns each call's name and counts. Keeps the
 /// counted threads' dumps in `profiles`, for `callgrind_annotate`.
 async fn count_calls(
     nodes: Nodes,
-    time: Duration,
+    is_quick: bool,
     profiles: Option<&Path>,
-) -> anyhow::Result<Vec<Counts>> {
+) -> anyhow::Result<Vec<(&'static str, Counts)>> {
     let (_, node) = nodes.leader_and_follower().await?;
+    // A quick run may have an unoptimized server, which does not reach 50 calls per second.
+    let (time, qps) = if is_quick { (1, 1) } else { (4, 50) };
+    let time = Duration::from_secs(time);
     // The node is 50 times slower, and sheds calls that queue for long.
-    let mut subjects = calls(&nodes, &node, 8).await?;
+    let mut subjects = Vec::from(calls(&nodes, &node, 8).await?);
+    let (unary, [_, token]) = (subjects[0].clone(), production::bearers(&nodes, &node).await?);
+    subjects.push(Subject { call: throttled(&nodes, qps).await?, ..unary.clone() });
+    subjects.push(Subject { server: token, ..unary });
     let dumps = nodes.cluster().path("callgrind");
     std::fs::create_dir(&dumps)?;
     let file = format!("--callgrind-out-file={}/out", dumps.display());
@@ -134,17 +167,21 @@ async fn count_calls(
     let counter = Counter { process: process.as_raw_nonzero().get(), dumps };
     counter.command("instrumentation on")?;
     let mut counts = Vec::new();
-    for (subject, (name, operations)) in subjects.iter_mut().zip(CALLS) {
+    let names = CALLS.into_iter().chain([(THROTTLED, 1.0), (DELIVERED, 1.0)]);
+    for (subject, (name, operations)) in subjects.iter_mut().zip(names) {
         subject.server.process = process;
+        if name == DELIVERED {
+            production::enable_delivery(&nodes).await?;
+        }
         // Translates the code and fills the caches. A slow machine sheds calls until that is done.
         for _ in 0..WARM_UPS_MAX {
-            if counter.during(subject, time / 2, None).await.is_ok() {
+            if counter.during(name, subject, time / 2, None).await.is_ok() {
                 break;
             }
         }
         let keep = profiles.map(|folder| folder.join(name.replace([' ', '/'], "-")));
-        let per_call = counter.during(subject, time, keep.as_deref()).await?;
-        counts.push(per_call.map(|total| total / operations));
+        let per_call = counter.during(name, subject, time, keep.as_deref()).await?;
+        counts.push((name, per_call.map(|total| total / operations)));
     }
     Ok(counts)
 }
@@ -167,6 +204,7 @@ impl Counter {
     /// Returns the counts per call.
     async fn during(
         &self,
+        name: &str,
         subject: &Subject,
         time: Duration,
         keep: Option<&Path>,
@@ -179,8 +217,10 @@ impl Counter {
             window.end();
         };
         tokio::join!(subject.drive(connections, &tally), end).0?;
-        if let Some(refusal) = tally.first_refusal() {
-            bail!("{} was refused: {refusal}", subject.call.method);
+        match tally.first_refusal() {
+            Some(refusal) if name == THROTTLED && refusal.contains("quota") => {}
+            Some(refusal) => bail!("a {name} was refused: {refusal}"),
+            None => ensure!(name != THROTTLED, "no call was throttled"),
         }
         self.command("dump")?;
         let (mut threads, mut instructions, mut allocations) = (0, 0, 0);
@@ -203,7 +243,8 @@ impl Counter {
         // One serves the calls, and another writes their records.
         ensure!(threads >= 2, "{threads} threads ran {CALL_MODULES:?}: stripped, or all inlined?");
         ensure!(allocations > 0, "callgrind recorded no call to malloc");
-        Ok([instructions, allocations].map(|total| count(total) / count(tally.all_responses())))
+        let calls = tally.all_responses() + tally.all_refusals();
+        Ok([instructions, allocations].map(|total| count(total) / count(calls)))
     }
 
     fn command(&self, command: &str) -> anyhow::Result<()> {

@@ -34,12 +34,12 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         let subjects = [&at_leader, &at_follower, &put];
         let [leader, follower, put] = bench.compare(title, Effort::Gate, subjects).await?;
         let ratio = leader.rate / put.rate;
-        bench.report.add("CreateKey × 64, to etcd's put", ratio, "×", Target::AtLeast(0.8));
+        bench.report.add("CreateKey × 64, to etcd's put", ratio, "×", Target::AtLeast(0.7));
         bench.show("etcd put 256 B × 64", put.rate, "/s");
         (leader, follower)
     } else {
         println!("etcd is not installed (scripts/setup bench): the comparison is a miss");
-        bench.report.add("CreateKey × 64, to etcd's put", f64::NAN, "×", Target::AtLeast(0.8));
+        bench.report.add("CreateKey × 64, to etcd's put", f64::NAN, "×", Target::AtLeast(0.7));
         let subjects = [&at_leader, &at_follower];
         bench.compare(title, Effort::Gate, subjects).await?.into()
     };

@@ -53,7 +53,8 @@ pub(super) async fn http1(bench: &mut Bench) -> anyhow::Result<()> {
     let load = Load::Http1(64);
     let json = requests::encrypt_json(&bench.nodes.cluster().first_key()?);
     let json = Subject::alone(bench.nodes.with_token(&bench.follower, APP).await?, json, load);
-    let transit = Subject::alone(super::vault::node(bench).await?, vault::encrypt(1024), load);
+    let transit = super::vault::node(&bench.nodes, &bench.follower).await?;
+    let transit = Subject::alone(transit, vault::encrypt(1024), load);
     let others = [
         ("JSON", json),
         ("Vault", transit),

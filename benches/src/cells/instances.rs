@@ -207,7 +207,7 @@ async fn neighbor(bench: &mut Bench, quiet: &Subject, noisy: &Subject) -> anyhow
         "p99 of Encrypt beside a neighbor at 10 × its quota, to without",
         with / without,
         "×",
-        Target::AtMost(1.5),
+        Target::AtMost(1.4),
     );
     bench.show("p99 of Encrypt without that neighbor", without, "us");
     Ok(())

@@ -6,6 +6,7 @@ mod audit;
 mod aws;
 mod batch;
 mod builds;
+mod callers;
 mod console;
 mod control;
 mod external;
@@ -19,6 +20,7 @@ pub(crate) mod key_count;
 mod library;
 mod overload;
 mod peers;
+mod production;
 pub(crate) mod requests;
 mod secrets;
 mod sign;
@@ -88,7 +90,9 @@ cells! {
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
     "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster"
         instances::run;
-    "audit" "Encrypt with and without delivery, bytes of a stored record, search" audit::run;
+    "audit" "the memory of delivery, bytes of a stored record, search" audit::run;
+    "production" "Encrypt with a bearer token, a policy and audit delivery, on a second cluster"
+        production::run;
     "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster"
         external::run;
     "secrets"

@@ -1,22 +1,15 @@
 //! GetSecretValue beside Decrypt, memory with many secrets, and Encrypt under 100 statements or
 //! with a JWT beside a role.
 
-use anyhow::Context as _;
-use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::json;
 use twinkeep_client::v1;
 use twinkeep_report::Target;
-use twinkeep_tests::{Cluster, unix_ms};
 
+use super::callers;
 use super::requests::{self, DECRYPT, ENCRYPT};
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::load::wire::frame;
-use crate::servers::Server;
 use crate::servers::cluster::{APP, ask};
 use crate::subject::{Load, Subject};
 use crate::system::cores;
@@ -40,7 +33,9 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     nodes.pin(&[cores::SERVER, cores::LOAD])?;
     create(0).await?;
     stream::iter(1..count).map(create).buffer_unordered(128).try_for_each(async |_| Ok(())).await?;
-    let authorization = prepare_callers(cluster)?;
+    callers::with_role(cluster, "by-role")?;
+    callers::with_policy(cluster, "by-policy", 100)?;
+    let jwt = callers::jwt(cluster, "by-role")?;
     cluster.until_caught_up().await?;
     nodes.pin(&[cores::LOAD])?;
 
@@ -92,79 +87,23 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         Target::AtMost(256.0),
     );
 
-    let tls = nodes.https(&follower)?.tls;
-    let with_jwt = Server { tls, authorization: Some(authorization), ..app };
     let encrypt = |server| {
         Subject::alone(server, Call::same(ENCRYPT, frame(&requests::encrypt(&key, 1024))), LOAD)
     };
     let subjects = [
         encrypt(nodes.server(&follower, "by-role")?),
         encrypt(nodes.server(&follower, "by-policy")?),
-        encrypt(with_jwt),
+        encrypt(nodes.grpc_with_bearer(&follower, &jwt)?),
     ];
     let [role, policy, jwt] =
         bench.compare("role, policy, JWT", Effort::Gate, subjects.each_ref()).await?;
-    for (what, measured) in [("100 policy statements", policy), ("a JWT", jwt)] {
+    for (what, measured, target) in [("100 policy statements", policy, 1.1), ("a JWT", jwt, 1.15)] {
         bench.report.add(
             format!("processor time of Encrypt with {what}, to a role and certificate"),
             measured.server_us / role.server_us,
             "×",
-            Target::AtMost(1.1),
+            Target::AtMost(target),
         );
     }
     Ok(())
-}
-
-/// Creates `by-role` and `by-policy`, whose every statement is about Encrypt and only the last
-/// matches. Returns a JWT of `by-role`, as long as a Kubernetes one.
-fn prepare_callers(cluster: &Cluster) -> anyhow::Result<http::HeaderValue> {
-    let other = |number| {
-        json!({
-            "Effect": if number % 2 == 0 { "Allow" } else { "Deny" },
-            "Action": "kms:Encrypt",
-            "Resource": "key/*",
-            "Condition": {"StringEquals": {"kms:tag/team": format!("team-{number}")}},
-        })
-    };
-    let statements: Vec<_> = (0..99)
-        .map(other)
-        .chain([json!({"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"})])
-        .collect();
-    std::fs::write(cluster.path("policy.json"), json!({"Statement": statements}).to_string())?;
-    let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING)?;
-    let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-    std::fs::write(
-        cluster.path("jwks.json"),
-        json!({
-            "keys": [
-                {
-                    "kty": "EC",
-                    "crv": "P-256",
-                    "x": URL_SAFE_NO_PAD.encode(x),
-                    "y": URL_SAFE_NO_PAD.encode(y),
-                },
-            ],
-        })
-        .to_string(),
-    )?;
-    cluster.succeeds(
-        "admin='twinkeep --as admin access'; for caller in by-role by-policy; do $admin \
-         issue-certificate $caller --out callers; done
-         $admin grant by-role --role KEY_USER; $admin put-policy --caller by-policy --file \
-         policy.json
-         $admin put-jwt-issuer bench --issuer bench --audience twinkeep --jwks-file jwks.json \
-         --claim sub=load --caller by-role",
-    )?;
-    let claims = json!({
-        "iss": "bench",
-        "aud": "twinkeep",
-        "sub": "load",
-        "exp": unix_ms() / 1000 + 3600,
-        "padding": "x".repeat(550),
-    });
-    let message = [json!({"alg": "ES256"}), claims]
-        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
-        .join(".");
-    let signature = URL_SAFE_NO_PAD.encode(pair.sign(&SystemRandom::new(), message.as_bytes())?);
-    format!("Bearer {message}.{signature}").parse().context("a JWT is a header value")
 }

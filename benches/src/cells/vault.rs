@@ -1,15 +1,22 @@
-//! Twinkeep beside Vault: over gRPC, and over Vault's own API.
+//! Twinkeep beside Vault: over gRPC, and over Vault's own API. Of Vault's two protocols, the
+//! faster one counts.
 
 use std::path::PathBuf;
 
 use twinkeep_report::Target;
-use twinkeep_tests::{is_in_private_network, tools};
+use twinkeep_tests::{Node, is_in_private_network, tools};
 
+use super::callers;
 use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
+use crate::compare::Measured;
+use crate::series::Series;
 use crate::servers::Server;
+use crate::servers::cluster::Nodes;
 use crate::servers::vault::{self, Vault};
 use crate::subject::{Load, Subject};
+
+const IN_FLIGHT: usize = 64;
 
 /// Returns Vault's path, or reports a skip.
 fn program() -> anyhow::Result<Option<PathBuf>> {
@@ -21,6 +28,11 @@ fn program() -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(program))
 }
 
+/// Returns the higher of two rates.
+fn faster(one: Measured, other: Measured) -> Series {
+    if one.rate.median() > other.rate.median() { one.rate } else { other.rate }
+}
+
 /// Compares unary gRPC with Vault's transit engine, with and without its file audit device.
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let Some(program) = program()? else { return Ok(()) };
@@ -28,30 +40,30 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let vaults =
         [Vault::start(&program, folder, true).await?, Vault::start(&program, folder, false).await?];
     let ours = gate_pair(bench).await?.ours;
-    let [audited, plain] = vaults
-        .each_ref()
-        .map(|vault| Subject::alone(vault.server.clone(), vault::encrypt(1024), ours.load));
-    let [ours, audited, plain] =
-        bench.compare("Encrypt 1 KiB × 64", Effort::Gate, [&ours, &audited, &plain]).await?;
+    let [[a, b], [c, d]] =
+        vaults.each_ref().map(|vault| vault.subjects(&vault::encrypt(1024), IN_FLIGHT));
+    let [ours, a, b, c, d] =
+        bench.compare("Encrypt 1 KiB × 64", Effort::Gate, [&ours, &a, &b, &c, &d]).await?;
+    let (audited, plain) = (faster(a, b), faster(c, d));
     bench.report.add(
         "Encrypt 1 KiB × 64, to Vault with file audit",
-        ours.rate / audited.rate,
+        ours.rate / audited,
         "×",
         Target::AtLeast(20.0),
     );
-    bench.show("Encrypt 1 KiB × 64, to Vault without audit", ours.rate / plain.rate, "×");
-    bench.show("Vault with file audit, Encrypt 1 KiB", audited.rate, "/s");
+    bench.show("Encrypt 1 KiB × 64, to Vault without audit", ours.rate / plain, "×");
+    bench.show("Vault with file audit, Encrypt 1 KiB", audited, "/s");
     Ok(())
 }
 
 /// Returns a node's Vault API, with a token, a transit key and a secret.
-pub(super) async fn node(bench: &Bench) -> anyhow::Result<Server> {
-    bench.nodes.cluster().succeeds(
+pub(super) async fn node(nodes: &Nodes, node: &Node) -> anyhow::Result<Server> {
+    nodes.cluster().succeeds(
         "admin='twinkeep --as admin access'
          for role in KEY_ADMIN KEY_USER; do $admin grant load --role $role --instance main; done
          $admin put-policy --caller load --instance main --template secret-admin",
     )?;
-    let node = bench.nodes.with_token(&bench.follower, "load").await?;
+    let node = nodes.with_token(node, "load").await?;
     vault::seed(&node).await?;
     Ok(node)
 }
@@ -60,16 +72,26 @@ pub(super) async fn node(bench: &Bench) -> anyhow::Result<Server> {
 pub(super) async fn same_api(bench: &mut Bench) -> anyhow::Result<()> {
     let Some(program) = program()? else { return Ok(()) };
     let vault = Vault::start(&program, bench.folder.path(), true).await?;
-    let (node, load) = (node(bench).await?, Load::Unary(64));
+    let node = node(&bench.nodes, &bench.follower).await?;
     for (what, target, ours, theirs) in [
         ("transit encrypt 1 KiB", 10.0, vault::encrypt(1024), vault::encrypt(1024)),
         ("KV read", 5.0, vault::read_secret(&node)?, vault::read_secret(&vault.server)?),
     ] {
-        let ours = Subject::alone(node.clone(), ours, load);
-        let theirs = Subject::alone(vault.server.clone(), theirs, load);
-        let [ours, theirs] = bench.compare(what, Effort::Gate, [&ours, &theirs]).await?;
-        let name = format!("{what} by the Vault API, to Vault with file audit");
-        bench.report.add(name, ours.rate / theirs.rate, "×", Target::AtLeast(target));
+        let [http1, http2] = [Load::Http1(IN_FLIGHT), Load::Unary(IN_FLIGHT)]
+            .map(|load| Subject::alone(node.clone(), ours.clone(), load));
+        let [a, b] = vault.subjects(&theirs, IN_FLIGHT);
+        let [http1, http2, a, b] =
+            bench.compare(what, Effort::Gate, [&http1, &http2, &a, &b]).await?;
+        for (protocol, ours, target) in
+            [("HTTP/1.1", http1, Target::AtLeast(target)), ("HTTP/2", http2, Target::None)]
+        {
+            let name = format!("{what} by the Vault API over {protocol}");
+            let ratio = ours.rate / faster(a, b);
+            bench.report.add(format!("{name}, to Vault with file audit"), ratio, "×", target);
+            bench.show(name, ours.rate, "/s");
+        }
+        bench.show(format!("Vault with file audit, {what}, HTTP/1.1 without TLS"), a.rate, "/s");
+        bench.show(format!("Vault with file audit, {what}, HTTP/2 with TLS"), b.rate, "/s");
     }
     Ok(())
 }
@@ -79,30 +101,18 @@ pub(super) async fn logins(bench: &mut Bench) -> anyhow::Result<()> {
     let Some(program) = program()? else { return Ok(()) };
     let vault = Vault::start(&program, bench.folder.path(), true).await?;
     vault.add_app_role().await?;
-    let (stored, load, cluster) = (node(bench).await?, Load::Unary(64), bench.nodes.cluster());
-    cluster.succeeds(&format!(
-        "echo {} >secret-id; admin='twinkeep --as admin access'
-        $admin login-role put approle/load --role-id load --caller load --instance main
-        $admin secret-id create approle/load --instance main --from-file secret-id",
-        vault::SECRET_ID
-    ))?;
-    cluster.until_caught_up().await?;
-    let token = cluster.succeeds(
-        "twinkeep login --role-id load --secret-id-file secret-id -o load.token >&2; cat \
-         load.token",
-    )?;
-    let short_lived = Server {
-        authorization: Some(format!("Bearer {}", token.trim()).parse()?),
-        ..stored.clone()
-    };
+    let (stored, load) = (node(&bench.nodes, &bench.follower).await?, Load::Unary(IN_FLIGHT));
+    let token = callers::login_token(bench.nodes.cluster(), "load").await?;
+    let authorization = Some(format!("Bearer {token}").parse()?);
+    let short_lived = Server { authorization, ..stored.clone() };
 
-    let [ours, theirs] = [&stored, &vault.server].map(|server| {
-        Subject::alone(Server { authorization: None, ..server.clone() }, vault::login(), load)
-    });
-    let [ours, theirs] = bench.compare("AppRole login", Effort::Gate, [&ours, &theirs]).await?;
+    let [a, b] = vault.subjects(&vault::login(), IN_FLIGHT);
+    let mut subjects = [Subject::alone(stored.clone(), vault::login(), load), a, b];
+    subjects.iter_mut().for_each(|subject| subject.server.authorization = None);
+    let [ours, a, b] = bench.compare("AppRole login", Effort::Gate, subjects.each_ref()).await?;
     bench.report.add(
         "AppRole logins, to Vault with file audit",
-        ours.rate / theirs.rate,
+        ours.rate / faster(a, b),
         "×",
         Target::AtLeast(10.0),
     );

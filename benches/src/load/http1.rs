@@ -1,5 +1,5 @@
-//! The closed loop over HTTP/1.1 with TLS: one call at a time on each connection, as curl, wrk and
-//! most SDKs send them.
+//! The closed loop over HTTP/1.1: one call at a time on each connection, as curl, wrk and most
+//! SDKs send them.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -13,21 +13,24 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 use super::closed::Call;
 use super::tally::Tally;
 use crate::servers::Server;
 
-pub(crate) type Connection = TlsStream<TcpStream>;
+pub(crate) type Connection = Either<TlsStream<TcpStream>, TcpStream>;
 
 pub(crate) async fn connect(server: &Server, count: usize) -> anyhow::Result<Vec<Connection>> {
-    let mut config = Arc::unwrap_or_clone(server.tls.clone().context("the server has no TLS")?);
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let connector = TlsConnector::from(Arc::new(config));
+    let connector = server.tls.clone().map(Arc::unwrap_or_clone).map(|mut config| {
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        TlsConnector::from(Arc::new(config))
+    });
     let open = |_| async {
         let tcp = TcpStream::connect(server.address).await?;
         tcp.set_nodelay(true)?;
-        connector.connect(server.address.ip().into(), tcp).await
+        let Some(connector) = &connector else { return Ok(Either::Right(tcp)) };
+        connector.connect(server.address.ip().into(), tcp).await.map(Either::Left)
     };
     Ok(try_join_all((0..count).map(open)).await?)
 }
@@ -81,7 +84,10 @@ fn is_complete(received: &[u8]) -> anyhow::Result<bool> {
     };
     ensure!(received.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(received));
     let mut lines = std::str::from_utf8(&received[..end])?.lines();
-    let length = lines.find_map(|line| line.strip_prefix("content-length: "));
+    let length = lines.find_map(|line| {
+        let (name, value) = line.split_once(": ")?;
+        name.eq_ignore_ascii_case("content-length").then_some(value)
+    });
     Ok(received.len() >= end + 4 + length.context("no content-length")?.parse::<usize>()?)
 }
 
@@ -91,7 +97,7 @@ mod tests {
 
     #[test]
     fn only_a_whole_successful_response_counts() {
-        let whole = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nx: y\r\n\r\n{}";
+        let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nx: y\r\n\r\n{}";
         assert!((0..whole.len()).all(|len| !is_complete(&whole[..len]).unwrap()));
         assert!(is_complete(whole).unwrap());
         assert!(is_complete(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").is_err());

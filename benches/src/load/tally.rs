@@ -24,6 +24,7 @@ pub(crate) struct Tally<'a> {
     record_response: Cell<u64>,
     outside_window: Cell<u64>,
     refused: RefCell<BTreeMap<u32, u64>>,
+    all_refusals: Cell<u64>,
     abandoned: Cell<u64>,
     latency: RefCell<Histogram<u64>>,
     service: RefCell<Histogram<u64>>,
@@ -42,6 +43,7 @@ impl<'a> Tally<'a> {
             record_response: Cell::default(),
             outside_window: Cell::default(),
             refused: RefCell::default(),
+            all_refusals: Cell::default(),
             abandoned: Cell::default(),
             latency: RefCell::new(histogram()),
             service: RefCell::new(histogram()),
@@ -66,6 +68,7 @@ impl<'a> Tally<'a> {
             Ok(_) if self.window.is_open() => self.record_response(intended, sent),
             Ok(_) => self.outside_window.update(|count| count + 1),
             Err(CallError::Refused { code, message }) => {
+                self.all_refusals.update(|count| count + 1);
                 self.first_refusal
                     .borrow_mut()
                     .get_or_insert_with(|| format!("gRPC status {code}: {message}"));
@@ -105,6 +108,11 @@ impl<'a> Tally<'a> {
     /// Calls that were refused, whatever the code.
     pub(crate) fn refusals(&self) -> u64 {
         self.refused.borrow().values().sum()
+    }
+
+    /// As [`Self::refusals`], including those before and after the window.
+    pub(crate) fn all_refusals(&self) -> u64 {
+        self.all_refusals.get()
     }
 
     /// Calls that were refused with one code.

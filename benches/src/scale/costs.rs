@@ -36,6 +36,7 @@ const FEW_RECORDS: u32 = 200;
 const DELETIONS: u32 = 21;
 /// The cost that has no target, because it grows with the load.
 const AFTER_LOAD: &str = "rewritten by the first erasure after loading";
+const KEYS_PAGE: &str = "ListKeys page";
 /// How long each call is repeated.
 const SAMPLING: Duration = Duration::from_secs(1);
 pub(super) const LOADING_IN_FLIGHT: usize = 128;
@@ -84,7 +85,11 @@ async fn compare(
     }
     let [before, after] = costs;
     for ((name, small, unit), (_, large, _)) in before.into_iter().zip(after) {
-        let target = if name == AFTER_LOAD { Target::None } else { Target::AtMost(1.5) };
+        let target = match name {
+            AFTER_LOAD => Target::None,
+            KEYS_PAGE => Target::AtMost(1.3),
+            _ => Target::AtMost(1.5),
+        };
         report.add(format!("{name}, {few} {what}"), small, unit, Target::None);
         let name = format!("{name}, {many} {what}");
         report.add(name.clone(), large, unit, Target::None);
@@ -146,7 +151,7 @@ async fn read_costs(nodes: &Nodes, node: &Node) -> anyhow::Result<Vec<Cost>> {
     let unmatched = [v1::Tag { key: "unused".to_owned(), value: String::new() }];
     let alibaba = alibaba_openapi::signed(cluster, address, "ListKeys", "PageSize=100").await?;
     let calls = [
-        ("ListKeys page", &app, keys(&first, &[]), OK),
+        (KEYS_PAGE, &app, keys(&first, &[]), OK),
         ("ListKeys page without matches", &app, keys(&first, &unmatched), OK),
         ("ListSecrets page", &app, secrets(&[]), OK),
         ("ListSecrets page without matches", &app, secrets(&unmatched), OK),

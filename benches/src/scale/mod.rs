@@ -164,7 +164,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
     }
 }
 
-fn new_instance(name: String) -> v1::CreateInstanceRequest {
+pub(crate) fn new_instance(name: String) -> v1::CreateInstanceRequest {
     let r#type = v1::InstanceType::Software.into();
     v1::CreateInstanceRequest { name, r#type, ..Default::default() }
 }

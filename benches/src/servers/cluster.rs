@@ -109,6 +109,12 @@ impl Nodes {
         Ok(Server { authorization, ..self.https(node)? })
     }
 
+    /// Returns a node's gRPC listener, called with a bearer token and no certificate.
+    pub(crate) fn grpc_with_bearer(&self, node: &Node, token: &str) -> anyhow::Result<Server> {
+        let authorization = Some(format!("Bearer {token}").parse()?);
+        Ok(Server { address: node.client_address, authorization, ..self.https(node)? })
+    }
+
     /// Returns a node's HTTPS listener, called without a credential.
     pub(crate) fn https(&self, node: &Node) -> anyhow::Result<Server> {
         let roots =

@@ -1,9 +1,9 @@
-//! Vault's transit and KV engines over TLS and HTTP/2, as baselines.
+//! Vault's transit and KV engines, as baselines.
 //!
 //! It runs in development mode, with its storage in memory and a root token: both in its favor.
 
 use std::fs::File;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::{Server, certificates, pid};
 use crate::load::closed::Call;
+use crate::subject::{Load, Subject};
 use crate::system::cores;
 
 const TOKEN: &str = "bench";
@@ -27,7 +28,10 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// A running Vault, which is killed when this is dropped.
 pub(crate) struct Vault {
     process: Child,
+    /// The listener with TLS.
     pub(crate) server: Server,
+    /// The listener without TLS, which serves only HTTP/1.1.
+    plain: SocketAddr,
 }
 
 impl Vault {
@@ -41,7 +45,7 @@ impl Vault {
         let name = if has_audit { "vault, audit" } else { "vault" };
         let home = tempfile::tempdir_in(folder)?.keep();
         let free_address = || TcpListener::bind("127.0.0.1:0")?.local_addr();
-        let address = free_address()?;
+        let (address, plain) = (free_address()?, free_address()?);
         let listener = json!({
             "address": address.to_string(),
             "tls_cert_file": folder.join("endpoint.pem"),
@@ -54,7 +58,7 @@ impl Vault {
         let mut command = Command::new(program);
         command
             .args(["server", "-dev", "-dev-no-store-token", "-config=config.json"])
-            .arg(format!("-dev-listen-address={}", free_address()?))
+            .arg(format!("-dev-listen-address={plain}"))
             .current_dir(&home)
             .env_clear()
             .env("HOME", &home)
@@ -72,6 +76,7 @@ impl Vault {
         let vault = Self {
             server: Server { name, process: pid(process.id())?, address, tls, authorization },
             process,
+            plain,
         };
 
         let mount = || post(&vault.server, "/v1/sys/mounts/transit", json!({"type": "transit"}));
@@ -83,6 +88,13 @@ impl Vault {
             post(&vault.server, "/v1/sys/audit/file", device).await?;
         }
         Ok(vault)
+    }
+
+    /// Returns a call over both protocols: HTTP/1.1 without TLS, and HTTP/2 with TLS.
+    pub(crate) fn subjects(&self, call: &Call, in_flight: usize) -> [Subject; 2] {
+        let plain = Server { address: self.plain, tls: None, ..self.server.clone() };
+        [(plain, Load::Http1(in_flight)), (self.server.clone(), Load::Unary(in_flight))]
+            .map(|(server, load)| Subject::alone(server, call.clone(), load))
     }
 
     /// Creates the role of [`login`], with Vault's default token type.
