@@ -139,16 +139,16 @@ async fn login_and_logout_hold_with_a_token_file() -> anyhow::Result<()> {
     let without_file = code(log_in());
     cluster.succeeds("mv hidden app.token")?;
     let key = find(&session, Attribute::Label("web".into()))?;
-    session.logout()?;
+    log_in()?;
     assert_eq!(
-        [without_file, code(session.sign(&Mechanism::EcdsaSha256, key, b"a"))],
+        [without_file, code(session.logout())],
         [Some(RvError::FunctionFailed), Some(RvError::UserNotLoggedIn)]
     );
-    log_in()?;
     signs_as(&session, key)?;
+    let pin = fs::read_to_string(cluster.path("web.token"))?;
+    session.login(UserType::User, Some(&pin.as_str().into()))?;
     session.logout()?;
-    drop(session);
-    signs_as(&module.open_ro_session(slot)?, key).map(drop)
+    signs_as(&session, key).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,11 +21,7 @@ pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8])
         Ok((slot.socket.clone(), Arc::clone(&slot.instance), slot.inherited_pin.take()))
     })?;
     if pin.is_empty() && instance.token_file.is_some() {
-        return with_session(session, |_, slot| {
-            with_token_file(slot)?;
-            slot.is_logged_out = false;
-            Ok(())
-        });
+        return with_session(session, |_, slot| with_token_file(slot).map(drop));
     }
     let bearer =
         bearer(pin).ok_or_else(|| explain(CKR_PIN_INCORRECT, "the PIN must be a bearer token"))?;
@@ -42,20 +38,13 @@ pub(crate) fn log_in(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, pin: &[u8])
 }
 
 pub(crate) fn log_out(session: CK_SESSION_HANDLE) -> Result<()> {
-    with_session(session, |_, slot| {
-        ensure(slot.has_credential(), CKR_USER_NOT_LOGGED_IN)?;
-        (slot.pin, slot.is_logged_out) = (None, true);
-        Ok(())
-    })
+    with_session(session, |_, slot| slot.pin.take().map(drop).ok_or(CKR_USER_NOT_LOGGED_IN))
 }
 
 pub(crate) fn agent(session: CK_SESSION_HANDLE) -> Result<Agent> {
-    with_session(session, |_, slot| {
-        ensure(slot.has_credential(), CKR_USER_NOT_LOGGED_IN)?;
-        match slot.pin.clone() {
-            Some(bearer) => Ok(Agent { socket: slot.socket.clone(), bearer, is_outdated: false }),
-            None => with_token_file(slot),
-        }
+    with_session(session, |_, slot| match slot.pin.clone() {
+        Some(bearer) => Ok(Agent { socket: slot.socket.clone(), bearer, is_outdated: false }),
+        None => with_token_file(slot),
     })
 }
 

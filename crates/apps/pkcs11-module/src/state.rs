@@ -42,8 +42,6 @@ pub(crate) struct Slot {
     pub(crate) pin: Option<Bearer>,
     /// The PIN of the parent process.
     pub(crate) inherited_pin: Option<Bearer>,
-    /// Set by `C_Logout`, which also ends the use of the token file.
-    pub(crate) is_logged_out: bool,
     /// The last usable content of the token file.
     pub(crate) file_token: Option<Bearer>,
     /// Whether the token file was unusable at the last call.
@@ -97,7 +95,6 @@ pub(crate) fn initialize(trusts_environment: bool) -> Result<()> {
         instance: Arc::new(instance),
         pin: None,
         inherited_pin: None,
-        is_logged_out: false,
         file_token: None,
         is_file_failing: false,
         objects: Vec::new(),
@@ -162,13 +159,13 @@ impl State {
     pub(crate) fn close_session(&mut self, handle: CK_SESSION_HANDLE) -> Result<()> {
         let slot = self.sessions.remove(&handle).ok_or(CKR_SESSION_HANDLE_INVALID)?.slot;
         if self.sessions.values().all(|session| session.slot != slot) {
-            self.slot(slot)?.reset_login();
+            self.slot(slot)?.pin = None;
         }
         Ok(())
     }
 
     pub(crate) fn close_all_sessions(&mut self, slot: CK_SLOT_ID) -> Result<()> {
-        self.slot(slot)?.reset_login();
+        self.slot(slot)?.pin = None;
         self.sessions.retain(|_, session| session.slot != slot);
         Ok(())
     }
@@ -177,18 +174,13 @@ impl State {
         self.sessions.clear();
         for slot in &mut self.slots {
             slot.inherited_pin = slot.pin.take().or(slot.inherited_pin.take());
-            slot.reset_login();
         }
     }
 }
 
 impl Slot {
     pub(crate) fn has_credential(&self) -> bool {
-        self.pin.is_some() || (self.instance.token_file.is_some() && !self.is_logged_out)
-    }
-
-    fn reset_login(&mut self) {
-        (self.pin, self.is_logged_out) = (None, false);
+        self.pin.is_some() || self.instance.token_file.is_some()
     }
 
     pub(crate) fn object(&self, handle: CK_OBJECT_HANDLE) -> Option<&Object> {
