@@ -1,9 +1,12 @@
 //! A name belongs to one object, with several agents and after interrupted writes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use twinkeep_kmip::spec::Operation::{
     AddAttribute, Destroy, Get, GetAttributes, Locate, ModifyAttribute, ReKey,
 };
 use twinkeep_kmip::spec::{Reason, Tag};
+use twinkeep_testkit::tier::sized;
 use twinkeep_tests::Cluster;
 use twinkeep_tests::kmip::{Connection, attribute, name};
 
@@ -46,7 +49,26 @@ pub(super) fn races(clients: &mut [Connection]) -> anyhow::Result<()> {
     clients[0].locate("first")?;
     let hosts = clients[0].on(&ids[0], GetAttributes, &[Tag::AttributeName.is("x-host")])?;
     assert_eq!(hosts.len(), clients.len(), "no update is lost");
-    Ok(())
+    locate_during_rekeys(clients)
+}
+
+/// The first client re-keys, while the others look for the name.
+fn locate_during_rekeys(clients: &mut [Connection]) -> anyhow::Result<()> {
+    let (first, is_done) = (clients[0].create("moving")?, AtomicBool::new(false));
+    let results = at_once(clients, &|number, client| {
+        if number == 0 {
+            let rekeyed = (0..sized(60, 300)).try_fold(first.clone(), |id, _| {
+                anyhow::Ok(client.ids(ReKey, &[Tag::UniqueIdentifier.is(id.as_str())])?.remove(0))
+            });
+            is_done.store(true, Ordering::Relaxed);
+            return rekeyed.map(drop);
+        }
+        while !is_done.load(Ordering::Relaxed) {
+            anyhow::ensure!(client.locate("moving")?.len() == 1, "Locate missed the key");
+        }
+        Ok(())
+    });
+    results.into_iter().collect()
 }
 
 /// Plays an agent that stalls between its claim and its object, and resumes after the name is

@@ -14,18 +14,38 @@ use twinkeep_kmip::{Result, require};
 
 use super::folder::{Entry, Stamp};
 use super::locate;
-use super::store::{Store, path};
+use super::store::{ATTEMPTS_MAX, Store, conflict, path};
 
 impl Store {
     /// Returns the object that a name belongs to.
     pub(super) async fn holder(&self, name: &str) -> Result<Option<(Id, Object)>> {
         self.folder.catch_up().await?;
-        let Some((claimant, _)) = self.claimant(name).await? else { return Ok(None) };
-        if let Some(object) = self.read_named(claimant, name).await? {
-            return Ok(Some((claimant, object)));
+        let Some((mut claimant, _)) = self.claimant(name).await? else { return Ok(None) };
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(object) = self.read_named(claimant, name).await? {
+                return Ok(Some((claimant, object)));
+            }
+            // A Re-key may have moved the name since the claim was read.
+            if let Some(next) = self.next_claimant(name, claimant).await? {
+                claimant = next;
+                continue;
+            }
+            if let Some(restored) = locate::restored(self, name).await?
+                && let Some(object) = self.read_named(restored, name).await?
+            {
+                return Ok(Some((restored, object)));
+            }
+            // A restored object can be re-keyed too.
+            let Some(next) = self.next_claimant(name, claimant).await? else { return Ok(None) };
+            claimant = next;
         }
-        let Some(restored) = locate::restored(self, name).await? else { return Ok(None) };
-        Ok(self.read_named(restored, name).await?.map(|object| (restored, object)))
+        Err(conflict())
+    }
+
+    /// Returns a name's latest claimant, unless that is still `earlier`.
+    async fn next_claimant(&self, name: &str, earlier: Id) -> Result<Option<Id>> {
+        self.folder.catch_up().await?;
+        Ok(self.claimant(name).await?.map(|(id, _)| id).filter(|id| *id != earlier))
     }
 
     /// Removes the stored names that belong to other objects. Only a restore or a Re-key, which

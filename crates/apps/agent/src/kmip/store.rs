@@ -16,7 +16,7 @@ use super::folder::{Entry, Folder, Stamp};
 use super::{locate, now_unix};
 
 pub(super) const OBJECTS: &str = "objects/";
-const ATTEMPTS_MAX: u32 = 8;
+pub(super) const ATTEMPTS_MAX: u32 = 8;
 
 pub(super) struct Store {
     pub(super) folder: Folder,
@@ -159,6 +159,6 @@ async fn back_off(attempt: u32) -> Result<()> {
     Ok(())
 }
 
-fn conflict() -> Error {
+pub(super) fn conflict() -> Error {
     Reason::GeneralFailure.error("other clients keep changing this object or name; try again")
 }
