@@ -225,9 +225,6 @@ class Pair:
         expected, actual = ((status, shape(reply, ignore)) for status, reply in replies)
         if bad_input_500 and expected[0] == 500:
             expected = (400, expected[1])
-        # Only Twinkeep warns of versions that stay unreadable.
-        if "/undelete/" in path and actual[0] == 200 and replies[1][1]["warnings"]:
-            actual = (204, shape(None, ignore))
         assert actual == expected, "\n".join(
             [*self.history[-10:], f"Vault:    {replies[0]}", f"Twinkeep: {replies[1]}"]
         )

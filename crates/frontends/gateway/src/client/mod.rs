@@ -151,6 +151,11 @@ impl<'a> LocalClient<'a> {
         Self { ignores_unused_context: true, ..self }
     }
 
+    /// Refuses an RSA transit key for a data key, as for any other asymmetric key.
+    pub(crate) fn with_symmetric_data_keys(self) -> Self {
+        self.with_encrypt_mode(EncryptMode::SymmetricDataKey)
+    }
+
     /// Selects a variant of Encrypt.
     pub(crate) fn with_encrypt_mode(self, encrypt_mode: EncryptMode) -> Self {
         Self { encrypt_mode, ..self }

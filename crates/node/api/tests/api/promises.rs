@@ -11,9 +11,9 @@ use twinkeep_proto::v1::KeySpec;
 use crate::front_ends::Site;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, base64, on_instance};
-use crate::vault::Vault;
+use crate::vault::{Vault, WARNING};
 
-/// Returns the warnings of a native or Vault response, one on each line.
+/// Returns the warnings of a response, one on each line.
 fn warnings(response: &Value) -> String {
     let all = response["warnings"].as_array().into_iter().flatten();
     all.map(|one| one.as_str().unwrap()).collect::<Vec<_>>().join("\n")
@@ -22,6 +22,13 @@ fn warnings(response: &Value) -> String {
 #[track_caller]
 fn assert_warns(response: &Value, words: &str) {
     assert!(warnings(response).contains(words), "no warning with `{words}`: {response}");
+}
+
+/// Vault's clients need the 204, so the warning is a header.
+#[track_caller]
+fn assert_204_warns((status, response): (u16, Value), words: &str) {
+    assert_eq!(status, 204, "{response}");
+    assert_warns(&json!({"warnings": response[WARNING]}), words);
 }
 
 fn cut_off_a_node(node: &Json) {
@@ -160,9 +167,9 @@ async fn vault_undelete_warns_of_what_stays_unreadable() {
     let undelete = async |name: &str, versions: Value| {
         ann.send("PUT", &format!("secret/undelete/{name}"), json!({"versions": versions})).await
     };
-    assert_warns(&undelete("db", json!([1, 2])).await.1, "not undeleted: 2");
-    assert_warns(&undelete("none", json!([1])).await.1, "does not exist");
-    assert_eq!(undelete("db", json!([1])).await.0, 204);
+    assert_204_warns(undelete("db", json!([1, 2])).await, "not undeleted: 2");
+    assert_204_warns(undelete("none", json!([1])).await, "does not exist");
+    assert_eq!(undelete("db", json!([1])).await, (204, Value::Null));
 }
 
 #[tokio::test]
@@ -181,10 +188,11 @@ async fn vault_deletions_warn_of_an_unreachable_node() {
         ("DELETE", "transit/keys/k"),
         ("DELETE", "sys/mounts/team"),
     ] {
-        let (status, response) = ann.send(method, path, json!({"versions": [1]})).await;
-        assert_eq!(status, 200, "{method} {path}");
-        assert_warns(&response, "unreachable node");
+        assert_204_warns(ann.send(method, path, json!({"versions": [1]})).await, "unreachable");
     }
+    let (status, revoked) = ann.send("PUT", "auth/token/revoke-self", json!({})).await;
+    assert_eq!(status, 200);
+    assert_warns(&revoked, "unreachable");
 }
 
 #[tokio::test]
@@ -198,11 +206,11 @@ async fn vault_write_without_content_warns_of_ignored_settings() {
         ("sys/mounts/a", kv(json!({"default_lease_ttl": "1h"})), "[default_lease_ttl]"),
         ("sys/mounts/b", kv(json!({"max_lease_ttl": "1h"})), "[max_lease_ttl]"),
     ] {
-        assert_warns(&ann.send("PUT", path, body).await.1, words);
+        assert_204_warns(ann.send("PUT", path, body).await, words);
     }
     // Clients send every setting, with its default.
     let defaults = json!({"max_lease_ttl": "0s", "force_no_cache": false, "options": null});
-    assert_eq!(ann.send("PUT", "sys/mounts/c", kv(defaults)).await.0, 204);
+    assert_eq!(ann.send("PUT", "sys/mounts/c", kv(defaults)).await, (204, Value::Null));
 }
 
 #[tokio::test]
@@ -225,9 +233,7 @@ async fn vault_warns_of_destroying_an_unknown_secret_id() {
     let (path, body) =
         ("auth/approle/role/web/secret-id/destroy", json!({"secret_id": created["secretId"]}));
     assert_eq!(ann.send("PUT", path, body.clone()).await.0, 204);
-    let (status, repeated) = ann.send("PUT", path, body).await;
-    assert_warns(&repeated, "no such secret id");
-    assert_eq!(status, 200);
+    assert_204_warns(ann.send("PUT", path, body).await, "no such secret id");
 }
 
 #[tokio::test]
@@ -239,7 +245,7 @@ async fn vault_warns_that_an_older_cluster_cannot_revoke_a_jwt() {
         ClusterRecord { version: ClusterVersion::ACCESS_RULES, ..cluster }.store(state);
     });
     let client = Vault::new(&node, signer.bearer(json!({})).trim_start_matches("Bearer "));
-    assert_warns(&client.send("PUT", "auth/token/revoke-self", json!({})).await.1, "not revoked");
+    assert_204_warns(client.send("PUT", "auth/token/revoke-self", json!({})).await, "not revoked");
 }
 
 #[tokio::test]
@@ -270,4 +276,23 @@ async fn aws_reports_too_many_tags_as_a_tag_error() {
     site.node.bind("app", &[on_instance(Role::KeyAdmin, MAIN)]);
     let tags: Value = (0..51).map(|n| json!({"TagKey": format!("t{n}"), "TagValue": ""})).collect();
     assert_eq!(aws(&site, "CreateKey", json!({"Tags": tags})).await["__type"], "TagException");
+}
+
+#[tokio::test]
+async fn only_vault_and_the_native_api_encrypt_a_data_key_with_an_rsa_transit_key() {
+    let site = Site::start("app").await;
+    site.node.bind("app", &[Role::KeyAdmin, Role::KeyUser].map(|role| on_instance(role, MAIN)));
+    let vault = Vault::sign_in(&site.node, "app").await;
+    vault.send("PUT", "transit/keys/k", json!({"type": "rsa-2048"})).await;
+    assert_eq!(vault.send("PUT", "transit/datakey/wrapped/k", json!({})).await.0, 200);
+    let named = json!({"keyId": "alias/k"});
+    let native = site.node.ok("app", "GenerateDataKey", named).await;
+    let key = native["keyId"].as_str().unwrap();
+    for action in ["GenerateDataKey", "GenerateDataKeyWithoutPlaintext"] {
+        let request = json!({"KeyId": "alias/k", "NumberOfBytes": 32});
+        let refused = aws(&site, action, request).await;
+        assert_eq!(refused["__type"], "InvalidKeyUsageException", "{refused}");
+        let refused = site.openapi(action, &[("KeyId", key)]).await;
+        assert!(refused["Message"].to_string().contains("SYMMETRIC_DEFAULT"), "{refused}");
+    }
 }

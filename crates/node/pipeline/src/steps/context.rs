@@ -33,7 +33,8 @@ impl From<FrontEnd> for Surface {
     }
 }
 
-/// A variant of Encrypt that only a front end can ask for. Other RPCs ignore it.
+/// A variant of Encrypt or of the data key RPCs that only a front end can ask for. Other RPCs
+/// ignore it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EncryptMode {
     /// As over gRPC.
@@ -45,6 +46,8 @@ pub enum EncryptMode {
     /// The ciphertext is decrypted once before it is returned, and after its checksum is computed.
     /// That is part of the Encrypt call, and has no permission, quota or audit record of its own.
     TrialDecryption,
+    /// A data key needs a symmetric key, for APIs that expect an envelope. Encrypt is as `Plain`.
+    SymmetricDataKey,
 }
 
 /// A call's sender, front end and deadline. The pipeline assigns the request id.

@@ -76,7 +76,7 @@ fn revoked(is_effective_everywhere: bool) -> Reply {
     if is_effective_everywhere {
         return Reply::empty();
     }
-    Reply::empty().with_warning(
+    Reply::data(&()).with_warning(
         "revoked, but an unreachable node may still accept the credential; see `twinkeep cluster \
          status`",
     )

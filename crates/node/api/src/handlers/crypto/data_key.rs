@@ -8,7 +8,7 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{DATA_KEY_BYTES_DEFAULT, DATA_KEY_BYTES_MAX, check};
 use twinkeep_pipeline::parse::field::ContextFields;
 use twinkeep_pipeline::parse::{checksum, field};
-use twinkeep_pipeline::{AdmittedCall, operation as op};
+use twinkeep_pipeline::{AdmittedCall, EncryptMode, operation as op};
 use twinkeep_proto::v1;
 
 use super::single_key::{KeyName, Operands, SingleKey};
@@ -127,7 +127,10 @@ fn length(length_bytes: u32) -> Result<usize, CallError> {
 async fn generate(operands: Operands<'_>, len: usize) -> Result<DataKey, CallError> {
     let Operands { crypto, key, ready, context, .. } = operands;
     // As in Vault, an RSA transit key encrypts data keys too.
-    if ready.transit.is_some() && key.resource().spec.is_asymmetric() {
+    if ready.transit.is_some()
+        && key.resource().spec.is_asymmetric()
+        && key.call().encrypt_mode() != EncryptMode::SymmetricDataKey
+    {
         let (plaintext, handle) = (random::bytes(len)?, ready.handle());
         let ciphertext =
             ready.backend.encrypt(ready.call, handle, ready.algorithm, &plaintext, context).await?;

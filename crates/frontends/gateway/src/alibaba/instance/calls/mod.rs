@@ -107,6 +107,7 @@ impl Call<'_> {
             .with_timeout(Some(CALL_TIMEOUT))
             .with_report(self.extensions)
             .with_earlier_versions()
+            .with_symmetric_data_keys()
             .with_trace(trace)
             .with_details([("instance-api", header(self.headers, API_NAME).to_owned())]);
         Ok(client.call(request).await?)
