@@ -28,6 +28,8 @@ BATCH = field(1, wire.encrypt_request(60 * KIB)) * 16
 JSON_ITEM = {"keyId": KEY, "plaintext": base64.b64encode(bytes(60 * KIB)).decode()}
 JSON_BATCH = json.dumps({"items": [JSON_ITEM] * 16}).encode()
 JSON = "application/json"
+# The node waits for this state, and leaves the body unread.
+UNREAD = wire.literal("x-twinkeep-min-state-index", "999999999999")
 
 
 def new_token():
@@ -60,7 +62,20 @@ def call_all(calls):
         call.result()
 
 
-def call_with_each_credential(token, access_key):
+def log_in_many_times(path, login):
+    """Overlaps more logins than fit into the allowance of their connection."""
+    streams, body = STREAMS[:16], json.dumps(login).encode()
+    with wire.http2(HTTPS) as connection:
+        # Only the first login is complete before all have started.
+        first, *others = (frame(0, stream, body, flags=1) for stream in streams)
+        starts = [headers(stream, path, JSON) for stream in streams]
+        connection.sendall(b"".join([starts[0], first, *starts[1:], *others]))
+        responses = (payload for kind, _, payload in wire.frames(connection) if kind == 1)
+        # This byte is the status 200, from HPACK's static table.
+        assert [next(responses)[0] for _ in streams] == [0x88] * len(streams)
+
+
+def call_with_each_credential(token, access_key, login):
     """Makes small and large calls, each kind on a new connection."""
     for credential in (None, token):
         with wire.channel(credential) as channel:
@@ -68,11 +83,13 @@ def call_with_each_credential(token, access_key):
             call_all([(batch, BATCH)] + [(encrypt, wire.encrypt_request())] * 20)
     post_batch(wire.tls(HTTPS, "http/1.1"), token)
     fields = {"X-Amz-Target": "TrentService.GenerateRandom", "Content-Type": "application/x-amz-json-1.1"}
-    request = AWSRequest(
-        "POST", "https://localhost/", {"Host": "localhost", **fields}, b'{"NumberOfBytes":8}'
-    )
-    SigV4Auth(access_key, "kms", "us-east-1").add_auth(request)
-    post(wire.tls(HTTPS, "http/1.1"), "/", request.data, dict(request.headers))
+    for padding in (0, 300 * KIB):
+        body = b'{"NumberOfBytes":8}' + b" " * padding
+        request = AWSRequest("POST", "https://localhost/", {"Host": "localhost", **fields}, body)
+        SigV4Auth(access_key, "kms", "us-east-1").add_auth(request)
+        post(wire.tls(HTTPS, "http/1.1"), "/", request.data, dict(request.headers))
+    log_in_many_times("/v1/Login", {"mount": "approle", **login})
+    log_in_many_times("/v1/auth/approle/login", login)
 
 
 def incomplete_grpc():
@@ -93,14 +110,37 @@ def incomplete_https():
         b"".join(headers(stream, "/", JSON) + data(stream, bytes(60 * KIB)) for stream in STREAMS[:16]),
         b"".join(headers(stream, "/", JSON) for stream in STREAMS),
         b"".join(headers(stream, "/v1/Login", JSON, extra=b"\x90" * 1000) for stream in STREAMS),
+        headers(1, "/v1/Login", JSON, extra=UNREAD) + frame(0, 1, b" ") * 7000,
+        headers(1, "/", JSON, extra=wire.literal("x-amz-target", "TrentService.Encrypt"))
+        + data(1, bytes(60 * KIB)),
     ]
+
+
+def small_frames():
+    """Each takes a slot in h2's queue, and keeps the buffer that it was read into."""
+    waiting, refused = headers(1, "/v1/Login", JSON, extra=UNREAD), headers(3, "/nope", JSON)
+    grpc_call = headers(1, f"{CRYPTO}/Encrypt") + data(1, INCOMPLETE[:5])
+    byte = frame(0, 1, b" ")
+    for what, address, content in [
+        ("between drained frames", HTTPS, waiting + refused + (byte + data(3, bytes(16 * KIB))) * 250),
+        ("over HTTPS", HTTPS, waiting + byte * 7000),
+        ("over gRPC", GRPC, grpc_call + byte * 7000),
+    ]:
+        with wire.growth_under(24, f"50 connections with frames of one byte {what}"):
+            pairs = [(wire.http2(address), content) for _ in range(50)]
+            wire.send_all(pairs)
+            time.sleep(1)
 
 
 def senders_without_a_credential():
     token = new_token()
     created = shell("twinkeep --as admin access create-access-key app --out app.secret --output json")
     access_key = Credentials(json.loads(created)["access_key"]["access_key_id"], shell("cat app.secret"))
-    call_with_each_credential(token, access_key)
+    role = "approle/app --instance main"
+    created = shell(f"twinkeep --as admin access login-role put {role} --caller app --output json")
+    shell(f"twinkeep --as admin access secret-id create {role} -o secret-id")
+    login = {"role_id": json.loads(created)["role_id"], "secret_id": shell("cat secret-id")}
+    call_with_each_credential(token, access_key, login)
     with wire.growth_under(128, f"{CONNECTIONS} connections without a credential on each port"):
         pairs = []
         for address, contents in ((GRPC, incomplete_grpc()), (HTTPS, incomplete_https())):
@@ -111,7 +151,7 @@ def senders_without_a_credential():
         pairs += [(wire.tcp(wire.PEER), b"\x16\x03\x01\x40\x00" + bytes(16_000)) for _ in range(CONNECTIONS)]
         wire.send_all(pairs)
         for _ in range(3):
-            call_with_each_credential(token, access_key)
+            call_with_each_credential(token, access_key, login)
             time.sleep(1)
     # Long before the minute that any connection without a credential has.
     greedy = pairs[4 * (CONNECTIONS // 8)][0]

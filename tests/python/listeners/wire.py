@@ -88,6 +88,11 @@ def http2(address, caller=None):
     return connection
 
 
+def literal(name, value):
+    """Encodes a header field whose name and value are shorter than 127 bytes."""
+    return b"\0%c%b%c%b" % (len(name), name.encode(), len(value), value.encode())
+
+
 def headers(stream, path, content_type="application/grpc", *, extra=b"", flags=4):
     fields = {
         ":method": "POST",
@@ -96,9 +101,7 @@ def headers(stream, path, content_type="application/grpc", *, extra=b"", flags=4
         ":path": path,
         "content-type": content_type,
     }
-    block = b"".join(
-        b"\0%c%b%c%b" % (len(name), name.encode(), len(v), v.encode()) for name, v in fields.items()
-    )
+    block = b"".join(literal(name, value) for name, value in fields.items())
     return frame(1, stream, block + extra, flags)
 
 

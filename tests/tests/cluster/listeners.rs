@@ -1,5 +1,5 @@
-//! The memory budgets and HTTP/2 limits of the listeners, and blocked logs. The checks are in
-//! `tests/python/listeners`.
+//! The memory budgets and HTTP/2 limits of the listeners, blocked logs, and the systemd units.
+//! Most checks are in `tests/python/listeners`.
 
 use anyhow::{Context as _, Result, ensure};
 use twinkeep_testkit::tier::sized;
@@ -29,6 +29,11 @@ async fn senders_without_a_credential_take_little_memory_and_fail_no_call() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn small_frames_without_a_credential_take_little_memory() -> Result<()> {
+    run("small_frames").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn large_calls_wait_for_memory_and_expired_calls_close_no_connection() -> Result<()> {
     run("many_large_calls calls_that_expire_during_a_pause requests_that_are_reset_during_a_pause")
         .await
@@ -42,4 +47,23 @@ async fn stream_with_thousands_of_queued_signatures_gets_backpressure() -> Resul
 #[tokio::test(flavor = "multi_thread")]
 async fn node_and_agent_serve_and_stop_while_their_logs_are_blocked() -> Result<()> {
     run("agent_with_a_blocked_log node_with_a_blocked_log").await
+}
+
+#[test]
+fn systemd_units_filter_system_calls() -> Result<()> {
+    for unit in ["twinkeepd", "twinkeep-agent@", "twinkeep-renew"] {
+        let path = format!("{}/../deploy/systemd/{unit}.service", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path)?;
+        for wanted in [
+            "RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX",
+            "RestrictNamespaces=yes",
+            "SystemCallArchitectures=native",
+            "SystemCallErrorNumber=EPERM",
+            "SystemCallFilter=~@clock @cpu-emulation @debug @module @mount @obsolete @raw-io \
+             @reboot @swap",
+        ] {
+            ensure!(text.lines().any(|line| line == wanted), "{unit} lacks {wanted}");
+        }
+    }
+    Ok(())
 }

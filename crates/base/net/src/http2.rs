@@ -5,13 +5,15 @@
 
 use std::time::Duration;
 
-/// The largest window that HTTP/2 allows, so that only the stream windows limit a client.
+/// The connection window of a caller: eight times all of its stream windows.
 ///
-/// With a smaller one, streams that wait for memory could fill it, and block the stream that has
-/// the memory. h2 also closes a connection whose unread DATA frames, at up to 256 bytes each, exceed
-/// half of this window. That is four million frames: more than the smallest calls take to fill 128
-/// stream windows of 256 KiB.
-pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// Streams that wait for memory must not fill it, or they block the stream that has the memory. h2
+/// also closes a connection whose unread DATA frames, at 256 bytes less their length, exceed half
+/// of this window. That is half a million frames of one byte, but 128 full stream windows of
+/// messages of 52 bytes or more fit.
+pub const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
+/// The largest window that HTTP/2 allows, because a peer has thousands of streams.
+pub const PEER_CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// The smallest limit that HTTP/2 allows. h2 buffers a whole frame.
 pub const FRAME_BYTES_MAX: u32 = 16 << 10;
 /// A streamed response pauses while it has this many unsent bytes.

@@ -77,6 +77,7 @@ struct Connection {
     /// Seconds that the connection may stay without a certificate when its time limit next ends.
     extension_s: AtomicU64,
     is_authenticated: AtomicBool,
+    has_named_signer: AtomicBool,
     /// The task that reads the connection, until it is authenticated.
     reader: AtomicWaker,
     spare: Option<Arc<SpareSlot>>,
@@ -100,6 +101,7 @@ impl ConnectInfo {
             instance: server_name.and_then(instance_of),
             extension_s: AtomicU64::new(0),
             is_authenticated: AtomicBool::new(false),
+            has_named_signer: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             spare,
         })))
@@ -114,6 +116,7 @@ impl ConnectInfo {
             instance: None,
             extension_s: AtomicU64::new(0),
             is_authenticated: AtomicBool::new(false),
+            has_named_signer: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             spare: None,
         }))
@@ -155,6 +158,20 @@ impl ConnectInfo {
             self.0.is_authenticated.store(true, Ordering::Relaxed);
             self.0.reader.wake();
         }
+    }
+
+    /// Records that a request has named an existing AccessKey, before the body that its signature
+    /// covers. The connection then does not compete with those of strangers for memory.
+    pub fn set_named_signer(&self) {
+        self.0.has_named_signer.store(true, Ordering::Relaxed);
+        self.0.reader.wake();
+    }
+
+    /// Tells whether the connection is authenticated, or has named an existing AccessKey.
+    #[inline]
+    #[must_use]
+    pub fn has_named_signer(&self) -> bool {
+        self.is_authenticated() || self.0.has_named_signer.load(Ordering::Relaxed)
     }
 
     #[inline]

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::OptionFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
+use twinkeep_net::ConnectInfo;
 pub(crate) use twinkeep_net::budget::BodyError;
 use twinkeep_net::budget::{self, Account, BodyLimits, SMALL_MESSAGE_BYTES};
 
@@ -42,6 +43,11 @@ pub(crate) fn check_repeated_headers(headers: &HeaderMap, prefixes: &[&str]) -> 
         }
     }
     Ok(())
+}
+
+/// Lifts the memory allowance of a request's connection, because its credential is valid.
+pub(crate) fn set_authenticated(request: &Extensions) {
+    request.get().into_iter().for_each(ConnectInfo::set_authenticated);
 }
 
 /// Reads a whole body of at most `bytes_max` bytes, within [`BODY_TIMEOUT`]. The limit must be too

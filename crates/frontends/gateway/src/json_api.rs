@@ -128,6 +128,9 @@ impl Route {
             .call_encoded(&self.rpc, wiped(message))
             .await
             .map_err(|_| invalid("the request cannot be decoded".to_owned()))?;
+        if outcome.is_ok() && self.rpc.method == method::LOGIN {
+            crate::http::set_authenticated(&head.extensions);
+        }
         respond(outcome.map(|(id, response)| (id, json::from_protobuf(output, &response))))
     }
 }

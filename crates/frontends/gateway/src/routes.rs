@@ -15,12 +15,12 @@ use http::header::{ALLOW, AUTHORIZATION, CONTENT_LENGTH};
 use http::{Method, StatusCode};
 use twinkeep_api::{EncodedRpc, Operations};
 use twinkeep_core::external::ProxyPath;
+use twinkeep_net::ConnectInfo;
 use twinkeep_net::budget::Budget;
-use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::ErrorReason;
 
-use crate::alibaba::Alibaba;
 use crate::alibaba::openapi::body_error;
+use crate::alibaba::{self, Alibaba};
 use crate::aws::{self, Aws};
 use crate::error::Error;
 use crate::http::{BodyError, json_response};
@@ -150,11 +150,24 @@ impl FrontEnds {
     }
 
     async fn serve_root(&self, request: Request) -> Response {
-        match is_for_aws(request, &self.bodies).await {
+        match is_for_aws(self.note_signer(request), &self.bodies).await {
             Ok((true, request)) => self.aws.serve(request).await,
             Ok((false, request)) => Box::pin(self.alibaba.serve(request)).await,
             Err(error) => body_error(error),
         }
+    }
+
+    /// Lets a connection's first signed body arrive while strangers use up their own memory.
+    fn note_signer(&self, request: Request) -> Request {
+        let (head, body) = request.into_parts();
+        if let Some(connection) = head.extensions.get::<ConnectInfo>()
+            && !connection.has_named_signer()
+            && (aws::names_signer(&self.operations, &head)
+                || alibaba::openapi::names_signer(&self.operations, &head))
+        {
+            connection.set_named_signer();
+        }
+        Request::from_parts(head, body)
     }
 }
 
@@ -178,7 +191,6 @@ async fn is_for_aws(request: Request, bodies: &BodyReader) -> Result<(bool, Requ
         return Ok((is_aws, request));
     }
     let (head, body) = request.into_parts();
-    let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
-    let body = bodies.read(body, source).await?;
+    let body = bodies.read(body, &head.extensions).await?;
     Ok((aws::is_sts_form(&head, &body), Request::from_parts(head, Body::from(body))))
 }

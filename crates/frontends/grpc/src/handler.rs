@@ -144,7 +144,7 @@ impl Call<'_> {
 
 fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     Box::pin(async move {
-        let request: R = single(body, call.account).await?;
+        let request: R = single(body, call.account, call.timeout).await?;
         let (id, response) = call.operations.call(call.context(), request).await?;
         Ok((id, ResponseBody::unary(&response)))
     })
@@ -159,14 +159,14 @@ fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
 }
 
 async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: Incoming) -> Outcome {
-    let EncodedRequest(request) = single(body, call.account).await?;
+    let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
     let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
     let (id, response) = running.await?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
 
 async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: Incoming) -> Outcome {
-    let EncodedRequest(request) = single(body, call.account).await?;
+    let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
     let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
     let (id, responses) = opening.await?;
     Ok((id, ResponseBody::stream(responses.map_ok(EncodedResponse).map_err(status))))

@@ -45,14 +45,21 @@ impl Decode for EncodedRequest {
     }
 }
 
-/// Reads the request of an RPC that takes one message.
-pub(crate) async fn single<T: Decode>(body: Incoming, account: &Account) -> Result<T, Status> {
+/// Reads the request of an RPC that takes one message. The caller enforces the call's `timeout`.
+pub(crate) async fn single<T: Decode>(
+    body: Incoming,
+    account: &Account,
+    timeout: Option<Duration>,
+) -> Result<T, Status> {
     let (mut reader, mut first, mut timer) = (Reader::new(body), None, Timer::default());
     let reading = poll_fn(|context| {
         loop {
             // A second message gets no memory.
             let bytes_max = if first.is_some() { 0 } else { REQUEST_BYTES_MAX };
             let Poll::Ready(next) = reader.poll_message(account, bytes_max, context) else {
+                if timeout.is_some_and(|timeout| timeout <= RECEIVE_TIMEOUT) {
+                    return Poll::Pending;
+                }
                 return timer.poll_expired(context).map(Err);
             };
             return Poll::Ready(match (next, first.take()) {

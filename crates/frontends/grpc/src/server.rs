@@ -166,6 +166,10 @@ impl Server {
             Some(_) => (CONNECTION_CALLS_MAX, METADATA_BYTES_MAX, WINDOW_BYTES),
             None => (PEER_STREAMS_MAX, PEER_METADATA_BYTES_MAX, PEER_WINDOW_BYTES),
         };
+        let connection_window_bytes = match self.api {
+            Some(_) => limits::CONNECTION_WINDOW_BYTES,
+            None => limits::PEER_CONNECTION_WINDOW_BYTES,
+        };
         let mut http2 = http2::Builder::new(executor);
         http2
             .timer(TokioTimer::new())
@@ -174,7 +178,7 @@ impl Server {
             .max_concurrent_streams(streams_max)
             .max_header_list_size(metadata_bytes_max)
             .initial_stream_window_size(window_bytes)
-            .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(connection_window_bytes)
             .max_frame_size(limits::FRAME_BYTES_MAX)
             .max_send_buf_size(limits::SEND_BUFFER_BYTES)
             .max_pending_accept_reset_streams(limits::EARLY_RESETS_MAX)

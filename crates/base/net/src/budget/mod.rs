@@ -10,6 +10,7 @@
 //! that arrive.
 
 mod body;
+mod frames;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -35,9 +36,17 @@ pub const SMALL_MESSAGE_BYTES: usize = 128 << 10;
 const ALLOWANCE_BYTES: usize = 80 << 10;
 /// How many unauthenticated connections of a port may exceed their allowance at a time.
 const SLOTS: usize = 2;
+/// How many more may, if they have named an existing AccessKey.
+const SIGNER_SLOTS: usize = 4;
 /// What each of them may hold: the largest request, whose credential may be newer than this node's
 /// state.
 const SLOT_BYTES: usize = 3 << 20;
+/// The memory of a DATA frame in h2's queue, besides its payload.
+const DATA_FRAME_BYTES: usize = 256;
+/// The DATA frames at which an unauthenticated connection is no longer read, even with a slot. The
+/// queue never shrinks, so its memory would outlast the slot. The largest request fits in frames of
+/// over 4 KiB.
+const DATA_FRAMES_MAX: usize = 512;
 /// The memory of a decoded header field. HPACK can send one in a single byte.
 const HEADER_FIELD_BYTES: usize = 128;
 /// The header fields that the fixed cost of a request includes.
@@ -49,6 +58,7 @@ pub struct Budget {
     bytes: Arc<Semaphore>,
     share_bytes: usize,
     slots: Arc<Semaphore>,
+    signer_slots: Arc<Semaphore>,
 }
 
 impl Budget {
@@ -60,6 +70,7 @@ impl Budget {
             bytes: Arc::new(Semaphore::new(bytes)),
             share_bytes: share_bytes.min(bytes),
             slots: Arc::new(Semaphore::new(SLOTS)),
+            signer_slots: Arc::new(Semaphore::new(SIGNER_SLOTS)),
         }
     }
 
@@ -80,6 +91,7 @@ impl Budget {
             request_bytes,
             requests: AtomicUsize::new(0),
             received_bytes: AtomicUsize::new(0),
+            data_frames: AtomicUsize::new(0),
             burst_bytes: AtomicUsize::new(0),
         })
     }
@@ -97,6 +109,8 @@ pub struct Account {
     /// What the unauthenticated connection has received since it last had no open request. It is
     /// counted at the socket, and so includes the buffers of the HTTP library.
     received_bytes: AtomicUsize,
+    /// The DATA frames among those bytes.
+    data_frames: AtomicUsize,
     /// What was read in the current poll of [`Self::drive`].
     burst_bytes: AtomicUsize,
 }
@@ -147,8 +161,13 @@ impl Account {
         }
     }
 
-    /// Stops counting a chunk of a body, which the caller discards.
+    /// Stops counting a chunk of a body, which the caller discards. With another open request
+    /// it stays counted, because one unread byte of that request can keep the chunk's buffer.
     pub fn discard(&self, chunk: Bytes) {
+        if self.requests.load(Relaxed) > 1 {
+            return;
+        }
+        let _ = self.data_frames.fetch_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
         let less = |bytes: usize| Some(bytes.saturating_sub(chunk.len()));
         let _ = self.received_bytes.fetch_update(Relaxed, Relaxed, less);
         self.wake_socket();
@@ -171,7 +190,9 @@ impl Account {
     }
 
     fn held_bytes(&self) -> usize {
-        self.received_bytes.load(Relaxed) + self.requests.load(Relaxed) * self.request_bytes
+        self.received_bytes.load(Relaxed)
+            + self.data_frames.load(Relaxed) * DATA_FRAME_BYTES
+            + self.requests.load(Relaxed) * self.request_bytes
     }
 
     fn wake_socket(&self) {
@@ -187,6 +208,7 @@ impl Drop for OpenRequest {
     fn drop(&mut self) {
         if self.0.requests.fetch_sub(1, Relaxed) == 1 {
             self.0.received_bytes.store(0, Relaxed);
+            self.0.data_frames.store(0, Relaxed);
         }
         self.0.wake_socket();
     }

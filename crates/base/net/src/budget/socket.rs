@@ -13,7 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
-use super::{ALLOWANCE_BYTES, Account, SLOT_BYTES};
+use super::frames::Frames;
+use super::{ALLOWANCE_BYTES, Account, DATA_FRAMES_MAX, SLOT_BYTES};
+use crate::ConnectInfo;
 use crate::acceptor::permit;
 use crate::http2::BURST_BYTES;
 
@@ -28,6 +30,7 @@ pub struct Metered<S> {
     inner: S,
     account: Arc<Account>,
     excess: Option<Excess>,
+    frames: Frames,
     /// Whether the last write had to wait.
     is_write_blocked: bool,
 }
@@ -36,12 +39,19 @@ pub struct Metered<S> {
 struct Excess {
     deadline: Pin<Box<Sleep>>,
     slot: MaybeDone<BoxFuture<'static, OwnedSemaphorePermit>>,
+    is_signer_slot: bool,
 }
 
 impl<S> Metered<S> {
     /// Wraps the socket of the account's connection.
     pub fn new(inner: S, account: &Arc<Account>) -> Self {
-        Self { inner, account: Arc::clone(account), excess: None, is_write_blocked: false }
+        Self {
+            inner,
+            account: Arc::clone(account),
+            excess: None,
+            frames: Frames::START,
+            is_write_blocked: false,
+        }
     }
 
     /// Waits until an unauthenticated connection may read another step.
@@ -50,16 +60,31 @@ impl<S> Metered<S> {
         if held_bytes <= ALLOWANCE_BYTES {
             self.excess = None;
         } else {
-            let excess = self.excess.get_or_insert_with(|| {
-                let slots = Arc::clone(&self.account.port.slots);
-                let slot = maybe_done(async move { permit(&slots).await }.boxed());
-                Excess { deadline: Box::pin(sleep(EXCESS_TIMEOUT)), slot }
+            let Account { port, info, .. } = &*self.account;
+            let is_signer_slot = info.as_ref().is_some_and(ConnectInfo::has_named_signer);
+            let slot = || {
+                let slots =
+                    Arc::clone(if is_signer_slot { &port.signer_slots } else { &port.slots });
+                maybe_done(async move { permit(&slots).await }.boxed())
+            };
+            let excess = self.excess.get_or_insert_with(|| Excess {
+                deadline: Box::pin(sleep(EXCESS_TIMEOUT)),
+                slot: slot(),
+                is_signer_slot,
             });
+            if excess.is_signer_slot != is_signer_slot
+                && matches!(excess.slot, MaybeDone::Future(_))
+            {
+                (excess.slot, excess.is_signer_slot) = (slot(), is_signer_slot);
+            }
             if held_bytes > SLOT_BYTES || excess.deadline.poll_unpin(context).is_ready() {
                 let why = "a connection without a valid credential exceeded its memory allowance";
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, why)));
             }
             ready!(excess.slot.poll_unpin(context));
+            if self.account.data_frames.load(Relaxed) >= DATA_FRAMES_MAX {
+                return Poll::Pending;
+            }
         }
         // Responses and resets would pile up for a client that does not read them.
         if self.is_write_blocked { Poll::Pending } else { Poll::Ready(Ok(())) }
@@ -102,6 +127,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
             ReadBuf::new(buffer.initialize_unfilled_to(buffer.remaining().min(STEP_BYTES)));
         ready!(Pin::new(&mut this.inner).poll_read(context, &mut step))?;
         let len = step.filled().len();
+        this.account.data_frames.fetch_add(this.frames.count_data(step.filled()), Relaxed);
         buffer.advance(len);
         this.account.received_bytes.fetch_add(len, Relaxed);
         this.account.burst_bytes.store(BURST_BYTES, Relaxed);

@@ -97,6 +97,42 @@ async fn unauthenticated_client_that_does_not_read_is_not_read() {
     assert_eq!(account.drive(socket.read_u8()).await.unwrap(), 7);
 }
 
+#[tokio::test(start_paused = true)]
+async fn connection_with_many_small_frames_is_not_read_even_with_a_slot() {
+    let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
+    let wire = frames::tests::wire(&[(0, 1); 7000]);
+    let mut socket = Metered::new(&wire[..], &account);
+    account.drive(tokio::io::copy(&mut socket, &mut tokio::io::sink())).await.unwrap_err();
+    assert_eq!(started.elapsed().as_secs(), EXCESS_TIMEOUT.as_secs());
+    assert!(account.data_frames.load(Relaxed) < DATA_FRAMES_MAX + 32);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_connection_gets_another_slot_when_it_names_a_signer() {
+    let budget = Budget::for_callers();
+    let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
+    let account = unauthenticated(&budget);
+    let _reader = receive(&account, MIB);
+    sleep(MOMENT).await;
+    assert!(account.held_bytes() < MIB);
+    account.info.as_ref().unwrap().set_named_signer();
+    sleep(MOMENT).await;
+    assert_eq!(account.held_bytes(), MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn discarded_chunk_is_refunded_only_if_no_other_request_can_hold_its_buffer() {
+    let account = unauthenticated(&Budget::for_callers());
+    let (_draining, other) = (account.open_request(), account.open_request());
+    let _reader = receive(&account, 8);
+    sleep(MOMENT).await;
+    account.discard("data".into());
+    assert_eq!(account.received_bytes.load(Relaxed), 8);
+    drop(other);
+    account.discard("data".into());
+    assert_eq!(account.received_bytes.load(Relaxed), 4);
+}
+
 /// Returns a body whose chunks of four bytes arrive one second apart.
 fn slow_body(chunks: usize) -> impl Body<Data = Bytes> + Unpin {
     let chunks = stream::repeat(Bytes::from("data")).take(chunks).then(|chunk| async {

@@ -24,7 +24,6 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_pipeline::Peer;
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, REFUSED};
@@ -33,6 +32,7 @@ use self::key_name::KeyName;
 use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
+pub(crate) use self::signature::names_signer;
 pub(crate) use self::sts::is_sts_form;
 use crate::audit;
 use crate::client::Kind;
@@ -171,8 +171,7 @@ impl Aws {
         let (head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "x-amz-", "amz-"])
             .map_err(|problem| Code::VALIDATION.with(problem))?;
-        let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
-        match self.bodies.read(body, source).await {
+        match self.bodies.read(body, &head.extensions).await {
             Ok(body) => Ok((head, body)),
             Err(BodyError::TimedOut) => {
                 Err(Code::UNAVAILABLE.with("the body did not arrive in time"))

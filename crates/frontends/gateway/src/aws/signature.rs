@@ -100,6 +100,7 @@ pub(super) fn client<'a>(
 ) -> LocalClient<'a> {
     LocalClient::new(operations, signer_as(principal, head))
         .with_earlier_versions()
+        .with_symmetric_data_keys()
         .with_report(&head.extensions)
         .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
         .with_details([("aws-action", action.to_owned())])
@@ -130,6 +131,11 @@ pub(super) fn note_key(operations: &Operations, head: &Parts, body: &[u8]) {
         notes.key = key.unwrap_or_default();
         notes.ciphertext = STANDARD.decode(named.ciphertext_blob).unwrap_or_default().into();
     });
+}
+
+/// Tells whether a KMS request names an existing AccessKey or session, without its body.
+pub(crate) fn names_signer(operations: &Operations, head: &Parts) -> bool {
+    authenticate(operations, head, &[], "kms").err().is_none_or(|refusal| refusal == MISMATCH)
 }
 
 fn authenticate<'a>(

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::StatusCode;
+use http::{Extensions, StatusCode};
 use serde_json::Value;
 use twinkeep_api::{EncodedRpc, Namespace, Rpc};
 use twinkeep_core::mount::MountPath;
@@ -58,6 +58,7 @@ pub struct Refused {
 /// One request, as its handler sees it.
 pub(super) struct Call<'a> {
     pub(super) client: LocalClient<'a>,
+    pub(super) extensions: &'a Extensions,
     pub(super) route: &'static Route,
     pub(super) params: Params<'a>,
     /// The JSON text of the parameters; may be empty.
@@ -146,7 +147,7 @@ impl<'a> Call<'a> {
         } else {
             (self.route.run)(self).await?
         };
-        // Clients send every setting with its default, and expect the usual 204 then.
+        // Clients send every setting with its default, which needs no warning.
         let matters = |value: &Value| !reply.is_empty() || !is_default(value);
         let warning = self.params.unknown(self.route.params, matters);
         let reply = warning.into_iter().fold(reply, Reply::with_warning);

@@ -417,6 +417,7 @@ impl Incoming {
         }
         let call = Call {
             client: self.client(operations, route.path),
+            extensions: &self.head.extensions,
             route,
             params: Params(&self.target.params),
             body: without_bom(&self.body),

@@ -10,7 +10,7 @@ use hyper::body::Frame;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
-use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +24,12 @@ use twinkeep_proto::v1::method::{CRYPTO_STREAM, DESCRIBE_KEY, ENCRYPT, TAIL_AUDI
 use twinkeep_proto::{metadata, v1};
 
 use crate::node::{TestNode, principal};
+
+/// A client's preface, with empty SETTINGS.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const RST_STREAM: u8 = 3;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 
 struct Response {
     headers: HeaderMap,
@@ -228,17 +234,55 @@ async fn shutdown_refuses_new_calls_and_finishes_the_open_one() {
     serving.await.unwrap();
 }
 
-#[tokio::test]
-async fn connection_announces_its_limits_on_calls_and_metadata() {
-    let node = TestNode::start().await;
-    let (mut socket, _) = connect(&node, &node.stop);
-    // A server starts with a SETTINGS frame (RFC 9113, 6.5).
+/// Returns the type and the payload of the next frame.
+async fn read_frame(socket: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
     let mut head = [0_u8; 9];
     socket.read_exact(&mut head).await.unwrap();
-    let mut settings = Vec::new();
-    for _ in 0..head[2] / 6 {
-        settings.push((socket.read_u16().await.unwrap(), socket.read_u32().await.unwrap()));
+    let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+    socket.read_exact(&mut payload).await.unwrap();
+    (head[3], payload)
+}
+
+#[tokio::test]
+async fn each_port_announces_its_limits() {
+    let node = TestNode::start().await;
+    for (server, streams, metadata_bytes, window_bytes) in [
+        (Server::for_callers(node.operations.clone()), 128, 32 << 10, 256 << 20),
+        (Server::for_peers(Default::default(), 0), 16_384, 16 << 10, (1 << 31) - 1),
+    ] {
+        let (mut client, socket) = duplex(4096);
+        let connection = Connection::new(server.into(), Peer::default(), None);
+        tokio::spawn(connection.serve(socket, node.stop.clone()));
+        client.write_all(PREFACE).await.unwrap();
+        // A server starts with a SETTINGS frame (RFC 9113, 6.5).
+        let (_, settings) = read_frame(&mut client).await;
+        for (id, value) in [(3, streams), (6, metadata_bytes)] {
+            let setting = [&[0, id][..], &u32::to_be_bytes(value)].concat();
+            assert!(settings.chunks(6).any(|one| one == setting), "{id}: {settings:?}");
+        }
+        let increment = loop {
+            if let (WINDOW_UPDATE, increment) = read_frame(&mut client).await {
+                break increment;
+            }
+        };
+        assert_eq!(increment, u32::to_be_bytes(window_bytes - 65_535));
     }
-    assert!(settings.contains(&(3, 128)), "MAX_CONCURRENT_STREAMS: {settings:?}");
-    assert!(settings.contains(&(6, 32 << 10)), "MAX_HEADER_LIST_SIZE: {settings:?}");
+}
+
+#[tokio::test]
+async fn connection_is_closed_after_100_000_stream_errors() {
+    let node = TestNode::start().await;
+    let (mut socket, _) = connect(&node, &node.stop);
+    socket.write_all(PREFACE).await.unwrap();
+    for errors in 0..=100_000_u32 {
+        // The only header is `:path`.
+        let request = [&[0, 0, 1, 1, 5][..], &(2 * errors + 1).to_be_bytes(), &[0x84]].concat();
+        socket.write_all(&request).await.unwrap();
+        let kind = loop {
+            if let (kind @ (RST_STREAM | GOAWAY), _) = read_frame(&mut socket).await {
+                break kind;
+            }
+        };
+        assert_eq!(kind == GOAWAY, errors == 100_000, "after {errors} errors");
+    }
 }

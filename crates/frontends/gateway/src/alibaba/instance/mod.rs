@@ -84,6 +84,7 @@ async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Respo
         .and_then(|claim| claim.verify(operations));
     if let Ok(principal) = &signer {
         signer_as(principal.clone(), head);
+        crate::http::set_authenticated(&head.extensions);
     }
     let body = match signer {
         Ok(_) => read(body, BODY_BYTES_MAX).await?,

@@ -25,7 +25,7 @@ use http::{Method, StatusCode};
 use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_net::ConnectInfo;
-use twinkeep_pipeline::{Peer, Principal, SignatureError};
+use twinkeep_pipeline::{Principal, SignatureError};
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, UNSUPPORTED};
@@ -53,6 +53,17 @@ pub fn is_signed(head: &Parts, body: &[u8], secret: &[u8]) -> bool {
     Params::parse(head.uri.query().unwrap_or_default(), body).is_ok_and(|params| {
         Claim::of(head, &params, body).is_ok_and(|claim| claim.signature.matches_secret(secret))
     })
+}
+
+/// Tells whether a request's headers or query name an existing AccessKey.
+pub(crate) fn names_signer(operations: &Operations, head: &Parts) -> bool {
+    let check = || {
+        let params = Params::parse(head.uri.query().unwrap_or_default(), &[]).ok()?;
+        let claim = Claim::of(head, &params, &[]).ok()?;
+        let id = claim.access_key_id.parse().ok()?;
+        Some(operations.directory().authenticate(&id, &claim.signature))
+    };
+    matches!(check(), Some(Ok(_) | Err(SignatureError::Mismatch)))
 }
 
 /// The OpenAPI of one node.
@@ -90,8 +101,7 @@ impl OpenApi {
         request: Request,
     ) -> Response {
         let (head, body) = request.into_parts();
-        let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
-        let body = match self.bodies.read(body, source).await {
+        let body = match self.bodies.read(body, &head.extensions).await {
             Ok(body) => body,
             Err(error) => return body_error(error),
         };

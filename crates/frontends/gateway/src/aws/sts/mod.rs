@@ -64,7 +64,9 @@ pub(super) async fn call(
     };
     if action == WEB_IDENTITY {
         let client = signature::client(operations, head, action, Principal::Anonymous);
-        return assume(client, action, form.assume(true)?).await;
+        let response = assume(client, action, form.assume(true)?).await?;
+        crate::http::set_authenticated(&head.extensions);
+        return Ok(response);
     }
     // Login ignores a rejected credential, so the other RPC records that refusal.
     let signer = signature::verify(operations, head, body, "sts", (action, IDENTITY)).await?;

@@ -46,7 +46,10 @@ pub(super) async fn log_in(call: &Call<'_>) -> Outcome {
         call.repeatable_rpc(request).await
     };
     match result {
-        Ok(new) => Ok(token::issued(&new.token, &new.details.unwrap_or_default(), true)),
+        Ok(new) => {
+            crate::http::set_authenticated(call.extensions);
+            Ok(token::issued(&new.token, &new.details.unwrap_or_default(), true))
+        }
         Err(error) if is_app_role && error.status == StatusCode::FORBIDDEN => {
             let message = error.message.replace("permission denied: invalid token: ", "");
             Err(Error { status: StatusCode::BAD_REQUEST, message, ..error })
