@@ -74,6 +74,14 @@ async fn clients_are_isolated_audited_and_served_by_two_agents() -> anyhow::Resu
     readiness::agent_outside_the_vpcs_is_not_ready(&cluster, &agents[0])
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn locate_finds_a_key_during_its_rekeys() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let agent = start_agent(&cluster, "a", &add_client(&cluster, "ann", "main")?)?;
+    let open = || Connection::open(&cluster, &agent, "ann");
+    names::locate_during_rekeys(&mut [open()?, open()?, open()?, open()?])
+}
+
 /// Runs all checks, even after one has failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn replayed_clients_and_searches_find_their_keys() -> anyhow::Result<()> {

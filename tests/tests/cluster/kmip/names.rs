@@ -49,11 +49,11 @@ pub(super) fn races(clients: &mut [Connection]) -> anyhow::Result<()> {
     clients[0].locate("first")?;
     let hosts = clients[0].on(&ids[0], GetAttributes, &[Tag::AttributeName.is("x-host")])?;
     assert_eq!(hosts.len(), clients.len(), "no update is lost");
-    locate_during_rekeys(clients)
+    Ok(())
 }
 
 /// The first client re-keys, while the others look for the name.
-fn locate_during_rekeys(clients: &mut [Connection]) -> anyhow::Result<()> {
+pub(super) fn locate_during_rekeys(clients: &mut [Connection]) -> anyhow::Result<()> {
     let (first, is_done) = (clients[0].create("moving")?, AtomicBool::new(false));
     let results = at_once(clients, &|number, client| {
         if number == 0 {
