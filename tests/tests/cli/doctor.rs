@@ -7,7 +7,7 @@ use anyhow::ensure;
 use serde_json::Value;
 use tokio::time::sleep;
 use twinkeep_client::v1;
-use twinkeep_tests::{Cluster, unix_ms};
+use twinkeep_tests::{Cluster, eventually, unix_ms};
 
 /// Findings about the machine that the test runs on.
 const MACHINE_FINDINGS: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
@@ -157,4 +157,33 @@ async fn zone_marked_unavailable_is_not_reported_as_complete() -> anyhow::Result
     };
     ensure!(survives(&text, "zone b and the witness")["durable"] == false, "{text:#}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_notes_aws_and_vault_policies_with_warnings() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.succeeds(
+        r#"account=$(twinkeep key describe $KEY | grep -o 'arn:aws:.*' | cut -d: -f5)
+        echo '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "kms:Decrypt",
+            "Principal": {"AWS": "arn:aws:iam::'$account':role/web"}, "Resource": "*"},
+            {"Effect": "Allow", "Action": "kms:*", "Resource": "*",
+            "Principal": {"AWS": "arn:aws:iam::'$account':root"}}]}' >aws.json
+        twinkeep --as admin access put-policy --key $KEY --file aws.json
+        echo 'path "secret/*" { capabilities = ["read"] }
+            path "secret/metadata/team/*" { capabilities = ["list"] }' >team.hcl
+        twinkeep --as admin access put-policy --caller job --instance main --file team.hcl"#,
+    )?;
+    eventually(|| {
+        let report = doctor(&cluster)?.0;
+        let all = report["findings"].as_array().into_iter().flatten();
+        let notes: Vec<_> = all.filter(|one| one["code"] == "key-policy-warnings").collect();
+        ensure!(notes.len() == 2, "{report:#}");
+        for (note, words) in notes.iter().zip(["secret/metadata/team/", "role/web"]) {
+            let note = note.to_string();
+            let command = note.split('`').find(|part| part.starts_with("twinkeep access"));
+            let shown = cluster.shell(&format!("{} --as admin", command.unwrap_or("false")))?;
+            ensure!(note.contains(words) && shown.err.contains(words), "{note}: {shown:?}");
+        }
+        Ok(())
+    })
 }

@@ -21,6 +21,9 @@ const HOME: &str = "/tmp/twinkeep-fixture";
 const FAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 /// The programs that the scripts of release 0.4.0 run.
 const TOOLS_0_4_0: &[&str] = &["curl", "jq", "openssl", "pkcs11-tool", "python3"];
+/// The fixtures have one KEY_ADMIN, of two instances, that is neither an admin nor a user of all
+/// keys.
+const USED_ALIASES: &str = "26, billing can no longer give an alias that has been in use";
 const OPERATORS: &str =
     "--bundle callers/recovery-bundle --identity operator-1.age --identity operator-2.age";
 
@@ -182,8 +185,76 @@ impl Fixture {
         Ok(())
     }
 
-    /// Raises the version, and checks that the only caller that is listed first is the one that
-    /// loses access.
+    /// Returns the changes that `raise-version` lists, after checking that `doctor` has each.
+    fn listed_losses(&self) -> anyhow::Result<Vec<String>> {
+        let Ran { code, err, .. } = self.run_script("twinkeep cluster raise-version")?;
+        ensure!(code == 2 && !err.contains("cannot list"), "{err}");
+        let warnings = err.lines().filter_map(|line| line.strip_prefix("twinkeep: warning: "));
+        let report = self.run_script("twinkeep doctor --output json")?.out;
+        ensure!(
+            report.matches("\"access-changes\"").count() == warnings.clone().count(),
+            "{report}"
+        );
+        ensure!(warnings.clone().all(|one| report.contains(one)), "{err}{report}");
+        Ok(warnings.map(str::to_owned).collect())
+    }
+
+    /// Checks that the listed changes are exactly those that start with these words.
+    fn check_listed(&self, expected: &[&str]) -> anyhow::Result<()> {
+        eventually(|| {
+            let listed = self.listed_losses()?;
+            let is_listed = |start: &&str| {
+                listed.iter().any(|one| one.starts_with(&format!("from cluster version {start}")))
+            };
+            ensure!(
+                listed.len() == expected.len() && expected.iter().all(is_listed),
+                "{listed:#?}"
+            );
+            Ok(())
+        })
+    }
+
+    /// Raises the version of release 0.4.0, and checks that the listed callers lose access. The
+    /// fixture's scripts show that the others keep theirs.
+    fn check_losses_of_version_26(&self) -> anyhow::Result<()> {
+        self.check_listed(&[USED_ALIASES, USED_ALIASES])?;
+        self.shell(
+            r#"echo 'path "team/kv/metadata/*" { capabilities = ["list"] }
+                path "team/kv/metadata/shop/*" { capabilities = ["read"] }' >lists.hcl
+            twinkeep --as admin access put-policy --caller lister --instance main --file lists.hcl
+            for caller in lister billing; do
+                twinkeep --as admin access create-token $caller --ttl 1d -o $caller.new-token
+            done
+            twinkeep key create --instance main --alias alias/moved
+            twinkeep key import samples/material --instance main --alias alias/known"#,
+        )?;
+        let calls = [
+            r#". vault/env; curl -fsS --noproxy '*' --cacert "$VAULT_CACERT" \
+                -H "X-Vault-Token: $(<lister.new-token)" \
+                "$VAULT_ADDR/v1/team/kv/metadata/shop/?list=true""#,
+            "twinkeep --token-file billing.new-token alias update moved --key main/alias/known",
+        ];
+        for call in calls {
+            eventually(|| self.shell(call))?;
+        }
+        self.shell(
+            "twinkeep alias delete main/alias/moved
+            twinkeep key create --instance main --alias alias/moved",
+        )?;
+        let lost_list = "26, lister can no longer LIST team/kv/metadata/shop/";
+        self.check_listed(&[USED_ALIASES, USED_ALIASES, lost_list])?;
+        eventually(|| self.twinkeep("cluster raise-version --yes"))?;
+        eventually(|| {
+            for (call, refusal) in calls.into_iter().zip(["403", "has been in use"]) {
+                let ran = self.run_script(call)?;
+                ensure!(ran.code != 0 && ran.err.contains(refusal), "{call}: {ran:?}");
+            }
+            self.check_listed(&[])
+        })
+    }
+
+    /// Raises the version of release 0.3.0, and checks that the caller that is listed for version
+    /// 22 loses access.
     fn check_listed_losses(&self) -> anyhow::Result<()> {
         let doctor = || anyhow::Ok(self.run_script("twinkeep doctor --output json")?.out);
         ensure!(!doctor()?.contains("from cluster version 22"));
@@ -191,17 +262,9 @@ impl Fixture {
         let export = "--token-file rewrapper.token crypto re-encrypt --to \
                       hardware/alias/hardware-rotated samples/main-v1 --output json";
         eventually(|| self.twinkeep(export))?;
-        let listed = "rewrapper can no longer re-encrypt into another instance";
-        eventually(|| {
-            let report = doctor()?;
-            ensure!(
-                report.contains(listed) && report.contains("kms:DestinationInstance"),
-                "{report}"
-            );
-            Ok(())
-        })?;
-        let Ran { code, err, .. } = self.run_script("twinkeep cluster raise-version")?;
-        ensure!(code == 2 && err.contains(listed) && err.matches("warning").count() == 1, "{err}");
+        let listed = "22, rewrapper can no longer re-encrypt into another instance";
+        self.check_listed(&[listed, USED_ALIASES, USED_ALIASES])?;
+        ensure!(doctor()?.contains("kms:DestinationInstance"));
         eventually(|| self.twinkeep("cluster raise-version --yes"))?;
         eventually(|| {
             ensure!(self.try_twinkeep(export)?.status.code() == Some(3));
@@ -437,9 +500,7 @@ fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
 #[test]
 fn data_of_release_0_4_0_opens_whole() -> anyhow::Result<()> {
     let Some(fixture) = Fixture::unpack("0.4.0", TOOLS_0_4_0)? else { return Ok(()) };
-    check_release(&fixture, |fixture| {
-        eventually(|| fixture.twinkeep("cluster raise-version --yes")).map(drop)
-    })
+    check_release(&fixture, Fixture::check_losses_of_version_26)
 }
 
 fn check_staged_ceremony(version: &str, tools: &[&str]) -> anyhow::Result<()> {

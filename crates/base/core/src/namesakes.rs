@@ -29,10 +29,17 @@ pub fn is_enabled(state: &dyn Read) -> Result<bool, Fault> {
 /// # Errors
 /// [`Fault`] when the store fails.
 pub fn has_cluster_credentials(state: &dyn Read, caller: &CallerName) -> Result<bool, Fault> {
+    Ok(has_stored_credentials(state, caller)? || rule_defaults(state)?.name(caller.as_str()))
+}
+
+/// As [`has_cluster_credentials`], but leaves out the JWTs that an issuer's rules accept.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn has_stored_credentials(state: &dyn Read, caller: &CallerName) -> Result<bool, Fault> {
     Ok(!Credential::of_caller(state, caller, 0, 1)?.is_empty()
         || AccessKey::active_count(state, caller)? > 0
         || AccessPoint::named(state, caller)?.is_some()
-        || rule_defaults(state)?.name(caller.as_str())
         || !LoginRole::of_caller(state, InstanceId::CLUSTER, caller, 1)?.is_empty())
 }
 

@@ -11,7 +11,8 @@ pub fn access_change(
 ) -> String {
     let scope = if instance_id.is_empty() { "the cluster" } else { instance_id };
     let version = if *cluster_version == 0 { 22 } else { *cluster_version };
-    format!("from cluster version {version}, {caller} {change} (policy {policy} in {scope})")
+    let policy = if policy.is_empty() { String::new() } else { format!("policy {policy} ") };
+    format!("from cluster version {version}, {caller} {change} ({policy}in {scope})")
 }
 
 /// Notes, because the change is usually what the policy's author meant.

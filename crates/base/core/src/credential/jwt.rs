@@ -128,7 +128,8 @@ impl Rule {
 pub struct RuleDefaults(Vec<(Glob, Option<InstanceId>)>);
 
 impl RuleDefaults {
-    fn of(&self, caller: &str) -> impl Iterator<Item = Option<InstanceId>> {
+    /// Returns the default instance, if any, of each rule that can name the caller.
+    pub fn of(&self, caller: &str) -> impl Iterator<Item = Option<InstanceId>> {
         self.0.iter().filter(move |(callers, _)| callers.matches(caller)).map(|(_, id)| *id)
     }
 

@@ -53,7 +53,8 @@ impl VaultAcl {
 
     /// Tells whether the rules give a capability on a path. A list's path has no final `/`.
     /// `has_denies` selects the rules of cluster version 26, which never allow more.
-    pub(crate) fn grants(&self, capability: Capability, path: &str, has_denies: bool) -> bool {
+    #[must_use]
+    pub fn grants(&self, capability: Capability, path: &str, has_denies: bool) -> bool {
         grants(&self.rules, capability, path) && !(has_denies && self.withholds(capability, path))
     }
 

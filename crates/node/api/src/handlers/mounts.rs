@@ -11,7 +11,7 @@ use std::sync::Arc;
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::AliasName;
-use twinkeep_core::login::{AuthMount, LoginRole};
+use twinkeep_core::login::{AuthMount, LoginRole, RoleIdentity};
 use twinkeep_core::mount::{MountPath, Mounts};
 use twinkeep_core::policy::{Request, Subject, VaultAcl, VaultRequest};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord, Record as _};
@@ -19,7 +19,7 @@ use twinkeep_core::state::Fault;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::state::records::Cached;
-use twinkeep_pipeline::{Peer, has_access_to, namespace_candidates};
+use twinkeep_pipeline::{Peer, has_access_to, namespace_candidates, rule_default};
 use twinkeep_proto::v1;
 
 use super::Directory;
@@ -28,6 +28,8 @@ use super::Directory;
 pub struct Namespace {
     instance: Cached<InstanceRecord>,
     caller: Cached<Caller>,
+    role: Option<RoleIdentity>,
+    rule_default: Option<InstanceId>,
     source: Option<std::net::IpAddr>,
     request: Option<Arc<VaultRequest>>,
     has_vault_denies: bool,
@@ -114,8 +116,13 @@ impl Namespace {
         permission: Permission,
         subject: Subject<'_>,
     ) -> bool {
-        let call = Request::new(permission, subject, self.source);
-        let call = Request { vault, has_vault_denies: self.has_vault_denies, ..call };
+        let call = Request {
+            vault,
+            has_vault_denies: self.has_vault_denies,
+            role: self.role.as_ref(),
+            rule_default: self.rule_default,
+            ..Request::new(permission, subject, self.source)
+        };
         self.caller.decide(&call).is_allowed()
     }
 }
@@ -138,7 +145,7 @@ impl Directory<'_> {
         named: Option<&str>,
     ) -> Result<Namespace, NamespaceError> {
         use NamespaceError::Denied;
-        let name = self.gate.bearer_caller(peer).await.ok_or(Denied)?;
+        let (name, role) = self.gate.bearer_caller(peer).await.ok_or(Denied)?;
         let records = &self.caches.records;
         let caller = records.caller_in(&name, peer.token_instance())?;
         let id = match (named.map(str::parse), peer.instance) {
@@ -161,7 +168,9 @@ impl Directory<'_> {
         let request = peer.vault_request.clone();
         Ok(Namespace {
             instance: records.instance(id)?.ok_or(Denied)?,
+            rule_default: rule_default(peer, &caller),
             caller,
+            role,
             source,
             request,
             has_vault_denies: records.has_vault_denies(),

@@ -1,5 +1,7 @@
 //! A name belongs to its account: equal names in two tenants, and ARNs in key policies (ADR 111).
 
+mod credentials;
+
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
@@ -127,7 +129,7 @@ async fn user_of_another_account_does_not_pass_as_a_role() {
     site.node.bind("deployer", &[on_instance(Role::KeyUser, OTHER)]);
     let role = site.role("main", "sts/deployer", "").await;
     let user = site.role("main", "jwt/deployer", "").await;
-    assert_eq!(site.put(&[allow("role/Deployer")]).await, "null");
+    assert_eq!(site.put(&[allow("role/Deployer")]).await, "[]");
     assert!(site.encrypts(&role).await);
     assert!(!site.encrypts("deployer").await && !site.encrypts(&user).await);
 
@@ -295,7 +297,7 @@ async fn recreated_role_needs_its_policy_set_again() {
     site.put(&[allow("role/web")]).await;
     assert!(site.encrypts(&site.role("main", "sts/web", "").await).await);
     let listed = site.node.ok("operator", "ListAccessChanges", request).await;
-    assert!(listed["keyPolicyWarnings"].is_null(), "{listed}");
+    assert_eq!(listed["keyPolicyWarnings"], json!([]));
 }
 
 #[tokio::test]

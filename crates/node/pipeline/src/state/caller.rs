@@ -1,5 +1,7 @@
 //! A caller's binding, prepared for the checks of each call.
 
+mod credentials;
+
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
@@ -8,11 +10,12 @@ use std::sync::OnceLock;
 use foldhash::fast::FixedState;
 use twinkeep_core::access::{Permission, PermissionSet, Resource, Rights, Scope};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::login::{LoginRole, RoleIdentity, RoleKey};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{CallerPolicy, Class, Decision, Effect, Matched, Request, Subject};
 use twinkeep_core::record::{Binding, Defaults, KeyRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
+
+use self::credentials::Credentials;
 
 /// A caller with its roles and policies.
 #[derive(Debug)]
@@ -35,8 +38,8 @@ pub struct Caller {
     pub(super) instances: OnceLock<Vec<InstanceId>>,
     /// Read when first needed.
     pub(super) reach: OnceLock<Reach>,
-    /// See [`Self::with_roles`].
-    roles: Vec<(RoleKey, RoleIdentity)>,
+    /// See [`Self::with_credentials`].
+    credentials: Option<Box<Credentials>>,
 }
 
 /// Where a caller's cluster-wide roles and policies apply.
@@ -126,36 +129,10 @@ impl Caller {
             cluster_wide,
             instances: OnceLock::new(),
             reach: OnceLock::new(),
-            roles: Vec::new(),
+            credentials: None,
             policy_scopes,
             binding,
         }
-    }
-
-    /// Prepares the caller for questions about its access in an instance. A request is then allowed
-    /// if any of its credentials may make it, including the tokens of that instance's login roles.
-    pub fn with_roles(self, instance: InstanceId, state: &dyn Read) -> Result<Self, Fault> {
-        let roles = LoginRole::of_caller(state, instance, &self.name, usize::MAX)?.into_iter();
-        let roles = roles.filter_map(|role| role.identity().map(|identity| (role.key, identity)));
-        Ok(Self { roles: roles.collect(), ..self })
-    }
-
-    /// Returns whether cluster-wide credentials may make a request, and the login roles whose
-    /// tokens may; or `None` if all credentials may.
-    pub fn allowed_credentials<'a>(
-        &'a self,
-        request: &Request<'a>,
-    ) -> Option<(bool, Vec<&'a RoleKey>)> {
-        let decide = |role| Request { role, ..*request }.decide(&self.binding, &self.rights);
-        let local = &self.binding.attached.local;
-        let is_cluster_role = || self.cluster_wide.contains(request.permission);
-        let is_local = request.subject.instance().is_some_and(|id| local.contains(&id));
-        let cluster_wide = decide(None).is_allowed() && (!is_local || is_cluster_role());
-        let roles = self.roles.iter().filter(|(_, role)| decide(Some(role)).is_allowed());
-        let roles: Vec<_> = roles.map(|(key, _)| key).collect();
-        let differs = (is_local || !self.roles.is_empty())
-            && (!cluster_wide || roles.len() < self.roles.len());
-        differs.then_some((cluster_wide, roles))
     }
 
     /// Returns the caller with only its access in one instance, and its cluster-wide Denies.
@@ -214,12 +191,8 @@ impl Caller {
     pub fn decide<'a>(&'a self, request: &Request<'a>) -> Decision<'a> {
         use Permission::{PutAccessPoint, PutAccessPointPolicy, PutNetworkRule, PutPolicy};
         let mut decision = request.decide(&self.binding, &self.rights);
-        for (_, role) in &self.roles {
-            let other =
-                Request { role: Some(role), ..*request }.decide(&self.binding, &self.rights);
-            if !decision.is_allowed() && other.has_allow() {
-                decision = other;
-            }
+        if self.credentials.is_some() {
+            decision = self.decide_for_any_credential(request, decision);
         }
         // These write callers' policies too.
         if matches!(request.permission, PutAccessPoint | PutAccessPointPolicy | PutNetworkRule) {

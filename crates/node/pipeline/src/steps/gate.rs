@@ -13,6 +13,7 @@ use twinkeep_audit::Log;
 use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
+use twinkeep_core::login::RoleIdentity;
 use twinkeep_core::name::CallerName;
 use twinkeep_proto::v1::method::{ApprovalMode, Method};
 use twinkeep_proto::v1::{ErrorReason, LoginRequest};
@@ -646,12 +647,12 @@ impl Gate {
         peer.certificate().is_some() || self.bearer_caller(peer).await.is_some()
     }
 
-    /// As [`Self::accepts`], for a bearer token only; returns its caller.
-    pub async fn bearer_caller(&self, peer: &Peer) -> Option<CallerName> {
+    /// As [`Self::accepts`], for a bearer token only; returns its caller and its login role.
+    pub async fn bearer_caller(&self, peer: &Peer) -> Option<(CallerName, Option<RoleIdentity>)> {
         let Principal::Bearer(bearer) = &peer.principal else { return None };
         let refusal =
             match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
-                Ok(known) => return Some(known.name),
+                Ok(known) => return Some((known.name.clone(), known.role().cloned())),
                 Err(CallError::Unauthenticated(refusal)) => refusal,
                 Err(_) => Unauthenticated::Unverifiable(
                     "this node cannot read its state; call another node",

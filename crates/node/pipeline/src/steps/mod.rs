@@ -61,7 +61,7 @@ pub use call::{AdmittedCall, Authorized};
 pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
 pub use group::{Follower, Followers};
 pub use login::INVALID_SECRET_ID;
-pub use names::{has_access_to, home_instance, namespace_candidates};
+pub use names::{has_access_to, home_instance, namespace_candidates, rule_default};
 pub use permits::CallerPermits;
 pub use plan::Plan;
 pub use refusals::WINDOW as REFUSAL_WINDOW;

@@ -95,7 +95,7 @@ fn has_access_rules(records: &Records) -> Result<bool, Fault> {
 }
 
 /// Returns the default instance of an authenticated JWT's rule, unless the caller's are pinned.
-fn rule_default(peer: &Peer, caller: &Caller) -> Option<InstanceId> {
+pub fn rule_default(peer: &Peer, caller: &Caller) -> Option<InstanceId> {
     match &peer.principal {
         Principal::Bearer(bearer) if !caller.binding.attached.defaults.pinned => {
             *bearer.0.default_instance.lock()

@@ -333,10 +333,11 @@ fn let_in(state: &dyn Read, class: Class, subjects: [Subject<'_>; 2]) -> Result<
         if !is_candidate {
             continue;
         }
-        let mut caller = Caller::of(binding);
-        if let Some(instance) = subjects[1].instance() {
-            caller = caller.with_roles(instance, state)?;
-        }
+        let name = binding.caller.clone();
+        let Ok(caller) = Caller::of(binding).with_credentials(subjects[1], state)? else {
+            lines.push(format!("(incomplete: {name} has too many login roles to be examined)"));
+            continue;
+        };
         let is_gained = |permission: &&Permission| {
             let [old, new] = subjects.map(|subject| {
                 let request = Request::new(**permission, subject, None);

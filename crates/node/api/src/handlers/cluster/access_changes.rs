@@ -1,7 +1,8 @@
-//! ListAccessChanges: the callers for which a new cluster version changes what a policy means.
+//! ListAccessChanges: the callers that lose access at a newer cluster version. It reads all
+//! policies and then all callers. This file also has the changes of version 22.
 //!
-//! Roles keep their actions. The list errs on the side of naming a caller, because it cannot
-//! know which calls the caller makes.
+//! The list errs on the side of naming a caller, because it cannot know which calls the caller
+//! makes.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +11,9 @@ use prost::Message as _;
 use twinkeep_core::access::{Permission as P, PermissionSet, Resource};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::{
-    Effect, Glob, PolicyLocation, ResourceKind, ResourcePattern, Statement, Target,
+    Effect, Glob, Policy, PolicyLocation, ResourceKind, ResourcePattern, Statement, Target,
 };
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, ClusterVersion, Record as _};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::{PAGE_BYTES_MAX, check};
 use twinkeep_pipeline::parse::field;
@@ -21,12 +22,19 @@ use twinkeep_pipeline::state::records::Records;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Cluster, key_policy_changes};
+use super::caller_changes::CallerChanges;
+use super::{Cluster, key_policy_changes, vault_changes};
+use crate::handlers::policies;
 
-const PAGE_POLICIES: usize = 256;
+/// Most policies and callers of a page.
+const PAGE_ROWS: usize = 256;
+/// A page ends once this many path rules, and instances of callers, have been reviewed.
+const PAGE_WORK_MAX: usize = 2000;
+/// Starts the token of a page of callers, and sorts after the rows of all policies.
+const CALLERS: &[u8] = b"roles/";
 
 /// What changes, and how to keep the access.
-type Change = (&'static str, &'static str);
+pub(super) type Change = (&'static str, &'static str);
 
 const OTHER_INSTANCE: Change = (
     "can no longer re-encrypt into another instance",
@@ -74,42 +82,121 @@ impl Handle<op::ListAccessChanges> for Cluster {
         let from = field::parse_with("page_token", &request.page_token, |text| {
             BASE64_URL_SAFE_NO_PAD.decode(text)
         })?;
-        let mut page = v1::ListAccessChangesResponse::default();
-        let (records, mut roles) = (call.records(), key_policy_changes::Roles::default());
-        if !request.key_policy_warnings && records.cluster_version()? >= ClusterVersion::NEWEST {
-            return Ok(page);
+        let mut page = Page::default();
+        if request.key_policy_warnings {
+            page.add_policies(call, &from, true).await?;
+        } else if call.records().cluster_version()? < ClusterVersion::NEWEST {
+            let first_caller = from.strip_prefix(CALLERS);
+            if first_caller.is_none() {
+                page.add_policies(call, &from, false).await?;
+            }
+            if page.response.next_page_token.is_empty() {
+                page.add_callers(call.records(), first_caller.unwrap_or_default()).await?;
+            }
         }
+        Ok(page.response)
+    }
+}
+
+/// A response, and the work that it has taken.
+#[derive(Default)]
+struct Page {
+    response: v1::ListAccessChangesResponse,
+    rows: usize,
+    work: usize,
+}
+
+impl Page {
+    /// Counts a row. If the page is full, it ends before that row instead.
+    fn admits(&mut self, row: &[u8]) -> bool {
+        let is_full = self.rows == PAGE_ROWS
+            || self.work >= PAGE_WORK_MAX
+            || self.response.encoded_len() > PAGE_BYTES_MAX;
+        match is_full {
+            true => self.response.next_page_token = BASE64_URL_SAFE_NO_PAD.encode(row),
+            false => self.rows += 1,
+        }
+        !is_full
+    }
+
+    async fn add_policies(
+        &mut self,
+        call: &AdmittedCall,
+        from: &[u8],
+        wants_warnings: bool,
+    ) -> Result<(), CallError> {
+        let (records, mut roles) = (call.records(), key_policy_changes::Roles::default());
         let prefix = PolicyLocation::prefix(None);
-        let places = PolicyLocation::list(
-            &*self.changes.control().view(),
-            &prefix,
-            &from,
-            PAGE_POLICIES + 1,
-        )?;
-        for (index, place) in places.iter().enumerate() {
-            if index == PAGE_POLICIES || page.encoded_len() > PAGE_BYTES_MAX {
-                page.next_page_token = BASE64_URL_SAFE_NO_PAD.encode(place.own_row());
+        let places =
+            PolicyLocation::list(&*records.control().view(), &prefix, from, PAGE_ROWS + 1)?;
+        for place in &places {
+            if !self.admits(&place.own_row()) {
                 break;
             }
-            if request.key_policy_warnings {
-                page.key_policy_warnings.extend(key_policy_changes::warning(records, place)?);
+            let Some(policy) = place.stored(&*records.control().view())?.0 else { continue };
+            let acls = policy.statements().iter().flat_map(Statement::vault_acls);
+            self.work += acls.map(|acl| acl.rules.len()).sum::<usize>();
+            if wants_warnings {
+                self.response.key_policy_warnings.extend(first_warning(call, place, &policy)?);
             } else {
+                let changes = &mut self.response.changes;
                 if !call.has_access_rules() {
-                    page.changes.extend(of_policy(records, place)?);
+                    changes.extend(of_policy(records, place, &policy)?);
                 }
-                page.changes.extend(key_policy_changes::of_policy(records, &mut roles, place)?);
+                changes.extend(key_policy_changes::of_policy(records, &mut roles, place, &policy)?);
+                changes.extend(vault_changes::of_policy(records, place, &policy)?);
             }
             tokio::task::yield_now().await;
         }
-        Ok(page)
+        Ok(())
     }
+
+    async fn add_callers(&mut self, records: &Records, from: &[u8]) -> Result<(), CallError> {
+        let changes = CallerChanges::read(records)?;
+        let limit = PAGE_ROWS + 1 - self.rows;
+        // Not through the cache, where a list would evict the callers that are active.
+        let bindings = Binding::list(&*records.control().view(), &[], from, limit)?;
+        for binding in bindings {
+            if !self.admits(&[CALLERS, &binding.own_row()].concat()) {
+                break;
+            }
+            self.response.changes.extend(changes.of(&Caller::of(binding), &mut self.work)?);
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the `instance_id` of a scope.
+pub(super) fn shown_scope(scope: InstanceId) -> String {
+    if scope == InstanceId::CLUSTER { String::new() } else { scope.to_string() }
+}
+
+fn first_warning(
+    call: &AdmittedCall,
+    place: &PolicyLocation,
+    policy: &Policy,
+) -> Result<Option<v1::KeyPolicyWarning>, CallError> {
+    let first = policies::warnings(call, place, policy)?.into_iter().next();
+    Ok(first.map(|warning| {
+        let instance_id = shown_scope(place.scope);
+        let mut shown = v1::KeyPolicyWarning { warning, instance_id, ..Default::default() };
+        match &place.target {
+            Target::Key(id) => shown.key_id = id.to_string(),
+            Target::Caller(caller, name) => {
+                (shown.caller, shown.policy_name) = (caller.to_string(), name.to_string());
+            }
+            Target::Secret(_) => {}
+        }
+        shown
+    }))
 }
 
 fn of_policy(
     records: &Records,
     place: &PolicyLocation,
+    policy: &Policy,
 ) -> Result<Vec<v1::AccessChange>, CallError> {
-    let Some(policy) = place.stored(&*records.control().view())?.0 else { return Ok(Vec::new()) };
     let mut found = BTreeSet::new();
     for (statement, actions) in policy.compiled() {
         let names = match &place.target {
@@ -121,11 +208,10 @@ fn of_policy(
             found.extend(changes.into_iter().map(|change| (name, change)));
         }
     }
-    let instance = Some(place.scope).filter(|scope| *scope != InstanceId::CLUSTER);
     let shown = |(caller, (change, fix)): (&str, Change)| v1::AccessChange {
         caller: caller.to_owned(),
         policy: place.target.to_string(),
-        instance_id: instance.map(|id| id.to_string()).unwrap_or_default(),
+        instance_id: shown_scope(place.scope),
         change: change.to_owned(),
         fix: fix.to_owned(),
         cluster_version: ClusterVersion::ACCESS_RULES.0,

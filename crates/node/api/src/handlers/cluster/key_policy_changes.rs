@@ -1,5 +1,5 @@
-//! The parts of ListAccessChanges about AWS key policies: the callers that lose access at cluster
-//! version 26, and the policies with warnings.
+//! The part of ListAccessChanges about AWS key policies: the callers that lose access at cluster
+//! version 26.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,16 +9,15 @@ use twinkeep_core::arn::role_name;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::{LoginRole, RoleIdentity};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::namesakes::has_cluster_credentials;
+use twinkeep_core::namesakes::has_stored_credentials;
 use twinkeep_core::policy::{Arn, Effect, Policy, PolicyLocation, Sender, Target};
 use twinkeep_core::record::{Binding, ClusterVersion};
 use twinkeep_core::state::Read;
+use twinkeep_core::tenancy::rule_defaults;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::state::records::Records;
 use twinkeep_proto::v1;
 use twinkeep_state::arn_conditions;
-
-use crate::handlers::policies::PolicyKey;
 
 const OF_ROLE: (&str, &str) = (
     "can lose access with the tokens of a login role, because the key policy's ARNs then match \
@@ -27,8 +26,8 @@ const OF_ROLE: (&str, &str) = (
      every statement",
 );
 const OF_CLUSTER_CREDENTIALS: (&str, &str) = (
-    "can lose access with cluster-wide credentials, such as certificates and AccessKeys, because \
-     the key policy's role ARNs, paths and account conditions then apply as at AWS",
+    "can lose access with cluster-wide credentials, such as certificates, AccessKeys and JWTs, \
+     because the key policy's role ARNs, paths and account conditions then apply as at AWS",
     "assume the role, or name the caller as user/NAME; for an account condition, make the key's \
      instance its only default with `twinkeep access set-default-instances`",
 );
@@ -49,35 +48,19 @@ impl Roles {
     }
 }
 
-fn aws_policy(state: &dyn Read, place: &PolicyLocation) -> Result<Option<Policy>, CallError> {
-    if !matches!(place.target, Target::Key(_)) {
-        return Ok(None);
-    }
-    Ok(place.stored(state)?.0.filter(|policy| policy.source().is_some()))
-}
-
-/// Returns the first warning of an AWS key policy.
-pub(super) fn warning(
-    records: &Records,
-    place: &PolicyLocation,
-) -> Result<Option<v1::KeyPolicyWarning>, CallError> {
-    let policy = aws_policy(&*records.control().view(), place)?;
-    let (Some(policy), Target::Key(id)) = (policy, &place.target) else { return Ok(None) };
-    let Some(key) = PolicyKey::of(records, place)? else { return Ok(None) };
-    let first = key.warnings(&policy)?.into_iter().next();
-    Ok(first.map(|warning| v1::KeyPolicyWarning { key_id: id.to_string(), warning }))
-}
-
 /// Returns the callers that an Allow stops naming, or a Deny starts to name.
 pub(super) fn of_policy(
     records: &Records,
     roles: &mut Roles,
     place: &PolicyLocation,
+    old: &Policy,
 ) -> Result<Vec<v1::AccessChange>, CallError> {
     let view = records.control().view();
     let is_due = records.cluster_version()? < ClusterVersion::ACCOUNT_NAMES;
-    let Some(old) = aws_policy(&*view, place)?.filter(|_| is_due) else { return Ok(Vec::new()) };
-    let new = arn_conditions::add(&*view, place.scope, &old)?;
+    if !is_due || !matches!(place.target, Target::Key(_)) || old.source().is_none() {
+        return Ok(Vec::new());
+    }
+    let (new, rules) = (arn_conditions::add(&*view, place.scope, old)?, rule_defaults(&*view)?);
     roles.read(&*view, place.scope)?;
     roles.read(&*view, InstanceId::CLUSTER)?;
     let (own, cluster_wide) = (&roles.0[&place.scope], &roles.0[&InstanceId::CLUSTER]);
@@ -89,16 +72,20 @@ pub(super) fn of_policy(
     let mut changes = Vec::new();
     for name in names {
         let binding = &records.caller(&name)?.binding;
-        let loses = |role: Option<&RoleIdentity>| {
-            let sender = Sender { binding, role, rule_default: None };
+        let loses = |role: Option<&RoleIdentity>, rule_default| {
+            let sender = Sender { binding, role, rule_default };
             new.statements().iter().any(|statement| {
                 let (before, after) = (statement.names(&name), sender.is_named(statement, &new));
                 before != after && after == (statement.effect == Effect::Deny)
             })
         };
-        let of_role = own.get(&name).into_iter().flatten().any(|role| loses(Some(role)));
-        let of_others = loses(None)
-            && (cluster_wide.contains_key(&name) || may_have_cluster_credentials(&*view, binding)?);
+        let of_role = own.get(&name).into_iter().flatten().any(|role| loses(Some(role), None));
+        let is_pinned = binding.attached.defaults.pinned;
+        let by_rule: BTreeSet<_> = rules.of(name.as_str()).collect();
+        let of_others = by_rule.into_iter().any(|id| loses(None, id.filter(|_| !is_pinned)))
+            || loses(None, None)
+                && (cluster_wide.contains_key(&name)
+                    || may_have_stored_credentials(&*view, binding)?);
         let found = [of_role.then_some(OF_ROLE), of_others.then_some(OF_CLUSTER_CREDENTIALS)];
         changes.extend(found.into_iter().flatten().map(|(change, fix)| v1::AccessChange {
             caller: name.to_string(),
@@ -114,8 +101,8 @@ pub(super) fn of_policy(
 
 /// Early releases did not record certificates, but their callers have a default or a cluster-wide
 /// role.
-fn may_have_cluster_credentials(state: &dyn Read, binding: &Binding) -> Result<bool, CallError> {
+fn may_have_stored_credentials(state: &dyn Read, binding: &Binding) -> Result<bool, CallError> {
     Ok(!binding.attached.defaults.instances.is_empty()
         || binding.grants.iter().any(|grant| grant.scope == Scope::Cluster)
-        || has_cluster_credentials(state, &binding.caller)?)
+        || has_stored_credentials(state, &binding.caller)?)
 }

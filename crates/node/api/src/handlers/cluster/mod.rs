@@ -1,6 +1,7 @@
 //! The cluster: `twinkeep.v1.ClusterService`.
 
 mod access_changes;
+mod caller_changes;
 mod cas;
 mod clock;
 mod deletions;
@@ -20,6 +21,7 @@ mod snapshot_schedule;
 mod status;
 mod timing;
 mod topology;
+mod vault_changes;
 mod version;
 mod zones;
 

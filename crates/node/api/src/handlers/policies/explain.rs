@@ -136,10 +136,8 @@ impl Handle<op::ExplainAccess> for Policies {
             asked.destination = destination;
         }
         let (view, sees_cluster) = (self.changes.control().view(), call.sees(Resource::Cluster));
-        let mut caller = Caller::of(call.records().caller(&name)?.binding.clone());
-        if let Some(instance) = subject.instance() {
-            caller = caller.with_roles(instance, &*view)?;
-        }
+        let binding = call.records().caller(&name)?.binding.clone();
+        let caller = Caller::of(binding).with_credentials(subject, &*view)??;
         let mounts = vault_paths::mounts(call, subject)?;
         let redacted = match subject.instance() {
             Some(instance) if !sees_cluster => {
@@ -177,7 +175,7 @@ fn redacted(
     let policies = attached.policies.iter().filter(|one| one.scope == instance);
     binding.attached.policies.extend(policies.cloned());
     binding.attached.shared.extend(attached.shared.get_key_value(&instance));
-    let local = Caller::of(binding).with_roles(instance, state)?;
+    let local = Caller::of(binding).with_credentials(asked.subject, state)??;
     let reached = caller.binding.cluster_policy_scopes(state)?;
     let has_cluster_allow =
         [instance, InstanceId::CLUSTER].iter().any(|id| reached.contains_key(id));
@@ -211,10 +209,7 @@ fn for_credentials(
     asked: &Request<'_>,
     mut response: v1::ExplainAccessResponse,
 ) -> v1::ExplainAccessResponse {
-    if let Some((cluster_wide, roles)) = caller.allowed_credentials(asked) {
-        let roles = roles.iter().map(|role| format!("the login role {role}"));
-        let all = cluster_wide.then(|| "cluster-wide credentials".to_owned());
-        let all: Vec<_> = all.into_iter().chain(roles).collect();
+    if let Some(all) = caller.allowed_credentials(asked) {
         response.allowed = !all.is_empty();
         response.explanation += &match all.is_empty() {
             true => ", but only for this instance's login roles, and none has this caller".into(),

@@ -160,7 +160,7 @@ fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
 }
 
 /// Only AWS key policies and Vault's path rules have warnings.
-fn warnings(
+pub(super) fn warnings(
     call: &AdmittedCall,
     place: &PolicyLocation,
     policy: &Policy,

@@ -20,7 +20,7 @@ use twinkeep_proto::v1::{self, AccessKind};
 use super::question::{self, CLUSTER_GRANTS, Sources};
 use super::{Policies, vault_paths};
 
-/// A page ends once this many statements of callers' policies have been evaluated.
+/// A page ends once this many statements of callers' policies, or login roles, have been evaluated.
 const PAGE_STATEMENTS_MAX: usize = 1000;
 
 /// An action that concerns the key or secret.
@@ -146,7 +146,7 @@ impl Handle<op::ListResourceAccess> for Policies {
         let tokens = call.page_tokens(self.changes.custody(), instance)?;
         let after = tokens.read(&request.page_token)?;
         let candidates = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
-        self.evaluate(call, instance, &actions, candidates).await
+        self.evaluate(call, (instance, subject), &actions, candidates).await
     }
 }
 
@@ -155,7 +155,7 @@ impl Policies {
     async fn evaluate(
         &self,
         call: &AdmittedCall,
-        instance: InstanceId,
+        (instance, subject): (InstanceId, Subject<'_>),
         actions: &[Action<'_>],
         candidates: page::Page<CallerName>,
     ) -> Result<v1::ListResourceAccessResponse, CallError> {
@@ -173,9 +173,9 @@ impl Policies {
             };
             let policies = &mut binding.attached.policies;
             policies.retain(|one| [instance, InstanceId::CLUSTER].contains(&one.scope));
-            statements += policies.iter().map(|one| one.policy.statements().len()).sum::<usize>();
-            let caller =
-                Caller::of(binding).with_roles(instance, &*self.changes.control().view())?;
+            let caller = Caller::of(binding)
+                .with_credentials(subject, &*self.changes.control().view())??;
+            statements += caller.question_cost();
             let entries = entries(&Sources { caller: &caller, sees_cluster }, &mounts, actions);
             if !entries.is_empty() {
                 let access = v1::CallerAccess { caller: name.to_string(), entries };

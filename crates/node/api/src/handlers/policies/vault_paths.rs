@@ -1,11 +1,17 @@
 //! Finds the request to the Vault API by which path rules allow an action that they deny elsewhere.
 
+use std::collections::BTreeSet;
+
 use twinkeep_core::access::Permission;
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::mount::{MountEngine, Mounts};
 use twinkeep_core::policy::{Capability, Request, Subject, VaultAcl, VaultRequest, VaultRoute};
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::state::caller::Caller;
+
+/// Most requests that are decided in one search.
+const CANDIDATES_MAX: usize = 64;
 
 /// Returns the mounts of the subject's instance.
 pub(super) fn mounts(call: &AdmittedCall, subject: Subject<'_>) -> Result<Mounts, CallError> {
@@ -16,6 +22,7 @@ pub(super) fn mounts(call: &AdmittedCall, subject: Subject<'_>) -> Result<Mounts
 /// A request to the Vault API that is allowed an action.
 pub(super) struct Path {
     pub(super) request: VaultRequest,
+    capability: Capability,
     /// The name of the key that it creates.
     new_alias: Option<twinkeep_core::lifecycle::AliasName>,
 }
@@ -33,18 +40,30 @@ impl Path {
     }
 }
 
-/// Returns the first request in which a role or statement allows the action.
+/// Returns the first request that path rules grant, and in which the action has an Allow.
 pub(super) fn find(caller: &Caller, mounts: &Mounts, asked: &Request<'_>) -> Option<Path> {
-    let statements =
-        caller.binding.attached.policies.iter().flat_map(|one| one.policy.statements());
-    statements.flat_map(|statement| statement.vault_acls()).find_map(|acl| {
+    let policies = caller.binding.attached.policies.iter();
+    let in_scope = policies.filter(|one| {
+        one.scope == InstanceId::CLUSTER || Some(one.scope) == asked.subject.instance()
+    });
+    // PutSecretValue can imply PatchSecretValue.
+    let statements = in_scope.flat_map(|one| one.policy.compiled()).filter(|(_, actions)| {
+        actions.contains(asked.permission) || asked.permission == Permission::PatchSecretValue
+    });
+    let of_acl = |acl: &VaultAcl| {
         let (_, engine) = mounts.iter().find(|(path, _)| **path == acl.mount)?;
-        let mut paths = acl.suits(engine).then(|| candidates(acl, engine, asked))?.into_iter();
-        paths.find(|path| caller.decide(&path.call(asked)).has_allow())
-    })
+        acl.suits(engine).then(|| candidates(acl, engine, asked))
+    };
+    let acls = statements.flat_map(|(statement, _)| statement.vault_acls());
+    let (paths, mut seen) = (acls.filter_map(of_acl).flatten(), BTreeSet::new());
+    // Path rules treat all of a caller's credentials alike.
+    paths
+        .filter(|path| seen.insert((path.capability, path.request.to_string())))
+        .take(CANDIDATES_MAX)
+        .find(|path| path.call(asked).decide(&caller.binding, &caller.rights).has_allow())
 }
 
-/// Returns the requests to a mount that need the action.
+/// Returns the requests to a mount that need the action, and that its rules grant.
 fn candidates(acl: &VaultAcl, engine: MountEngine, asked: &Request<'_>) -> Vec<Path> {
     let is_instance = matches!(asked.subject, Subject::Instance(_));
     let creates_key = is_instance && asked.permission == Permission::CreateKey;
@@ -61,8 +80,11 @@ fn candidates(acl: &VaultAcl, engine: MountEngine, asked: &Request<'_>) -> Vec<P
     let mut found = Vec::new();
     for route in routes {
         for name in &names {
-            found.extend(route.paths(&acl.mount, name).into_iter().map(|path| Path {
+            let mut paths = route.paths(&acl.mount, name);
+            paths.retain(|path| acl.grants(route.capability, path, asked.has_vault_denies));
+            found.extend(paths.into_iter().map(|path| Path {
                 request: VaultRequest::needing(route.capability, path),
+                capability: route.capability,
                 new_alias: acl.mount.alias(name).ok().filter(|_| creates_key),
             }));
         }

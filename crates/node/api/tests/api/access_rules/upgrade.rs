@@ -1,19 +1,26 @@
 //! What a cluster lists and refuses before its version is raised.
 
-use twinkeep_core::access::Role;
+use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_state::command::Command;
 
 use super::*;
+use crate::jwt::{Signer, with_keys};
 use crate::node::{MAIN, OTHER, on_instance};
 
+/// Returns the changes of cluster version 22.
 async fn listed(node: &Json) -> Vec<Value> {
+    listed_for(node, 22).await
+}
+
+pub(super) async fn listed_for(node: &Json, version: u32) -> Vec<Value> {
     let (mut changes, mut token) = (Vec::new(), String::new());
     loop {
         let page = node.ok("operator", "ListAccessChanges", json!({"pageToken": token})).await;
         changes.extend(page["changes"].as_array().cloned().unwrap_or_default());
         token = page["nextPageToken"].as_str().unwrap_or_default().to_owned();
         if token.is_empty() {
+            changes.retain(|one| one["clusterVersion"] == version);
             return changes;
         }
     }
@@ -95,4 +102,56 @@ async fn caller_whose_names_would_stop_resolving_is_listed() {
     )
     .await;
     assert!(listed(node).await[0]["fix"].as_str().unwrap().contains("set-default-instances"));
+}
+
+/// Returns the callers named `t-*` for which version 26 has a change with these words.
+async fn losers(node: &Json, words: &str) -> Vec<String> {
+    let changes = listed_for(node, 26).await;
+    let matching = changes.iter().filter(|one| one["change"].as_str().unwrap().contains(words));
+    let names = matching.filter_map(|one| one["caller"].as_str()?.strip_prefix("t-"));
+    names.map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn callers_that_lose_used_aliases_are_listed() {
+    let node = &Json::start().await;
+    set_version(node, ClusterVersion::APPROVALS);
+    let [admin, manager, user] =
+        [Role::Admin, Role::KeyAdmin, Role::KeyUser].map(|role| on_instance(role, MAIN));
+    let everywhere = Grant { role: Role::KeyAdmin, scope: Scope::Cluster };
+    node.bind("t-alone", &[manager]);
+    node.bind("t-admin", &[manager, admin]);
+    node.bind("t-user", &[manager, user]);
+    node.bind("t-elsewhere", &[manager, on_instance(Role::KeyUser, OTHER)]);
+    node.bind("t-global", &[everywhere]);
+    node.bind("t-global-user", &[everywhere, user, on_instance(Role::KeyUser, OTHER)]);
+    attach(node, "t-policy", &[statement("Allow", "UpdateAlias", "*")]).await;
+    attach(node, "t-signer", &[statement("Allow", "Sign", "*")]).await;
+    node.bind("t-denied", &[manager]);
+    attach(node, "t-denied", &[statement("Deny", "CreateAlias UpdateAlias", "*")]).await;
+    assert_eq!(losers(node, "has been in use").await, ["alone", "elsewhere", "global", "policy"]);
+
+    for number in 0..600 {
+        node.bind(&format!("t-many-{number}"), &[manager]);
+    }
+    let first = node.ok("operator", "ListAccessChanges", json!({})).await;
+    assert_ne!(first["nextPageToken"], "");
+    assert_eq!(losers(node, "has been in use").await.len(), 604);
+}
+
+#[tokio::test]
+async fn admins_whose_jwt_login_stops_creating_credentials_are_listed() {
+    let node = &Json::start().await;
+    set_version(node, ClusterVersion::APPROVALS);
+    let mut put = with_keys(json!([Signer::new("one").jwk()]));
+    put["issuer"]["rules"] = json!([{"caller": "t-ci.{sub}"}]);
+    node.ok("admin", "PutJwtIssuer", put).await;
+    node.bind("t-ci.root", &[Grant { role: Role::Admin, scope: Scope::Cluster }]);
+    node.bind("t-ci.tenant", &[on_instance(Role::Admin, MAIN)]);
+    node.bind("t-ci.app", &[on_instance(Role::KeyUser, MAIN)]);
+    node.bind("t-person", &[on_instance(Role::Admin, MAIN)]);
+    assert_eq!(losers(node, "JWT login").await, ["ci.root", "ci.tenant"]);
+
+    set_version(node, ClusterVersion::SECRET_ROTATION);
+    assert!(losers(node, "JWT login").await.is_empty(), "that version has no logins");
 }

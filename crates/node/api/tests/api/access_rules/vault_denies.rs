@@ -194,3 +194,67 @@ async fn other_spellings_do_not_reach_a_denied_secret() {
         assert_eq!(job.send(method, path, json!({})).await.0, 403, "{path}");
     }
 }
+
+#[tokio::test]
+async fn callers_that_lose_a_path_are_listed_before_the_raise() {
+    let lists = json!({"secret/metadata/*": "list", "secret/metadata/ops/*": "read"});
+    let signs = json!({"transit/*": "update", "transit/sign/release": "deny"});
+    let many = (0..300).map(|number| (format!("secret/metadata/+/{number}/*"), json!("list")));
+    let mut only_encrypts = rules(TRANSIT, signs.clone());
+    only_encrypts["Action"] = "Encrypt".into();
+    let cases = [
+        (vec![rules(KV, lists.clone())], Some("LIST secret/metadata/ops/")),
+        (vec![rules(TRANSIT, signs.clone())], Some("POST transit/sign/release/")),
+        (vec![rules(KV, Value::Object(many.collect()))], Some("too many wildcards")),
+        (vec![rules(KV, json!({"secret/metadata/*": "list"}))], None),
+        (vec![rules(KV, lists), statement("Allow", "ListSecrets", "*")], None),
+        (vec![only_encrypts], None),
+    ];
+    for (node, denied) in &old_and_new().await {
+        for (statements, expected) in &cases {
+            attach(node, "job", statements).await;
+            let mut changes = super::upgrade::listed_for(node, 26).await;
+            changes.retain(|one| one["policy"] == "caller/job/p");
+            let expected = expected.filter(|_| *denied == 200);
+            assert_eq!(changes.len(), expected.iter().len(), "{expected:?}: {changes:?}");
+            for (one, words) in changes.iter().zip(expected) {
+                assert!(one["change"].as_str().unwrap().contains(words), "{one}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn page_of_changes_reviews_a_bounded_number_of_rules() {
+    let [(node, _), _] = &old_and_new().await;
+    let paths = (0..400).map(|number| (format!("secret/data/{number}"), json!("read")));
+    let statements = [rules(KV, Value::Object(paths.collect()))];
+    for number in 0..6 {
+        attach(node, &format!("job-{number}"), &statements).await;
+    }
+    for request in [json!({}), json!({"keyPolicyWarnings": true})] {
+        assert_ne!(node.ok("operator", "ListAccessChanges", request).await["nextPageToken"], "");
+    }
+}
+
+#[tokio::test]
+async fn warnings_about_path_rules_reach_doctor() {
+    let node = &Json::start().await;
+    let paths = json!({"secret/*": "read", "secret/metadata/team/*": "list"});
+    attach(node, "job", &[rules(KV, paths)]).await;
+    let page = node.ok("operator", "ListAccessChanges", json!({"keyPolicyWarnings": true})).await;
+    let one = &page["keyPolicyWarnings"][0];
+    assert!(one["caller"] == "job" && one["policyName"] == "p", "{page}");
+    assert_eq!(one["instanceId"], crate::node::MAIN.to_string());
+    assert!(one["warning"].as_str().unwrap().contains("secret/metadata/team/"), "{page}");
+}
+
+#[tokio::test]
+async fn explain_finds_the_one_allowed_path_among_many() {
+    let node = &Json::start().await;
+    let denied = (0..400).map(|number| (format!("transit/keys/k{number}"), json!("deny")));
+    let paths = denied.chain([("transit/keys/z".to_owned(), json!("update"))]);
+    attach(node, "job", &[rules(TRANSIT, Value::Object(paths.collect()))]).await;
+    let (is_allowed, why) = explain(node, "CreateKey", json!({"instanceId": "main"})).await;
+    assert!(is_allowed && why.contains("transit/keys/z"), "{why}");
+}

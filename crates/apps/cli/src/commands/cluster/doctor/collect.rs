@@ -121,7 +121,7 @@ pub(super) async fn facts(
     Ok((facts, responses.into_iter().flatten().collect()))
 }
 
-/// Lists the AWS key policies with warnings, until there are more than the report shows.
+/// Lists the policies with warnings, until there are more than the report shows.
 async fn key_policy_warnings(client: &Client) -> anyhow::Result<Vec<v1::KeyPolicyWarning>> {
     let mut request =
         v1::ListAccessChangesRequest { key_policy_warnings: true, ..Default::default() };
