@@ -178,13 +178,10 @@ def queued_signatures():
         responses = stream(
             (b"\x08" + wire.varint(number) + sign for number in range(1, count + 1)), timeout=400
         )
-        responses = list(responses)
-    errors = [response for response in responses if len(response) <= 256]
-    print(f"{len(responses) - len(errors)} signatures in {len(responses)} responses")
-    assert len(responses) == count and len(errors) < count / 2
-    # On a busy machine, a call can expire while it waits for a core.
-    unexpected = [error for error in errors if b"deadline was exceeded" not in error]
-    assert not unexpected, unexpected[:3]
+        sizes = [len(response) for response in responses]
+    signatures = sum(size > 256 for size in sizes)
+    print(f"{signatures} signatures in {len(sizes)} responses")
+    assert signatures == count
 
 
 @contextlib.contextmanager
