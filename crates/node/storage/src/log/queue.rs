@@ -110,6 +110,11 @@ pub(super) fn has_only_notes(changes: &VecDeque<Queued>) -> bool {
     changes.iter().all(|queued| matches!(queued.change, Change::Notes(_)))
 }
 
+/// An empty list of notes is a probe, whose duration must be the disk's own.
+fn may_wait(queued: &Queued) -> bool {
+    matches!(&queued.change, Change::Notes(notes) if !notes.is_empty())
+}
+
 /// The changes that the writer commits with one sync.
 pub(super) struct Batch {
     pub(super) changes: VecDeque<Queued>,
@@ -361,7 +366,7 @@ impl Queue {
         while !inner.closing && inner.failure.is_none() {
             if inner.changes.is_empty() {
                 self.work.wait(&mut inner);
-            } else if !has_only_notes(&inner.changes)
+            } else if !inner.changes.iter().all(may_wait)
                 || inner.is_full()
                 || self.work.wait_until(&mut inner, hold_notes).timed_out()
             {

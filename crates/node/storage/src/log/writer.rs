@@ -26,7 +26,7 @@ const RANGE_DELETE_FROM: u64 = 64;
 /// notes alone would make that one wait, so notes are held for this many times the last write's
 /// duration, counted from its start.
 const NOTE_HOLD_WRITES: u32 = 3;
-/// Keeps the hold well below the time after which a probe reports the disk as hung.
+/// Bounds how outdated the stored notes are.
 const NOTE_HOLD_MAX: Duration = Duration::from_millis(1200);
 
 pub(super) struct Writer {

@@ -163,9 +163,9 @@ fn commit_marker_is_not_written_before_its_entries() {
 
 #[test]
 fn held_note_shares_the_next_sync_or_gets_its_own_afterwards() {
-    let queue = queue();
+    let (queue, note) = (queue(), || vec![(Note::ALL[0], Bytes::new())]);
     let far = Instant::now() + std::time::Duration::from_secs(3600);
-    queue.notes(Vec::new(), ignore()).unwrap();
+    queue.notes(note(), ignore()).unwrap();
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| queue.take(far).unwrap().changes.len());
         // A writer that does not hold the note takes it meanwhile.
@@ -173,11 +173,19 @@ fn held_note_shares_the_next_sync_or_gets_its_own_afterwards() {
         queue.append(entries(1..2), ignore()).unwrap();
         assert_eq!(writer.join().unwrap(), 2);
     });
-    queue.notes(Vec::new(), ignore()).unwrap();
+    queue.notes(note(), ignore()).unwrap();
     assert_eq!(queue.take(Instant::now()).unwrap().changes.len(), 1);
-    queue.notes(Vec::new(), ignore()).unwrap();
+    queue.notes(note(), ignore()).unwrap();
     queue.close();
     assert_eq!(queue.take(far).unwrap().changes.len(), 1);
+}
+
+#[test]
+fn probe_is_never_held() {
+    let (queue, later) = (queue(), Instant::now() + std::time::Duration::from_secs(30));
+    queue.notes(Vec::new(), ignore()).unwrap();
+    assert_eq!(queue.take(later).unwrap().changes.len(), 1);
+    assert!(Instant::now() < later);
 }
 
 #[test]
