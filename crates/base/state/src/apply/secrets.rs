@@ -133,9 +133,11 @@ impl Apply<'_> {
         }
         let count = SecretCount::of(self.state, instance)?;
         let max = owner.settings.terms.secrets.map_or(SECRETS_MAX, u64::from).min(SECRETS_MAX);
-        // A replay must neither bring a deleted secret back, nor succeed where the quota refused it.
+        // A replay must neither bring a deleted secret back, nor succeed where the quota or another
+        // secret's claim on a database account refused it.
         let deletions = count.revision.get().saturating_sub(expected.get());
         let is_unaffected = deletions > 0
+            && rotation.is_none()
             && count.secrets.saturating_add(deletions) < max
             && JournalEntry::only_others_deleted(
                 self.state,

@@ -154,6 +154,26 @@ fn deletion_refuses_only_the_outdated_creation_of_the_same_name() {
     }
 }
 
+/// The deletion may have released the database account whose claim refused the first attempt.
+#[test]
+fn deletion_refuses_every_outdated_creation_of_a_rotating_secret() {
+    let mut node = raised(ClusterVersion::INDEPENDENT_SECRETS);
+    succeeds(&mut node, create());
+    let delete = edit(&node, SecretEdit::ForceDelete);
+    succeeds(&mut node, delete);
+    let (name, version, expected) = ("other".parse().unwrap(), version(2), Revision::FIRST);
+    let setup = twinkeep_core::secret::RotationSetup {
+        connection: "db".parse().unwrap(),
+        accounts: vec!["app".parse().unwrap()],
+        intervals: Default::default(),
+        tested: version.value.id,
+    };
+    let (description, tags) = Default::default();
+    let new = Create { instance: INSTANCE, name, description, tags, version, expected };
+    let replay = SecretChange::CreateRotating(new.into(), expected, setup).into();
+    assert!(matches!(refusal(&mut node, replay), Refusal::RevisionMismatch { .. }));
+}
+
 #[test]
 fn outdated_creation_is_refused_if_the_journal_or_the_quota_leaves_doubt() {
     use twinkeep_core::secret::{JournalEntry, SECRETS_MAX, SecretCount};
