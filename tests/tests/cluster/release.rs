@@ -226,7 +226,8 @@ impl Fixture {
                 twinkeep --as admin access create-token $caller --ttl 1d -o $caller.new-token
             done
             twinkeep key create --instance main --alias alias/moved
-            twinkeep key import samples/material --instance main --alias alias/known"#,
+            known=$(twinkeep key import samples/material --instance main | grep -om1 key-.*)
+            twinkeep alias create alias/known --key $known"#,
         )?;
         let calls = [
             r#". vault/env; curl -fsS --noproxy '*' --cacert "$VAULT_CACERT" \
