@@ -95,7 +95,7 @@ def replacement_keeps_the_old_access_until_it_is_approved():
     assert plan.count("needs approval") == 2 and "stays until its successor exists" in plan, plan
     assert "ends the old role's tokens and secret ids" in plan, plan
     assert approve(stopped).count("reason       ticket 7") == 2
-    assert access.apply()["login_role.web[\"0\"]"]["id"].endswith("/two")
+    assert access.apply()['login_role.web["0"]']["id"].endswith("/two")
     assert not re.search(r"web .*KEY_USER", shell(f"{ADMIN} access list"))
     assert "approle/one" not in shell(f"{ADMIN} access login-role list --instance main", "two")
 

@@ -21,7 +21,7 @@ pub struct JournalEntry {
     /// The secret's name.
     #[n(2)]
     pub name: SecretName,
-    /// For a deletion, the revision of the instance's [`SecretCount`](super::SecretCount) before it.
+    /// For a deletion, the previous revision of the [`SecretCount`](super::SecretCount).
     #[n(3)]
     pub deleted_at: Option<Revision>,
 }

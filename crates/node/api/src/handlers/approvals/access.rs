@@ -294,15 +294,13 @@ fn by_labels(proposed: &Proposed<'_>, after: &dyn Read) -> Result<Option<Lines>,
     let before = proposed.state;
     match proposed.command {
         Command::Lifecycle(change) => {
-            let LifecycleChange::Edit {
-                key,
-                edit:
-                    Tag(_) | Untag(_) | AddAlias(_) | MoveAlias(_) | RemoveAlias(_) | ForgetAlias(_),
-                ..
-            } = &**change
-            else {
+            let LifecycleChange::Edit { key, edit, .. } = &**change else { return Ok(None) };
+            if !matches!(
+                edit,
+                Tag(_) | Untag(_) | AddAlias(_) | MoveAlias(_) | RemoveAlias(_) | ForgetAlias(_)
+            ) {
                 return Ok(None);
-            };
+            }
             let both = KeyRecord::load(before, key)?.zip(KeyRecord::load(after, key)?);
             both.map(|(old, new)| let_in(before, Class::Key, [&old, &new].map(Subject::Key)))
                 .transpose()

@@ -73,7 +73,10 @@ async fn cluster_admins_change_that_redirects_nobody_concerns_only_its_instance(
     node.ok(OWNER, "GrantRoles", grant("other")).await;
     node.bind("shop", &[on_instance(Role::KeyUser, MAIN)]);
     enable(node, "main").await;
-    let policy = |caller| json!({"target": {"caller": caller, "instanceId": "other"}, "template": "secret-reader"});
+    let policy = |caller| {
+        let target = json!({"caller": caller, "instanceId": "other"});
+        json!({"target": target, "template": "secret-reader"})
+    };
     node.ok(OWNER, "PutPolicy", policy("eve")).await;
     let created = node.ok(OWNER, "PutLoginRole", role("web", "")).await;
     node.ok(OWNER, "CreateSecretId", json!({"role": created["role"]["name"]})).await;
