@@ -45,6 +45,9 @@ def lifecycle(client, label):
     assert key_id in client.locate()
     client.delete_attribute(key_id, attribute_name="Name", attribute_index=0)
     assert "Name" not in client.get_attribute_list(key_id)
+    for linked in client.rekey(uid=key_id), key_id:
+        assert client.get_attributes(linked)[1]
+        assert client.get_attributes(linked, client.get_attribute_list(linked))[1]
     client.activate(key_id)
     with fails("PERMISSION_DENIED"):
         client.destroy(key_id)

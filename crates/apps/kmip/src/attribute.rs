@@ -14,6 +14,9 @@ pub const OBJECT_TYPE: &str = "Object Type";
 pub const OBJECT_GROUP: &str = "Object Group";
 /// A reference to another object.
 pub const LINK: &str = "Link";
+/// Values of Link Type.
+pub(crate) const REPLACEMENT: u32 = 0x106;
+pub(crate) const REPLACED: u32 = 0x107;
 pub(crate) const ID: &str = "Unique Identifier";
 pub(crate) const STATE: &str = "State";
 pub(crate) const ALGORITHM: &str = "Cryptographic Algorithm";
@@ -119,11 +122,21 @@ impl Attribute {
     }
 
     /// Tells whether Get Attributes returns this attribute only if the request names it. PyKMIP
-    /// cannot decode a Revocation Reason or the Digest of KMIP 1.0, and its older releases know no
-    /// Extractable.
+    /// cannot decode a Revocation Reason, and its older releases know no Extractable.
     pub(crate) fn needs_request(&self, version: Version) -> bool {
-        let name = self.name.as_str();
-        name == REVOCATION_REASON || is_constant(name) || (name == DIGEST && version == Version(0))
+        self.name == REVOCATION_REASON || is_constant(&self.name) || self.is_unlisted(version)
+    }
+
+    /// Tells whether Get Attribute List omits this attribute too. The server adds these without
+    /// being asked, and PyKMIP cannot decode them.
+    pub(crate) fn is_unlisted(&self, version: Version) -> bool {
+        match (self.name.as_str(), &self.value) {
+            (DIGEST, _) => version == Version(0),
+            (LINK, Value::Structure(fields)) => {
+                [REPLACEMENT, REPLACED].iter().any(|kind| fields.contains(&Tag::LinkType.is(*kind)))
+            }
+            _ => false,
+        }
     }
 
     /// Checks that the server knows this attribute, and that the value has the right type.

@@ -79,7 +79,9 @@ async fn locate_finds_a_key_during_its_rekeys() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1"]).await?;
     let agent = start_agent(&cluster, "a", &add_client(&cluster, "ann", "main")?)?;
     let open = || Connection::open(&cluster, &agent, "ann");
-    names::locate_during_rekeys(&mut [open()?, open()?, open()?, open()?])
+    let mut clients = [open()?, open()?, open()?, open()?];
+    names::failed_rekeys_leave_no_key(&mut clients)?;
+    names::locate_during_rekeys(&mut clients)
 }
 
 /// Runs all checks, even after one has failed.

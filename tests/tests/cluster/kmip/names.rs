@@ -71,6 +71,19 @@ pub(super) fn locate_during_rekeys(clients: &mut [Connection]) -> anyhow::Result
     results.into_iter().collect()
 }
 
+pub(super) fn failed_rekeys_leave_no_key(clients: &mut [Connection]) -> anyhow::Result<()> {
+    let (old, group) = (clients[0].create("raced")?, [attribute("Object Group", "raced")]);
+    clients[0].on(&old, AddAttribute, &group)?;
+    let request = [Tag::UniqueIdentifier.is(old.as_str())];
+    let results = at_once(clients, &|_, client| client.ids(ReKey, &request));
+    let mut expected: Vec<_> = results.into_iter().flatten().flatten().chain([old]).collect();
+    let mut found = clients[0].ids(Locate, &group)?;
+    expected.sort();
+    found.sort();
+    assert_eq!(found, expected);
+    Ok(())
+}
+
 /// Plays an agent that stalls between its claim and its object, and resumes after the name is
 /// taken.
 pub(super) fn interrupted_writes(cluster: &Cluster, client: &mut Connection) -> anyhow::Result<()> {

@@ -78,11 +78,15 @@ impl Store {
         self.remove_lost_names(id, &mut old, &stamp).await?;
         let (new, new_id) = (old.replacement(id, payload, now_unix())?, Id(random()?));
         old.link_to(new_id, now_unix())?;
-        let is_done = self.claim(old.names(), id).await?
-            && self.insert(new_id, &new).await?
-            && self.write(id, &old, &stamp, false).await?
-            && self.hand_over(new.names(), id, new_id).await?;
-        if !is_done {
+        if !(self.claim(old.names(), id).await? && self.insert(new_id, &new).await?) {
+            return Err(conflict());
+        }
+        if !self.write(id, &old, &stamp, false).await? {
+            // Otherwise a search by group would find a key that replaces nothing.
+            drop(self.folder.delete(&path(new_id)).await);
+            return Err(conflict());
+        }
+        if !self.hand_over(new.names(), id, new_id).await? {
             return Err(conflict());
         }
         // The names have moved, so a failure to tidy up the old key changes no result.

@@ -150,7 +150,8 @@ impl Object {
     /// Returns the names of the attributes, for Get Attribute List.
     #[must_use]
     pub fn attribute_list(&self, version: Version) -> Vec<Item> {
-        let attributes = self.attributes_with("", version);
+        let mut attributes = self.attributes_with("", version);
+        attributes.retain(|own| !own.is_unlisted(version));
         let names: std::collections::BTreeSet<_> =
             attributes.iter().map(|own| own.name.as_str()).collect();
         names.into_iter().map(|name| Tag::AttributeName.is(name)).collect()

@@ -1,15 +1,13 @@
 //! Re-key (specification 1.4, section 4.4), without an offset or new attributes.
 
 use super::{Kind, Object};
-use crate::attribute::{Attribute, DEACTIVATION_DATE, LAST_CHANGE_DATE, LINK};
+use crate::attribute::{
+    Attribute, DEACTIVATION_DATE, LAST_CHANGE_DATE, LINK, REPLACED, REPLACEMENT,
+};
 use crate::id::Id;
 use crate::spec::{ObjectType, State, Tag};
 use crate::ttlv::{Fields, Value};
 use crate::{Result, require};
-
-/// Values of Link Type.
-const REPLACEMENT: u32 = 0x106;
-const REPLACED: u32 = 0x107;
 
 impl Object {
     /// Generates the key that replaces this one, which has the given id.
