@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use twinkeep_core::arn::{Account, role_name};
-use twinkeep_core::id::InstanceId;
+use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::login::{LoginRole, RoleKey, STS_MOUNT};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Arn, Condition, Effect, Glob, Policy, Statement, Test};
 use twinkeep_core::record::Record as _;
 use twinkeep_core::state::{Fault, Read};
@@ -40,10 +41,10 @@ pub fn add(state: &dyn Read, instance: InstanceId, policy: &Policy) -> Result<Po
                 && condition.negated == (statement.effect == Effect::Deny)
             {
                 for arn in arns {
-                    match bound.get(arn.resource.as_str()) {
-                        Some(role) => arn.role = Some(*role),
-                        None => bind(state, instance, arn)?,
-                    }
+                    arn.role = match bound.get(arn.resource.as_str()) {
+                        Some(role) => Some(*role),
+                        None => present_role(state, instance, arn)?,
+                    };
                 }
             }
             statement.conditions.push(condition);
@@ -102,12 +103,43 @@ fn tests(written: &Value, statement: &Statement, account: Account) -> Vec<Condit
     all
 }
 
-fn bind(state: &dyn Read, instance: InstanceId, arn: &mut Arn) -> Result<(), Fault> {
-    let name = arn.resource.as_str().strip_prefix("role/").filter(|_| !arn.is_pattern());
-    let name = name.and_then(role_name).and_then(|name| name.as_str().parse().ok());
-    if let Some((name, mount)) = name.zip(STS_MOUNT.parse().ok()) {
-        let role = LoginRole::load(state, &RoleKey { instance, mount, name })?;
-        arn.role = role.filter(|role| role.key.check_sts(&role.settings).is_ok()).map(|one| one.id);
+/// Returns the STS role that a full ARN names now.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn present_role(
+    state: &dyn Read,
+    instance: InstanceId,
+    arn: &Arn,
+) -> Result<Option<TokenId>, Fault> {
+    let name = named_role(arn).and_then(|name| name.as_str().parse().ok());
+    let Some((name, mount)) = name.zip(STS_MOUNT.parse().ok()) else { return Ok(None) };
+    let role = LoginRole::load(state, &RoleKey { instance, mount, name })?;
+    Ok(role.filter(|role| role.key.check_sts(&role.settings).is_ok()).map(|one| one.id))
+}
+
+/// Returns a result of [`add`] in which the ARNs without a role keep their binding from the policy
+/// that it replaces. Unbound, a deleted role's ARN would match cluster-wide credentials by name.
+#[must_use]
+pub fn keep_deleted_roles(policy: Policy, stored: &Policy) -> Policy {
+    let Some(text) = policy.source() else { return policy };
+    let bound: BTreeMap<_, _> =
+        stored.favored_arns().filter_map(|arn| named_role(arn).zip(arn.role)).collect();
+    let mut statements = policy.statements().to_vec();
+    for statement in &mut statements {
+        for condition in &mut statement.conditions {
+            if let Test::Principal(arns) | Test::PrincipalArn(arns) = &mut condition.test
+                && condition.negated == (statement.effect == Effect::Deny)
+            {
+                for arn in arns {
+                    arn.role = arn.role.or_else(|| bound.get(&named_role(arn)?).copied());
+                }
+            }
+        }
     }
-    Ok(())
+    Policy::new(statements).with_source(text.to_owned())
+}
+
+fn named_role(arn: &Arn) -> Option<CallerName> {
+    arn.resource.as_str().strip_prefix("role/").filter(|_| !arn.is_pattern()).and_then(role_name)
 }

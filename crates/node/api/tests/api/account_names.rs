@@ -288,7 +288,9 @@ async fn recreated_role_needs_its_policy_set_again() {
         site.delete_role("sts/web").await;
         let role = site.role("main", "sts/web", "").await;
         assert_eq!(site.encrypts(&role).await, survives);
-        assert_eq!(site.warnings().await.contains("was deleted"), !survives);
+        // The Terraform provider looks for these words.
+        let is_reported = site.warnings().await.contains("was replaced after the policy was set");
+        assert_eq!(is_reported, !survives);
     }
     let request = json!({"keyPolicyWarnings": true});
     let listed = site.node.ok("operator", "ListAccessChanges", request.clone()).await;
@@ -298,6 +300,57 @@ async fn recreated_role_needs_its_policy_set_again() {
     assert!(site.encrypts(&site.role("main", "sts/web", "").await).await);
     let listed = site.node.ok("operator", "ListAccessChanges", request).await;
     assert_eq!(listed["keyPolicyWarnings"], json!([]));
+}
+
+#[tokio::test]
+async fn deleted_role_stays_bound_when_its_policy_is_set_again() {
+    let site = Tenants::start().await;
+    site.node.bind("deployer", &[on_instance(Role::KeyUser, OTHER)]);
+    site.role("main", "sts/deployer", "").await;
+    site.put(&[allow("role/deployer")]).await;
+    site.delete_role("sts/deployer").await;
+    for arn in ["role/deployer", "role/ops/Deployer"] {
+        let warnings = site.put(&[allow(arn)]).await;
+        assert!(warnings.contains("remove the principal, or recreate"), "{warnings}");
+        assert!(!warnings.contains("was replaced"), "{warnings}");
+        assert!(!site.encrypts("deployer").await);
+    }
+    let role = site.role("main", "sts/deployer", "").await;
+    assert_eq!(site.put(&[allow("role/deployer")]).await, "[]");
+    assert!(site.encrypts(&role).await && !site.encrypts("deployer").await);
+}
+
+#[tokio::test]
+async fn policy_names_a_role_and_a_user_of_one_name() {
+    let site = Tenants::start().await;
+    site.node.bind("web", &[on_instance(Role::Auditor, MAIN)]);
+    let role = site.role("main", "sts/web", "").await;
+    assert_eq!(site.put(&[allow("role/web"), allow("user/web")]).await, "[]");
+    assert!(site.encrypts(&role).await && site.encrypts("web").await);
+    for (encrypting, other) in [("role/web", "user/web"), ("user/web", "role/web")] {
+        let mut signs = allow(other);
+        signs["Action"] = json!("kms:Sign");
+        site.put(&[signs, allow(encrypting)]).await;
+        assert_eq!(site.encrypts(&role).await, encrypting == "role/web");
+        assert_eq!(site.encrypts("web").await, encrypting == "user/web");
+    }
+}
+
+#[tokio::test]
+async fn advised_fix_keeps_a_role_and_other_credentials_through_the_raise() {
+    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    site.node.bind("web", &[on_instance(Role::Auditor, MAIN)]);
+    let role = site.role("main", "sts/web", "").await;
+    for arn in ["role/web", "user/web"] {
+        site.put(&[allow(arn)]).await;
+        let listed = site.node.ok("operator", "ListAccessChanges", json!({})).await.to_string();
+        assert!(listed.contains("repeat its Allow in a policy of the caller"), "{listed}");
+    }
+    let target = json!({"caller": "web", "name": "p", "instanceId": "main"});
+    let put = json!({"target": target, "template": "encrypt-only"});
+    site.node.ok("main-admin", "PutPolicy", put).await;
+    site.raise_version();
+    assert!(site.encrypts(&role).await && site.encrypts("web").await);
 }
 
 #[tokio::test]

@@ -223,6 +223,15 @@ fn deny_whose_pattern_would_miss_a_path_is_refused_before_cluster_version_26() {
 }
 
 #[test]
+fn user_and_role_of_one_name_are_refused_beside_a_pattern() {
+    let members = json!({
+        "Principal": {"AWS": [iam("role/bob"), iam("user/ops/bob")]},
+        "Condition": {"ArnNotLike": {"aws:PrincipalArn": iam("user/ops*")}},
+    });
+    assert!(parse(&policy_with(&members)).unwrap_err().contains("cannot tell them apart"));
+}
+
+#[test]
 fn two_principals_cannot_become_one_caller() {
     for other in ["role/bob", "user/ops/bob", "user/Bob"] {
         let both = [iam("user/bob"), iam(other)];
@@ -231,7 +240,10 @@ fn two_principals_cannot_become_one_caller() {
             json!({"Effect": "Deny", "NotPrincipal": {"AWS": both}}),
             deny_if(json!({"StringNotEquals": {"aws:PrincipalArn": both}})),
         ] {
-            assert!(parse(&policy_with(&members)).unwrap_err().contains("both the caller bob"));
+            let text = policy_with(&members);
+            let refused = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap_err();
+            assert!(refused.contains("both the caller bob"));
+            assert_eq!(parse(&text).is_ok(), other == "role/bob");
         }
         let text = policy_with(&json!({"Principal": {"AWS": iam(other)}}));
         let (_, warnings) = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
@@ -426,7 +438,7 @@ async fn warnings_come_with_a_draft_a_new_policy_and_a_stored_one() {
     }
 
     // 0.3.0 stored this text.
-    let text = policy_with(&json!({"Principal": {"AWS": [iam("user/bob"), iam("role/bob")]}}));
+    let text = policy_with(&json!({"Principal": {"AWS": [iam("user/bob"), iam("user/Bob")]}}));
     let key = setup.record();
     let change = PolicyChange {
         place: PolicyLocation { scope: MAIN, target: Target::Key(key.id) },

@@ -52,7 +52,9 @@ pub(super) fn added(proposed: &Proposed<'_>, after: &dyn Read) -> Result<Option<
         }
         Command::Login(change) => {
             let LoginChange::PutRole { key, .. } = &**change else { return Ok(None) };
-            through_role(proposed, after, key, "whoever signs in with the role")?
+            let mut lines = Vec::from_iter(changed_aws_name(before, after, key)?);
+            lines.extend(through_role(proposed, after, key, "whoever signs in with the role")?);
+            lines
         }
         Command::Credential(change) => {
             let CredentialChange::SetIssuer(name, Some(issuer), _) = &**change else {
@@ -101,6 +103,25 @@ pub(super) fn of_credential(proposed: &Proposed<'_>) -> Result<Option<Lines>, Fa
         _ => return Ok(None),
     };
     acting_as(proposed, WHO, caller).map(Some)
+}
+
+/// Names the change of the path that key policies see for a login role.
+fn changed_aws_name(
+    before: &dyn Read,
+    after: &dyn Read,
+    key: &RoleKey,
+) -> Result<Option<String>, Fault> {
+    let both = LoginRole::load(before, key)?.zip(LoginRole::load(after, key)?);
+    Ok(both.filter(|(old, new)| old.settings.aws_name != new.settings.aws_name).map(|(old, new)| {
+        let [from, to] = [&old, &new].map(|role| {
+            role.settings.aws_name.as_ref().map_or("(none)".to_owned(), ToString::to_string)
+        });
+        format!(
+            "{} may escape a Deny or meet an Allow: the AWS name in its ARN changes from {from} \
+             to {to}",
+            new.settings.caller
+        )
+    }))
 }
 
 fn through_role(

@@ -31,6 +31,11 @@ const OF_CLUSTER_CREDENTIALS: (&str, &str) = (
     "assume the role, or name the caller as user/NAME; for an account condition, make the key's \
      instance its only default with `twinkeep access set-default-instances`",
 );
+/// No single ARN matches both a role's sessions and the caller's other credentials.
+const FOR_BOTH: &str = "if the caller uses both its STS role and other credentials, instead repeat \
+                        its Allow in a policy of the caller, or replace a Deny that excepts it \
+                        with one that names the denied callers; after the raise, the key policy \
+                        can name both ARNs";
 
 /// The login roles of the scopes on a page, by caller. They have no such index before the upgrade.
 #[derive(Default)]
@@ -86,13 +91,14 @@ pub(super) fn of_policy(
             || loses(None, None)
                 && (cluster_wide.contains_key(&name)
                     || may_have_stored_credentials(&*view, binding)?);
+        let has_sts_role = own.get(&name).into_iter().flatten().any(|role| role.kind == "role/");
         let found = [of_role.then_some(OF_ROLE), of_others.then_some(OF_CLUSTER_CREDENTIALS)];
         changes.extend(found.into_iter().flatten().map(|(change, fix)| v1::AccessChange {
             caller: name.to_string(),
             policy: place.target.to_string(),
             instance_id: place.scope.to_string(),
             change: change.to_owned(),
-            fix: fix.to_owned(),
+            fix: if has_sts_role { format!("{fix}; {FOR_BOTH}") } else { fix.to_owned() },
             cluster_version: ClusterVersion::ACCOUNT_NAMES.0,
         }));
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use twinkeep_core::arn::{Account, role_name};
-use twinkeep_core::id::InstanceId;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::login::LoginRole;
 use twinkeep_core::policy::{Arn, Condition, Effect, Policy, PolicyLocation, Sender, Target, Test};
 use twinkeep_core::record::{Binding, ClusterVersion};
@@ -21,6 +21,7 @@ const ROLES_MAX: usize = 32;
 pub(in crate::handlers) struct PolicyKey<'a> {
     records: &'a Records,
     instance: InstanceId,
+    key: KeyId,
     arn: String,
 }
 
@@ -32,7 +33,7 @@ impl<'a> PolicyKey<'a> {
     ) -> Result<Option<Self>, CallError> {
         let Target::Key(key) = place.target else { return Ok(None) };
         let arn = records.instance(place.scope)?.map(|instance| instance.key_arn(key));
-        Ok(arn.map(|arn| Self { records, instance: place.scope, arn }))
+        Ok(arn.map(|arn| Self { records, instance: place.scope, key, arn }))
     }
 
     /// Translates a document in either format. The inner error is a mistake in the document.
@@ -45,7 +46,12 @@ impl<'a> PolicyKey<'a> {
         Ok(match parsed {
             Ok((policy, warnings)) if version >= ClusterVersion::ACCOUNT_NAMES => {
                 let view = self.records.control().view();
-                Ok((arn_conditions::add(&*view, self.instance, &policy)?, warnings))
+                let mut policy = arn_conditions::add(&*view, self.instance, &policy)?;
+                let place = PolicyLocation { scope: self.instance, target: Target::Key(self.key) };
+                if let Some(stored) = place.stored(&*view)?.0 {
+                    policy = arn_conditions::keep_deleted_roles(policy, &stored);
+                }
+                Ok((policy, warnings))
             }
             parsed => parsed,
         })
@@ -78,22 +84,29 @@ impl<'a> PolicyKey<'a> {
     /// Compares the policy's ARNs with the instance's login roles.
     fn role_warnings(&self, policy: &Policy) -> Result<Vec<String>, CallError> {
         let (mut warnings, mut known) = (Vec::new(), BTreeMap::new());
+        let view = self.records.control().view();
         for (index, statement) in policy.statements().iter().enumerate() {
             for condition in &statement.conditions {
+                let is_favored = condition.negated == (statement.effect == Effect::Deny);
                 for arn in condition.test.arns().into_iter().flatten() {
                     let Some(caller) = role_name(arn.resource.as_str()) else { continue };
                     if !known.contains_key(&caller) {
-                        let view = self.records.control().view();
                         let roles = LoginRole::of_caller(&*view, self.instance, &caller, ROLES_MAX);
                         known.insert(caller.clone(), roles?);
                     }
                     let (roles, binding) = (&known[&caller], Binding::empty(caller));
                     let matches = |role: &LoginRole| {
                         let role = role.identity();
-                        Sender { binding: &binding, role: role.as_ref(), rule_default: None }
-                            .matches(arn, policy)
+                        let sender =
+                            Sender { binding: &binding, role: role.as_ref(), rule_default: None };
+                        // The policy may name both the role and the user of this name.
+                        let mut favored = policy.favored_arns().filter(|one| !one.is_pattern());
+                        sender.matches(arn, policy)
+                            || is_favored && favored.any(|one| sender.matches(one, policy))
                     };
-                    let problem = problem(arn, condition, statement.effect, roles, matches);
+                    let problem = self
+                        .stale_binding(arn, condition)?
+                        .or_else(|| problem(arn, is_favored, roles, matches));
                     warnings.extend(problem.map(|problem| {
                         printable(format!(
                             "Statement[{index}]: {} {problem}",
@@ -105,13 +118,33 @@ impl<'a> PolicyKey<'a> {
         }
         Ok(warnings)
     }
+
+    /// Says so if a principal is bound to a role that no longer exists.
+    fn stale_binding(&self, arn: &Arn, condition: &Condition) -> Result<Option<String>, CallError> {
+        if arn.role.is_none() || !matches!(condition.test, Test::Principal(_)) {
+            return Ok(None);
+        }
+        let view = self.records.control().view();
+        let present = arn_conditions::present_role(&*view, self.instance, arn)?;
+        let problem = match present {
+            // The Terraform provider looks for the start of this text.
+            Some(_) => {
+                "was replaced after the policy was set, and the new role does not match; set the \
+                 policy again"
+            }
+            None => {
+                "was deleted, and matches nobody; remove the principal, or recreate the role and \
+                 then set the policy again"
+            }
+        };
+        Ok((present != arn.role).then(|| problem.to_owned()))
+    }
 }
 
 /// Says how a full ARN and the login roles of its caller disagree.
 fn problem(
     arn: &Arn,
-    condition: &Condition,
-    effect: Effect,
+    is_favored: bool,
     roles: &[LoginRole],
     matches: impl Fn(&LoginRole) -> bool,
 ) -> Option<String> {
@@ -121,21 +154,11 @@ fn problem(
         let resource = identity.resource().map_or_else(plain, str::to_owned);
         Some(format!("the login role {}, which is {resource}", role.key))
     });
-    if condition.negated != (effect == Effect::Deny) {
+    if !is_favored {
         return other.map(|other| format!("also restricts {other}"));
     }
     let caller = arn.name().to_ascii_lowercase();
     match arn.role {
-        Some(id)
-            if matches!(condition.test, Test::Principal(_))
-                && roles.iter().all(|role| role.id != id) =>
-        {
-            Some(
-                "was deleted after the policy was set, and a new role of that name does not \
-                 match; set the policy again"
-                    .to_owned(),
-            )
-        }
         _ if other.is_some() && !roles.iter().any(matches) => {
             other.map(|other| format!("does not match {other}; correct the ARN or the AWS name"))
         }

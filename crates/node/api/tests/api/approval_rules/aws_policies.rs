@@ -127,6 +127,34 @@ async fn preview_shows_that_an_allow_passes_to_a_recreated_role() {
 }
 
 #[tokio::test]
+async fn restrictions_are_exempt_beside_a_deleted_role() {
+    let (node, key) = &with_key().await;
+    node.ok(OWNER, "PutLoginRole", put_web()).await;
+    let (both, deny) =
+        (statement("Allow", &["role/web", "user/a"]), statement("Deny", &["user/a"]));
+    node.ok(OWNER, "PutPolicy", put(key, &[&both])).await;
+    enable(node, "main").await;
+    node.ok(OWNER, "DeleteLoginRole", json!({"role": web()})).await;
+    node.ok(OWNER, "PutPolicy", put(key, &[&both, &deny])).await;
+    node.ok(OWNER, "PutPolicy", put(key, &[&statement("Allow", &["role/web"]), &deny])).await;
+    // The user of the same name is a new principal.
+    let namesakes = statement("Allow", &["role/web", "user/web"]);
+    gated(node, OWNER, "PutPolicy", &put(key, &[&namesakes, &deny])).await;
+}
+
+#[tokio::test]
+async fn preview_names_a_changed_aws_name() {
+    let node = &start().await;
+    let mut named = put_web();
+    named["role"]["awsName"] = json!("apps/Web");
+    node.ok(OWNER, "PutLoginRole", named).await;
+    enable(node, "main").await;
+    let id = gated(node, OWNER, "PutLoginRole", &put_web()).await;
+    let access = shown(node, &id, "adds access").await;
+    assert!(access.contains("escape a Deny") && access.contains("from apps/Web"), "{access}");
+}
+
+#[tokio::test]
 async fn tag_shows_the_login_role_that_it_lets_in() {
     let (node, key) = &with_key().await;
     node.ok(OWNER, "PutLoginRole", put_web()).await;

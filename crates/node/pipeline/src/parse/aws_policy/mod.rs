@@ -10,8 +10,6 @@ mod conditions;
 mod document;
 mod principals;
 
-use std::collections::BTreeMap;
-
 use serde_json::Value;
 use twinkeep_core::arn::Account;
 use twinkeep_core::policy::{Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement};
@@ -19,7 +17,7 @@ use twinkeep_core::record::ClusterVersion;
 use twinkeep_files::input::without_bom;
 
 use self::document::{VERSIONS, Written};
-use self::principals::Pattern;
+use self::principals::{Pattern, Seen};
 use super::policy_document::{self, BYTES_MAX, Kind, printable};
 
 /// Most warnings that are listed. One more line counts the rest.
@@ -68,7 +66,7 @@ fn translate(
     version: ClusterVersion,
 ) -> Result<(Policy, Vec<String>), String> {
     let has_arns = version >= ClusterVersion::ACCOUNT_NAMES;
-    let (mut statements, mut warnings, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let (mut statements, mut warnings, mut seen) = (Vec::new(), Vec::new(), Seen::new());
     let (mut defers_to_roles, mut restrictions) = (false, Vec::new());
     for (index, written) in document::statements(text, json)?.iter().enumerate() {
         let placed = |problem: String| format!("Statement[{index}].{problem}");
@@ -90,7 +88,9 @@ fn translate(
             && written.is_on(arn)
             && written.condition.0.is_empty();
     }
-    if !has_arns {
+    if has_arns {
+        principals::check_namesakes(&seen, &restrictions)?;
+    } else {
         principals::check_paths(&seen, &restrictions)?;
     }
     // Without it, AWS ignores IAM policies. Roles cannot be turned off for a key.
@@ -122,7 +122,7 @@ struct Translator<'a> {
     /// The aliases of which the key must have one.
     aliases: Option<Vec<Glob>>,
     /// The user or role that each favored caller stands for, in all statements so far.
-    seen: &'a mut BTreeMap<String, String>,
+    seen: &'a mut Seen,
     /// The patterns in `aws:PrincipalArn` so far.
     restrictions: &'a mut Vec<Pattern>,
     warnings: Vec<String>,

@@ -120,7 +120,8 @@ impl Translator<'_> {
             (caller.contains('*'), is_exception == (self.effect == Effect::Deny));
         let is_plain = !is_pattern && resource == format!("user/{caller}");
         if is_favored {
-            match self.seen.insert(caller.clone(), resource.to_owned()) {
+            let is_role = self.has_arns && resource.starts_with("role/");
+            match self.seen.insert((caller.clone(), is_role), resource.to_owned()) {
                 Some(other) if other != resource => {
                     return Err(format!(
                         "{element}: {other} and {resource} are both the caller {caller}; rename \
@@ -128,7 +129,7 @@ impl Translator<'_> {
                     ));
                 }
                 // The handler compares a role's full ARN with the instance's roles.
-                _ if is_plain || self.has_arns && !is_pattern && resource.starts_with("role/") => {}
+                _ if is_plain || is_role && !is_pattern => {}
                 _ => self.warnings.push(format!(
                     "{element}: {resource} means the caller {caller}, with any of its \
                      {}credentials",
@@ -153,6 +154,26 @@ impl Translator<'_> {
     }
 }
 
+/// The user or role that each favored caller stands for. The flag marks roles, in clusters that can
+/// tell them from users.
+pub(super) type Seen = BTreeMap<(String, bool), String>;
+
+/// Fails if a policy with patterns favors a user and a role of one name. A pattern would test
+/// cluster-wide credentials against whichever of the two comes first.
+pub(super) fn check_namesakes(seen: &Seen, patterns: &[Pattern]) -> Result<(), String> {
+    for ((caller, _), role) in seen.iter().filter(|((_, is_role), _)| *is_role) {
+        if let Some((user, pattern)) = seen.get(&(caller.clone(), false)).zip(patterns.first()) {
+            return Err(format!(
+                "Statement: {user} and {role} are both the caller {caller}, so aws:PrincipalArn \
+                 {} cannot tell them apart; remove one of them, or replace the pattern with full \
+                 ARNs",
+                pattern.at_aws.as_str()
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A pattern of users or roles.
 pub(super) struct Pattern {
     /// It as a pattern of ARNs.
@@ -165,11 +186,8 @@ pub(super) struct Pattern {
 
 /// Fails if a pattern restricts an allowed role or user at AWS, and not its caller here. Clusters
 /// that compare ARNs enforce such a pattern instead.
-pub(super) fn check_paths(
-    seen: &BTreeMap<String, String>,
-    restrictions: &[Pattern],
-) -> Result<(), String> {
-    for (caller, resource) in seen.iter().filter(|(caller, _)| !caller.contains('*')) {
+pub(super) fn check_paths(seen: &Seen, restrictions: &[Pattern]) -> Result<(), String> {
+    for ((caller, _), resource) in seen.iter().filter(|((caller, _), _)| !caller.contains('*')) {
         let misses = |one: &&Pattern| {
             one.at_aws.matches(resource) != one.is_favored
                 && one.here.matches(caller) == one.is_favored
