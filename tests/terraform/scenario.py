@@ -234,12 +234,24 @@ def released_instance_and_parallel_aliases_are_destroyed():
     assert workspace.state() == {}
 
 
+def policy_is_set_again_for_a_recreated_role():
+    workspace = Workspace("recreated", (HERE / "recreated.tf").read_text())
+    workspace.set(instance=(HOME / "first-instance").read_text().strip())
+    key = workspace.apply()["key.web"]["id"]
+    output = workspace.run("apply", "-auto-approve", "-replace=twinkeep_login_role.web")
+    assert "Key policies must be set again" in output and key in output, output
+    workspace.plans(update="policy.web")
+    workspace.apply("plan")
+    workspace.run("destroy", "-auto-approve")
+
+
 def main():
     shell(f"HOME='{HOME}' terraform-provider-twinkeep install")
     workspace = prepare()
     mistakes_are_named_before_any_call()
     example_works_and_its_destroy_can_be_undone()
     released_instance_and_parallel_aliases_are_destroyed()
+    policy_is_set_again_for_a_recreated_role()
     for step in [
         failed_creation_is_tracked_and_replaced,
         every_instance_type_serves,

@@ -187,6 +187,7 @@ impl<'a> Ruled<'a> {
             (POLICY, _) => {
                 let (lost, gained) = self.lines();
                 new["document"].has_unknown()
+                    || self.action == Action::Update && old["role_replaced"].is_true()
                     || lost.iter().any(Line::is_deny)
                     || gained.iter().any(|one| !(self.restrictions_exempt && one.only_denies_use()))
             }

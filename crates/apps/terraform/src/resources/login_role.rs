@@ -2,11 +2,11 @@
 
 use anyhow::{Context as _, Result};
 use twinkeep_client::v1;
-use twinkeep_core::login::{AuthMount, AwsName, RoleId, RoleName, TTL_S_MAX};
+use twinkeep_core::login::{AuthMount, AwsName, RoleId, RoleName, STS_MOUNT, TTL_S_MAX};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Cidr;
 
-use super::{Resource, SHARED_RECORDS, checks, created, fields, found};
+use super::{Resource, SHARED_RECORDS, checks, created, fields, found, policy};
 use crate::connection::Session;
 use crate::model::plan::Change;
 use crate::model::schema::Type::{Bool, MapOfLists, Number, Set, Text};
@@ -121,8 +121,12 @@ impl Resource for LoginRole {
 
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
         let id = id(wanted);
-        let _serialized = SHARED_RECORDS.lock().await;
+        let serialized = SHARED_RECORDS.lock().await;
         created(&id, session.client.put_login_role(request(wanted, true)?).await)?;
+        drop(serialized);
+        if wanted["mount"].as_str() == STS_MOUNT {
+            warn_of_stale_policies(session, wanted).await;
+        }
         Ok(id)
     }
 
@@ -181,6 +185,24 @@ impl Resource for LoginRole {
         let _serialized = SHARED_RECORDS.lock().await;
         found(session.client.delete_login_role(request).await)?;
         Ok(())
+    }
+}
+
+async fn warn_of_stale_policies(session: &Session, role: &Value) {
+    let (instance_id, name) = (role["instance_id"].as_str(), role["name"].as_str());
+    // The role exists by now, so a failed lookup must not fail its creation.
+    let keys = policy::keys_bound_to_predecessor(session, instance_id, name).await;
+    let keys = keys.unwrap_or_default();
+    if !keys.is_empty() {
+        session.warn(
+            format!("Key policies must be set again for the role {}", id(role)),
+            format!(
+                "The policies of these keys are bound to an earlier role, and do not match the \
+                 new one: {}. Apply again to update each `twinkeep_policy`, and set the others \
+                 with `twinkeep access put-policy`.",
+                keys.join(", ")
+            ),
+        );
     }
 }
 

@@ -8,12 +8,23 @@ use twinkeep_files::input::without_bom;
 use super::{Resource, SHARED_RECORDS, already_exists, checks, found};
 use crate::connection::Session;
 use crate::model::plan::Change;
-use crate::model::schema::Type::{Set, Text};
-use crate::model::schema::{Schema, optional, output};
+use crate::model::schema::Type::{Bool, Set, Text};
+use crate::model::schema::{Mode, Schema, optional, output};
 use crate::model::validate::{at_most_one, exactly_one, needs, together};
 use crate::model::value::{Value, object};
 
+/// Part of the cluster's warning about a principal that is bound to a role's predecessor.
+const ROLE_REPLACED: &str = "was replaced after the policy was set";
+
 pub(super) struct Policy;
+
+/// A stored policy.
+struct Stored {
+    /// With names resolved to ids.
+    target: PolicyTarget,
+    document: String,
+    role_replaced: bool,
+}
 
 #[async_trait::async_trait]
 impl Resource for Policy {
@@ -41,6 +52,12 @@ impl Resource for Policy {
             optional("resources", Set, "With a template on a caller, the resource patterns.")
                 .check(|pattern| checks::require(!pattern.is_empty(), "remove the empty pattern")),
             optional("principals", Set, "With a template on a key or secret, the callers."),
+            output(
+                "role_replaced",
+                Bool,
+                "Whether a role that it names was recreated, so that it must be set again.",
+            )
+            .mode(Mode::Alarm),
             output(
                 "id",
                 Text,
@@ -75,9 +92,8 @@ impl Resource for Policy {
     }
 
     async fn read(&self, session: &Session, state: &Value) -> Result<Option<Value>> {
-        let Some((target, document)) = find(session, &parse(state["id"].as_str())?).await? else {
-            return Ok(None);
-        };
+        let stored = find(session, &parse(state["id"].as_str())?).await?;
+        let Some(Stored { target, document, role_replaced }) = stored else { return Ok(None) };
         Ok(Some(object! {
             id: id(&target),
             caller: target.caller,
@@ -86,6 +102,7 @@ impl Resource for Policy {
             secret_name: target.secret_name,
             instance_id: target.instance_id,
             document: document,
+            role_replaced: role_replaced,
         }))
     }
 
@@ -123,18 +140,49 @@ async fn put(session: &Session, wanted: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Returns the policy's target, with names resolved to ids, and its document.
-async fn find(session: &Session, filter: &PolicyTarget) -> Result<Option<(PolicyTarget, String)>> {
+/// Returns the keys of an instance whose policies may be bound to a predecessor of this STS role.
+pub(super) async fn keys_bound_to_predecessor(
+    session: &Session,
+    instance_id: &str,
+    role: &str,
+) -> Result<Vec<String>> {
+    let filter = PolicyTarget { instance_id: instance_id.to_owned(), ..Default::default() };
+    let mut request = v1::ListPoliciesRequest { filter: Some(filter), ..Default::default() };
+    let (arn_end, mut keys) = (format!("/{role}\""), Vec::new());
+    loop {
+        let page = session.client.list_policies(request.clone()).await?;
+        for policy in page.policies {
+            let key_id = policy.target.unwrap_or_default().key_id;
+            if key_id.is_empty() || !policy.document.to_ascii_lowercase().contains(&arn_end) {
+                continue;
+            }
+            // Only a filter on one key returns warnings.
+            let key = PolicyTarget { key_id, ..Default::default() };
+            if find(session, &key).await?.is_some_and(|stored| stored.role_replaced) {
+                keys.push(key.key_id);
+            }
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(keys);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+async fn find(session: &Session, filter: &PolicyTarget) -> Result<Option<Stored>> {
     let mut request =
         v1::ListPoliciesRequest { filter: Some(filter.clone()), ..Default::default() };
     loop {
         let page = found(session.client.list_policies(request.clone()).await)?.unwrap_or_default();
+        let role_replaced = page.warnings.iter().any(|text| text.contains(ROLE_REPLACED));
         // A filter without an instance also matches the caller's policies in every instance.
         let policy = page
             .policies
             .into_iter()
-            .filter_map(|policy| Some((policy.target?, policy.document)))
-            .find(|(target, _)| target.instance_id.is_empty() == filter.instance_id.is_empty());
+            .filter_map(|policy| {
+                Some(Stored { target: policy.target?, document: policy.document, role_replaced })
+            })
+            .find(|one| one.target.instance_id.is_empty() == filter.instance_id.is_empty());
         if policy.is_some() || page.next_page_token.is_empty() {
             return Ok(policy);
         }
