@@ -83,3 +83,36 @@ async fn parallel_updates_all_hold_and_put_names_what_it_drops() -> anyhow::Resu
     assert!(!cluster.succeeds(&format!("{put} 2>&1"))?.contains("dropped"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cli_warns_when_access_is_only_for_login_roles() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let (admin, tenant) = ("twinkeep --as admin", "twinkeep --token-file tenant");
+    cluster.succeeds(&format!(
+        "for name in stg prd; do {admin} instance create $name; done
+         {admin} access grant tenant --role ADMIN --instance prd
+         {admin} access create-token tenant -o tenant
+         for name in one two foreign; do
+             {admin} access grant $name --role KEY_USER --instance stg
+         done"
+    ))?;
+    cluster.until_caught_up().await?;
+    let warns = |who: &str, command: &str, expected: bool| {
+        let script = format!(
+            "{who} access {command} --instance prd 2>stderr
+             test $(grep -c 'and grant it again' stderr) = {}",
+            u8::from(expected)
+        );
+        cluster.succeeds(&script).map(drop)
+    };
+    for (who, name) in [(admin, "one"), (tenant, "two")] {
+        let put = format!("login-role put approle/{name} --caller {name}");
+        warns(tenant, &format!("grant {name} --role KEY_USER"), false)?;
+        cluster.until_caught_up().await?;
+        warns(who, &put, true)?;
+        cluster.until_caught_up().await?;
+        warns(who, &put, false)?;
+        warns(who, &format!("grant {name} --role AUDITOR"), true)?;
+    }
+    warns(tenant, "login-role put approle/foreign --caller foreign", false)
+}

@@ -11,6 +11,7 @@ use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{Client, Error, v1};
 
 use self::settings::{Setting, Settings, dropped, remove_claim};
+use super::local_access::Before;
 use super::outcome::{Deleted, outcome};
 use crate::service::instance_names;
 use crate::ui::exit::Usage;
@@ -227,9 +228,11 @@ async fn store(
 async fn show_stored(
     client: &Client,
     format: Format,
+    before: Option<Before>,
     (old, response): Stored,
 ) -> anyhow::Result<()> {
     let role = response.role.unwrap_or_default();
+    let has_new_caller = old.as_ref().is_none_or(|old| old.caller != role.caller);
     let dropped_restrictions = old.map(|old| dropped(&old, &role)).unwrap_or_default();
     for restriction in &dropped_restrictions {
         eprintln!("twinkeep: warning: dropped a restriction: {}", plain(restriction));
@@ -240,6 +243,9 @@ async fn show_stored(
         );
     }
     instance_names::load(client, format).await;
+    if let Some(before) = before.filter(|_| has_new_caller) {
+        before.warn(client, &role).await;
+    }
     show(format, outcome!(response, Changed { role: View::of(role), dropped_restrictions }))
 }
 
@@ -259,8 +265,17 @@ impl Show for Changed {
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put(put) => show_stored(client, format, put.run(client).await?).await,
-            Self::Update(update) => show_stored(client, format, update.run(client).await?).await,
+            Self::Put(put) => {
+                let before = Before::read(client, &put.caller).await;
+                show_stored(client, format, Some(before), put.run(client).await?).await
+            }
+            Self::Update(update) => {
+                let before = match &update.caller {
+                    Some(caller) => Some(Before::read(client, caller).await),
+                    None => None,
+                };
+                show_stored(client, format, before, update.run(client).await?).await
+            }
             Self::Describe(which) => {
                 let role =
                     list(client, which.wire()).await?.pop().context("the response has no role")?;

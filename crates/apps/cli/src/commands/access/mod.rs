@@ -6,6 +6,7 @@ mod credential_file;
 mod credentials;
 mod defaults;
 mod jwt_issuers;
+mod local_access;
 pub(crate) mod login;
 mod login_roles;
 mod outcome;
@@ -155,8 +156,13 @@ impl Access {
             Self::Grant(change) => {
                 let (caller, grants) =
                     (change.caller, change.scope.grants(&client, &change.roles).await?);
+                // They all have one scope.
+                let first = grants.first().cloned();
                 let request = v1::GrantRolesRequest { caller, grants, ..Default::default() };
                 let response = client.grant_roles(request).await?;
+                if let Some((binding, grant)) = response.binding.as_ref().zip(first) {
+                    local_access::warn_of_grant(&client, binding, &grant).await;
+                }
                 durability = Some(v1::Durability::name(response.durability));
                 response.binding.into_iter().collect()
             }
