@@ -1,12 +1,13 @@
 # A key policy that is bound to an STS role.
-variable "instance" { type = string }
+
+resource "twinkeep_instance" "this" { name = "recreated" }
 
 resource "twinkeep_key" "web" {
-  instance_id = var.instance
+  instance_id = twinkeep_instance.this.id
 }
 
 resource "twinkeep_login_role" "web" {
-  instance_id    = var.instance
+  instance_id    = twinkeep_instance.this.id
   mount          = "sts"
   name           = "recreated"
   caller         = "recreated"

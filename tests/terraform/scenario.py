@@ -235,8 +235,7 @@ def released_instance_and_parallel_aliases_are_destroyed():
 
 
 def policy_is_set_again_for_a_recreated_role():
-    workspace = Workspace("recreated", (HERE / "recreated.tf").read_text())
-    workspace.set(instance=(HOME / "first-instance").read_text().strip())
+    workspace = Workspace("recreated", DEPLOYER + (HERE / "recreated.tf").read_text())
     key = workspace.apply()["key.web"]["id"]
     output = workspace.run("apply", "-auto-approve", "-replace=twinkeep_login_role.web")
     assert "Key policies must be set again" in output and key in output, output
