@@ -132,14 +132,17 @@ def small_frames():
             time.sleep(1)
 
 
-def senders_without_a_credential():
-    token = new_token()
+def new_access_key_and_login():
     created = shell("twinkeep --as admin access create-access-key app --out app.secret --output json")
     access_key = Credentials(json.loads(created)["access_key"]["access_key_id"], shell("cat app.secret"))
     role = "approle/app --instance main"
     created = shell(f"twinkeep --as admin access login-role put {role} --caller app --output json")
     shell(f"twinkeep --as admin access secret-id create {role} -o secret-id")
-    login = {"role_id": json.loads(created)["role_id"], "secret_id": shell("cat secret-id")}
+    return access_key, {"role_id": json.loads(created)["role_id"], "secret_id": shell("cat secret-id")}
+
+
+def senders_without_a_credential():
+    token, (access_key, login) = new_token(), new_access_key_and_login()
     call_with_each_credential(token, access_key, login)
     with wire.growth_under(128, f"{CONNECTIONS} connections without a credential on each port"):
         pairs = []
@@ -159,6 +162,56 @@ def senders_without_a_credential():
     with contextlib.suppress(ConnectionError):
         while greedy.recv(MIB):
             pass
+
+
+def post_together(path, body, count):
+    """Sends all headers before any body on a new connection, and expects 200 for each request."""
+    streams = STREAMS[:count]
+    with wire.http2(HTTPS) as connection:
+        connection.settimeout(5)
+        connection.sendall(b"".join(headers(stream, path, JSON) for stream in streams))
+        connection.sendall(b"".join(frame(0, stream, body, flags=1) for stream in streams))
+        responses = (payload for kind, _, payload in wire.frames(connection) if kind == 1)
+        assert [next(responses)[0] for _ in streams] == [0x88] * count
+
+
+def logins_beside_stalled_uploads():
+    _, login = new_access_key_and_login()
+    head = b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 300000\r\n\r\n"
+    pairs = [(wire.tls(HTTPS, "http/1.1"), head + bytes(200_000)) for _ in range(2)]
+    wire.send_all(pairs)
+    time.sleep(0.5)
+    post_together("/v1/auth/approle/login", json.dumps(login).encode(), 40)
+
+
+def large_calls_with_an_invalid_token():
+    token = shell("twinkeep --as admin access create-token app --ttl 1s -o old.token >&2; cat old.token")
+    time.sleep(2)
+    with wire.channel(token) as channel:
+        encrypt = channel.unary_unary(f"{CRYPTO}/Encrypt")
+        for count, size in ((4, 1500 * KIB), (100, 64 * KIB)):
+            calls = [encrypt.future(wire.encrypt_request(size), timeout=60) for _ in range(count)]
+            assert {call.code() for call in calls} == {grpc.StatusCode.UNAUTHENTICATED}
+    # Each body fits into its stream's window.
+    streams, value = STREAMS[:60], f"Bearer {token}".encode()
+    length = bytes([len(value)]) if len(value) < 127 else b"\x7f" + wire.varint(len(value) - 127)
+    bearer = b"\0\x0dauthorization" + length + value
+    with wire.http2(HTTPS) as connection:
+        connection.sendall(b"".join(headers(n, "/v1/Encrypt", JSON, extra=bearer) for n in streams))
+        connection.sendall(b"".join(data(n, bytes(100 * KIB)) for n in streams))
+        connection.sendall(b"".join(frame(0, n, flags=1) for n in streams))
+        bodies = (payload for kind, _, payload in wire.frames(connection) if kind == 0 and payload)
+        assert all(b"CREDENTIAL_EXPIRED" in next(bodies) for _ in streams)
+
+
+def health_checks_beside_a_watch():
+    credentials = grpc.ssl_channel_credentials(Path(wire.ROOT).read_bytes())
+    with grpc.secure_channel(GRPC, credentials, [("grpc.enable_http_proxy", 0)]) as channel:
+        watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"", timeout=60)
+        next(watch)
+        for _ in range(1500):
+            channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=15)
+        assert watch.is_active()
 
 
 def many_large_calls():

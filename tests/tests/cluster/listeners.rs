@@ -29,6 +29,17 @@ async fn senders_without_a_credential_take_little_memory_and_fail_no_call() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn calls_without_a_valid_credential_get_their_responses_and_keep_their_connection()
+-> Result<()> {
+    run("large_calls_with_an_invalid_token health_checks_beside_a_watch").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_logins_do_not_wait_for_stalled_uploads() -> Result<()> {
+    run("logins_beside_stalled_uploads").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn small_frames_without_a_credential_take_little_memory() -> Result<()> {
     run("small_frames").await
 }

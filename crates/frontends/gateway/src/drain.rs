@@ -3,19 +3,40 @@
 //! A response that is sent earlier resets the HTTP/2 stream or the HTTP/1.1 connection. A client
 //! that is still sending, such as curl, then reports the reset instead of the response.
 
+use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
+use http::Extensions;
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
-use twinkeep_net::budget::Account;
+use twinkeep_net::budget::OpenRequest;
 
 use crate::limits::{BODY_TIMEOUT, DRAIN_BYTES_MAX};
+
+/// Ends a handler's reading. The rest of the body is still drained.
+#[derive(Debug)]
+struct NoRoom;
+
+impl std::fmt::Display for NoRoom {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("the connection has no memory for this body")
+    }
+}
+
+impl Error for NoRoom {}
+
+/// Lets the reading of a request's body fail if its connection needs the memory.
+pub(crate) fn set_body_optional(request: &Extensions) {
+    if let Some(open) = request.get::<Arc<OpenRequest>>() {
+        open.refuse_under_pressure(|| NoRoom.into());
+    }
+}
 
 /// A request body that the server can read on after a handler has dropped its clone.
 #[derive(Clone)]
@@ -32,14 +53,12 @@ impl SharedBody {
 
     /// Discards the unread part. Gives up after [`DRAIN_BYTES_MAX`], or when the request is
     /// [`BODY_TIMEOUT`] old.
-    pub(crate) async fn drain(mut self, account: &Account) {
+    pub(crate) async fn drain(mut self) {
         let mut drained = 0;
         while !self.is_end_stream() && drained < DRAIN_BYTES_MAX {
             let deadline = self.deadline;
             let Ok(Some(Ok(frame))) = timeout_at(deadline, self.frame()).await else { return };
-            let chunk = frame.into_data().unwrap_or_default();
-            drained += chunk.len();
-            account.discard(chunk);
+            drained += frame.data_ref().map_or(0, Bytes::len);
             // `timeout_at` ignores its deadline while frames are ready.
             if Instant::now() >= deadline {
                 return;
@@ -59,7 +78,11 @@ impl HttpBody for SharedBody {
         let mut rest = self.rest.lock();
         let Some(body) = rest.as_mut() else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(body).poll_frame(context));
-        if !matches!(frame, Some(Ok(_))) {
+        let has_more = match &frame {
+            Some(Err(error)) => error.source().is_some_and(<dyn Error>::is::<NoRoom>),
+            other => other.is_some(),
+        };
+        if !has_more {
             *rest = None;
         }
         Poll::Ready(frame)
@@ -77,7 +100,6 @@ mod tests {
     use std::time::Duration;
 
     use futures::{StreamExt as _, stream};
-    use twinkeep_net::budget::Budget;
 
     use super::*;
 
@@ -104,7 +126,7 @@ mod tests {
         for (count, expected) in [(5, 5), (usize::MAX, 1 + DRAIN_BYTES_MAX / MIB)] {
             let (body, read) = body(count, Duration::ZERO);
             body.clone().frame().await.unwrap().unwrap();
-            body.drain(&Budget::for_callers().account(None, 0)).await;
+            body.drain().await;
             assert_eq!(read.load(Ordering::Relaxed), expected);
         }
     }
@@ -114,7 +136,7 @@ mod tests {
         let started = Instant::now();
         let (body, read) = body(usize::MAX, Duration::from_secs(3));
         tokio::time::sleep(BODY_TIMEOUT - Duration::from_secs(4)).await;
-        body.drain(&Budget::for_callers().account(None, 0)).await;
+        body.drain().await;
         assert_eq!(started.elapsed().as_secs(), BODY_TIMEOUT.as_secs());
         assert_eq!(read.load(Ordering::Relaxed), 1);
     }

@@ -118,6 +118,7 @@ impl Route {
             json::to_protobuf(input, &body).map_err(invalid)?
         } else if operations.gate().knows(&peer) {
             // The call will be refused, and its record names the key.
+            crate::drain::set_body_optional(&head.extensions);
             let body = read_body(body, REVOKED_BODY_BYTES_MAX).await.unwrap_or_default();
             json::to_protobuf(input, &body).unwrap_or_default()
         } else {

@@ -52,25 +52,30 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         *on_request.lock() = Instant::now();
         request.extensions_mut().insert(Arc::clone(&peer));
         request.extensions_mut().insert(info.clone());
-        let account = Arc::clone(&requests_account);
-        account.count_headers(request.headers());
         if request.body().size_hint().upper().is_none_or(|len| len > SMALL_MESSAGE_BYTES as u64) {
-            request.extensions_mut().insert(Arc::clone(&account));
+            request.extensions_mut().insert(Arc::clone(&requests_account));
         }
         let is_http1 = request.version() < http::Version::HTTP_2;
-        let open = if is_http1 { account.open_request() } else { None };
         // A pool must not reuse a connection on which its calls are refused.
         let is_last = is_http1 && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
-        let request = request.map(|body| SharedBody::new(Body::new(body)));
-        let body = request.body().clone();
+        let (mut head, body) = request.into_parts();
+        let body = requests_account.admit(&mut head, body);
+        let open = body.open_request().cloned();
+        if let Some(open) = &open {
+            head.extensions.insert(Arc::clone(open));
+        }
+        let body = SharedBody::new(Body::new(body));
+        let request = http::Request::from_parts(head, body.clone());
         let router = router.clone();
         async move {
             let mut response = router.respond(request.map(Body::new)).await;
             if is_last {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            body.drain(&account).await;
-            drop(open);
+            if let Some(open) = &open {
+                open.discard_body();
+            }
+            body.drain().await;
             Ok::<_, Infallible>(response)
         }
     });

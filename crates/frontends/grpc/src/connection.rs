@@ -29,15 +29,16 @@ use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
 use twinkeep_net::ConnectInfo;
-use twinkeep_net::budget::{Account, Metered};
+use twinkeep_net::budget::{Account, Metered, RequestBody};
 use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit};
+use twinkeep_proto::v1::ErrorReason;
 
 use crate::handler::{Call, Refusal};
 use crate::headers::Headers;
 use crate::request::Reframed;
 use crate::response::{self, ResponseBody};
 use crate::server::Server;
-use crate::status::LastFailure;
+use crate::status::{LastFailure, with_reason};
 
 /// The memory of an open call without its message: its task, headers and HTTP/2 stream.
 const CALL_BYTES: usize = 4 << 10;
@@ -94,8 +95,8 @@ impl Connection {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
         let arrived = Instant::now();
-        let (head, body) = request.into_parts();
-        self.account.count_headers(&head.headers);
+        let (mut head, body) = request.into_parts();
+        let body = self.account.admit(&mut head, body);
         let span = self.server.span(&head);
         let responding = async move {
             let headers = Headers::read(&head.headers);
@@ -109,6 +110,10 @@ impl Connection {
                 let peer = &self.sender(headers.authorization());
                 if headers.authorization().is_some() && !self.account.is_authenticated() {
                     Box::pin(self.authenticate(peer)).await;
+                    // A token that is still unknown may need the state that its message names.
+                    if let Some(request) = body.open_request() {
+                        request.refuse_under_pressure(|| invalid_token().into());
+                    }
                 }
                 let account = &self.account;
                 let call = Call { operations, route, peer, account, headers, timeout, waited };
@@ -170,7 +175,7 @@ impl Connection {
     fn call_generated(
         &self,
         mut head: Parts,
-        body: Incoming,
+        body: RequestBody,
     ) -> BoxFuture<'static, Result<Response<ResponseBody>, Status>> {
         if let Some(tls) = &self.tls {
             head.extensions.insert(tls.clone());
@@ -182,6 +187,11 @@ impl Connection {
             Ok(response.map(ResponseBody::from))
         })
     }
+}
+
+/// The status of a call whose message was not read to its end.
+fn invalid_token() -> Status {
+    with_reason(ErrorReason::InvalidCredential, "the token is invalid or has expired")
 }
 
 /// Cancels `work` at the caller's deadline. The pipeline's own deadline is earlier, so this mainly

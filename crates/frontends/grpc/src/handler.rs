@@ -9,11 +9,10 @@ use std::time::Duration;
 use foldhash::HashMap;
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
-use hyper::body::Incoming;
 use tonic::{Code, Status};
 use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
-use twinkeep_net::budget::Account;
+use twinkeep_net::budget::{Account, RequestBody};
 use twinkeep_pipeline::{Failure, FrontEnd, Peer, RequestAudit, RequestContext};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method::{self, Method};
@@ -54,7 +53,7 @@ pub(crate) struct Route {
 }
 
 enum Handler {
-    Typed(for<'a> fn(&'a Call<'a>, Incoming) -> Running<'a>),
+    Typed(for<'a> fn(&'a Call<'a>, RequestBody) -> Running<'a>),
     Unary(EncodedRpc),
     Stream(EncodedStreamRpc),
 }
@@ -109,7 +108,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    pub(crate) async fn run(&self, body: Incoming) -> Outcome {
+    pub(crate) async fn run(&self, body: RequestBody) -> Outcome {
         let outcome = match self.start(body) {
             Ok(running) => running.await,
             Err(status) => Err(status.into()),
@@ -119,7 +118,7 @@ impl Call<'_> {
         Err(status.into())
     }
 
-    fn start(&self, body: Incoming) -> Result<Running<'_>, Status> {
+    fn start(&self, body: RequestBody) -> Result<Running<'_>, Status> {
         let route = self.route.ok_or_else(|| Status::unimplemented(""))?;
         self.headers.check_encoding()?;
         Ok(match &route.handler {
@@ -142,7 +141,7 @@ impl Call<'_> {
     }
 }
 
-fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
+fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
     Box::pin(async move {
         let request: R = single(body, call.account, call.timeout).await?;
         let (id, response) = call.operations.call(call.context(), request).await?;
@@ -150,7 +149,7 @@ fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     })
 }
 
-fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
+fn crypto_stream<'a>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
     Box::pin(async move {
         let messages = Messages::new(body, Arc::clone(call.account));
         let opened = stream::open(call.operations, call.context(), messages).await;
@@ -158,14 +157,14 @@ fn crypto_stream<'a>(call: &'a Call<'a>, body: Incoming) -> Running<'a> {
     })
 }
 
-async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: Incoming) -> Outcome {
+async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: RequestBody) -> Outcome {
     let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
     let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
     let (id, response) = running.await?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
 
-async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: Incoming) -> Outcome {
+async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: RequestBody) -> Outcome {
     let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
     let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
     let (id, responses) = opening.await?;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, MaybeDone, maybe_done, poll_fn};
 use futures::{FutureExt as _, Stream};
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::{Body, Frame};
 use prost::{DecodeError, Message};
 use tokio::time::{Sleep, sleep};
 use tonic::codegen::StdError;
 use tonic::{Code, Status};
-use twinkeep_net::budget::{Account, Reservation, SMALL_MESSAGE_BYTES, attach};
+use twinkeep_net::budget::{Account, RequestBody, Reservation, SMALL_MESSAGE_BYTES, attach};
 use twinkeep_pipeline::limits::{DEADLINE_MAX, REQUEST_BYTES_MAX};
 
 use crate::frame::{self, Deframer, FrameError};
@@ -47,7 +47,7 @@ impl Decode for EncodedRequest {
 
 /// Reads the request of an RPC that takes one message. The caller enforces the call's `timeout`.
 pub(crate) async fn single<T: Decode>(
-    body: Incoming,
+    body: RequestBody,
     account: &Account,
     timeout: Option<Duration>,
 ) -> Result<T, Status> {
@@ -83,7 +83,7 @@ pub(crate) async fn single<T: Decode>(
 }
 
 /// The messages of a request. It must not be polled after its end or an error.
-pub(crate) struct Messages<T, B = Incoming> {
+pub(crate) struct Messages<T, B = RequestBody> {
     reader: Reader<B>,
     account: Arc<Account>,
     message: PhantomData<fn() -> T>,
@@ -114,7 +114,7 @@ where
 /// declared length as soon as it sees a prefix.
 pub(crate) struct Reframed {
     /// `None` after the end or an error.
-    reader: Option<Reader<Incoming>>,
+    reader: Option<Reader<RequestBody>>,
     account: Arc<Account>,
     bytes_max: usize,
     /// The message whose prefix was yielded last.
@@ -122,7 +122,7 @@ pub(crate) struct Reframed {
 }
 
 impl Reframed {
-    pub(crate) fn new(body: Incoming, account: Arc<Account>, bytes_max: usize) -> Self {
+    pub(crate) fn new(body: RequestBody, account: Arc<Account>, bytes_max: usize) -> Self {
         Self { reader: Some(Reader::new(body)), account, bytes_max, message: None }
     }
 }

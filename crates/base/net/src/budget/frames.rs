@@ -10,49 +10,55 @@ pub(super) enum Frames {
     /// This many bytes of a frame's header have arrived.
     Header([u8; 9], usize),
     /// This many bytes of a frame are missing.
-    Payload(usize),
+    Payload {
+        missing: usize,
+        is_data: bool,
+    },
     Http1,
 }
 
 impl Frames {
     pub(super) const START: Self = Self::Preface(0);
 
-    /// Follows the next bytes, and returns the number of DATA headers that they complete.
-    pub(super) fn count_data(&mut self, mut bytes: &[u8]) -> usize {
-        let mut count = 0;
+    /// Returns how many of the next bytes are the payload of a DATA frame.
+    pub(super) const fn missing_data(&self) -> usize {
+        if let Self::Payload { missing, is_data: true } = *self { missing } else { 0 }
+    }
+
+    /// Follows the next bytes.
+    pub(super) fn follow(&mut self, mut bytes: &[u8]) {
         while let Some(&byte) = bytes.first() {
             let mut used = 1;
             match self {
                 Self::Http1 => break,
                 Self::Preface(len) if PREFACE[*len] != byte => *self = Self::Http1,
-                Self::Preface(len) if *len + 1 == PREFACE.len() => *self = Self::Payload(0),
+                Self::Preface(len) if *len + 1 == PREFACE.len() => *self = Self::Header([0; 9], 0),
                 Self::Preface(len) => *len += 1,
                 Self::Header([high, middle, low, kind, ..], 8) => {
-                    count += usize::from(*kind == DATA);
-                    *self = Self::Payload(u32::from_be_bytes([0, *high, *middle, *low]) as usize);
+                    let missing = u32::from_be_bytes([0, *high, *middle, *low]) as usize;
+                    *self = Self::Payload { missing, is_data: *kind == DATA };
                 }
                 Self::Header(header, len) => {
                     header[*len] = byte;
                     *len += 1;
                 }
-                Self::Payload(0) => *self = Self::Header([byte; 9], 1),
-                Self::Payload(missing) => {
+                Self::Payload { missing: 0, .. } => *self = Self::Header([byte; 9], 1),
+                Self::Payload { missing, .. } => {
                     used = bytes.len().min(*missing);
                     *missing -= used;
                 }
             }
             bytes = &bytes[used..];
         }
-        count
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
 
     /// Returns a preface and frames of the given types and lengths.
-    pub(in crate::budget) fn wire(frames: &[(u8, u16)]) -> Vec<u8> {
+    fn wire(frames: &[(u8, u16)]) -> Vec<u8> {
         let frames = frames.iter().flat_map(|&(kind, len)| {
             [&[0][..], &len.to_be_bytes(), &[kind, 0, 0, 0, 0, 1], &vec![0; len.into()]].concat()
         });
@@ -60,13 +66,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn data_frames_are_counted_however_they_are_split_but_not_in_http_1() {
-        let wire = wire(&[(4, 0), (DATA, 1), (1, 300), (DATA, 0), (DATA, 16_384), (8, 4)]);
-        for len in [1, 2, 9, 10, 256, wire.len()] {
+    fn data_frames_are_found_however_they_are_split_but_not_in_http_1() {
+        for (last, expected) in [(DATA, 1000), (1, 0)] {
+            let wire = wire(&[(4, 0), (DATA, 1), (1, 300), (DATA, 0), (8, 4), (last, 16_384)]);
+            let wire = &wire[..wire.len() - 1000];
+            for len in [1, 2, 9, 10, 256, wire.len()] {
+                let mut frames = Frames::START;
+                wire.chunks(len).for_each(|chunk| frames.follow(chunk));
+                assert_eq!(frames.missing_data(), expected);
+            }
             let mut frames = Frames::START;
-            assert_eq!(wire.chunks(len).map(|chunk| frames.count_data(chunk)).sum::<usize>(), 3);
+            frames.follow(&[b"POST / HTTP/1.1\r\n\r\n", wire].concat());
+            assert_eq!(frames.missing_data(), 0);
         }
-        let mut frames = Frames::START;
-        assert_eq!(frames.count_data(&[b"POST / HTTP/1.1\r\n\r\n", &wire[..]].concat()), 0);
     }
 }

@@ -3,7 +3,7 @@
 //! | sender | limit | when it is reached |
 //! |---|---|---|
 //! | authenticated connection | each large message reserves its whole length from the port's [`Budget`] | the message waits under flow control |
-//! | any other connection | a small allowance for all that it has sent, or one of the port's few larger slots | [`Metered`] stops reading, and closes the connection at a deadline |
+//! | any other connection | a small allowance for its open requests, or one of the port's few larger slots | [`Metered`] stops reading, and closes the connection at a deadline |
 //!
 //! The two never share memory. A message reserves once and holds nothing while it waits, so partly
 //! received messages cannot deadlock. A reservation is only a number: buffers grow with the bytes
@@ -11,29 +11,31 @@
 
 mod body;
 mod frames;
+mod request;
 mod socket;
 #[cfg(test)]
 mod tests;
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, poll_fn};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use self::body::{BodyError, BodyLimits, attach, read_body};
+pub use self::request::{OpenRequest, RequestBody};
 pub use self::socket::Metered;
 use crate::ConnectInfo;
 
 /// Largest message that needs no reservation. Every single cryptographic call of the native API
 /// fits.
 pub const SMALL_MESSAGE_BYTES: usize = 128 << 10;
-/// What an unauthenticated connection may always hold: the largest headers, or a login.
-const ALLOWANCE_BYTES: usize = 80 << 10;
+/// What an unauthenticated connection may always hold: the largest headers, or a dozen logins.
+const ALLOWANCE_BYTES: usize = 128 << 10;
 /// How many unauthenticated connections of a port may exceed their allowance at a time.
 const SLOTS: usize = 2;
 /// How many more may, if they have named an existing AccessKey.
@@ -41,22 +43,17 @@ const SIGNER_SLOTS: usize = 4;
 /// What each of them may hold: the largest request, whose credential may be newer than this node's
 /// state.
 const SLOT_BYTES: usize = 3 << 20;
-/// The memory of a DATA frame in h2's queue, besides its payload.
-const DATA_FRAME_BYTES: usize = 256;
-/// The DATA frames at which an unauthenticated connection is no longer read, even with a slot. The
-/// queue never shrinks, so its memory would outlast the slot. The largest request fits in frames of
-/// over 4 KiB.
-const DATA_FRAMES_MAX: usize = 512;
-/// The memory of a decoded header field. HPACK can send one in a single byte.
-const HEADER_FIELD_BYTES: usize = 128;
-/// The header fields that the fixed cost of a request includes.
-const USUAL_HEADER_FIELDS: usize = 32;
+/// A port's memory for the open requests of unauthenticated connections, without their bodies. A
+/// client may send the headers of all its streams before any body, and they exceed its allowance.
+/// Requests that find no room here count against the allowance.
+const HEAD_BYTES: usize = 8 << 20;
 
 /// The memory of one port. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Budget {
     bytes: Arc<Semaphore>,
     share_bytes: usize,
+    head_bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
     signer_slots: Arc<Semaphore>,
 }
@@ -69,6 +66,7 @@ impl Budget {
         Self {
             bytes: Arc::new(Semaphore::new(bytes)),
             share_bytes: share_bytes.min(bytes),
+            head_bytes: Arc::new(Semaphore::new(HEAD_BYTES)),
             slots: Arc::new(Semaphore::new(SLOTS)),
             signer_slots: Arc::new(Semaphore::new(SIGNER_SLOTS)),
         }
@@ -89,9 +87,9 @@ impl Budget {
             share: Arc::new(Semaphore::new(self.share_bytes)),
             info,
             request_bytes,
-            requests: AtomicUsize::new(0),
-            received_bytes: AtomicUsize::new(0),
-            data_frames: AtomicUsize::new(0),
+            streams: Mutex::default(),
+            held_bytes: AtomicUsize::new(0),
+            is_under_pressure: AtomicBool::new(false),
             burst_bytes: AtomicUsize::new(0),
         })
     }
@@ -104,13 +102,12 @@ pub struct Account {
     share: Arc<Semaphore>,
     info: Option<ConnectInfo>,
     request_bytes: usize,
-    /// The open requests that began before the connection was authenticated.
-    requests: AtomicUsize,
-    /// What the unauthenticated connection has received since it last had no open request. It is
-    /// counted at the socket, and so includes the buffers of the HTTP library.
-    received_bytes: AtomicUsize,
-    /// The DATA frames among those bytes.
-    data_frames: AtomicUsize,
+    /// The HTTP/2 requests that began before the connection was authenticated, oldest first.
+    streams: Mutex<Vec<Weak<OpenRequest>>>,
+    /// What every [`OpenRequest`] of the connection holds.
+    held_bytes: AtomicUsize,
+    /// Whether the connection will be closed unless some of its requests end.
+    is_under_pressure: AtomicBool,
     /// What was read in the current poll of [`Self::drive`].
     burst_bytes: AtomicUsize,
 }
@@ -143,36 +140,6 @@ impl Account {
         })
     }
 
-    /// Counts a request of an unauthenticated connection until the result is dropped.
-    /// [`Self::executor`] does that for HTTP/2.
-    #[must_use]
-    pub fn open_request(self: &Arc<Self>) -> Option<OpenRequest> {
-        (!self.is_authenticated()).then(|| {
-            self.requests.fetch_add(1, Relaxed);
-            OpenRequest(Arc::clone(self))
-        })
-    }
-
-    /// Counts the decoded headers of a request.
-    #[inline]
-    pub fn count_headers(&self, headers: &http::HeaderMap) {
-        if headers.len() > USUAL_HEADER_FIELDS && !self.is_authenticated() {
-            self.received_bytes.fetch_add(headers.len() * HEADER_FIELD_BYTES, Relaxed);
-        }
-    }
-
-    /// Stops counting a chunk of a body, which the caller discards. With another open request
-    /// it stays counted, because one unread byte of that request can keep the chunk's buffer.
-    pub fn discard(&self, chunk: Bytes) {
-        if self.requests.load(Relaxed) > 1 {
-            return;
-        }
-        let _ = self.data_frames.fetch_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
-        let less = |bytes: usize| Some(bytes.saturating_sub(chunk.len()));
-        let _ = self.received_bytes.fetch_update(Relaxed, Relaxed, less);
-        self.wake_socket();
-    }
-
     /// Returns the executor for the connection's HTTP/2 streams.
     #[must_use]
     pub fn executor(self: &Arc<Self>) -> Executor {
@@ -184,33 +151,36 @@ impl Account {
         let mut connection = pin!(connection);
         poll_fn(|context| {
             self.burst_bytes.store(0, Relaxed);
-            connection.as_mut().poll(context)
+            let polled = connection.as_mut().poll(context);
+            if !self.is_authenticated() {
+                self.for_each_stream(OpenRequest::receive);
+            }
+            polled
         })
         .await
     }
 
+    fn for_each_stream(&self, action: impl Fn(&OpenRequest)) {
+        self.streams.lock().retain(|stream| stream.upgrade().map(|open| action(&open)).is_some());
+    }
+
     fn held_bytes(&self) -> usize {
-        self.received_bytes.load(Relaxed)
-            + self.data_frames.load(Relaxed) * DATA_FRAME_BYTES
-            + self.requests.load(Relaxed) * self.request_bytes
+        self.held_bytes.load(Relaxed)
+    }
+
+    fn refund(&self, bytes: usize) {
+        self.held_bytes.fetch_sub(bytes, Relaxed);
+        self.wake_socket();
+    }
+
+    fn set_under_pressure(&self, is_under_pressure: bool) {
+        if !self.is_under_pressure.swap(is_under_pressure, Relaxed) && is_under_pressure {
+            self.for_each_stream(OpenRequest::wake_reader);
+        }
     }
 
     fn wake_socket(&self) {
         self.info.iter().for_each(|info| info.reader().wake());
-    }
-}
-
-/// A request of an unauthenticated connection, until its response has been sent.
-#[derive(Debug)]
-pub struct OpenRequest(Arc<Account>);
-
-impl Drop for OpenRequest {
-    fn drop(&mut self) {
-        if self.0.requests.fetch_sub(1, Relaxed) == 1 {
-            self.0.received_bytes.store(0, Relaxed);
-            self.0.data_frames.store(0, Relaxed);
-        }
-        self.0.wake_socket();
     }
 }
 
@@ -220,7 +190,9 @@ pub struct Executor(Option<Arc<Account>>);
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, stream: F) {
-        match self.0.as_ref().and_then(Account::open_request) {
+        // hyper spawns a stream right after it has passed the request to the service.
+        let account = self.0.as_ref().filter(|account| !account.is_authenticated());
+        match account.and_then(|account| account.streams.lock().last()?.upgrade()) {
             None => drop(tokio::spawn(stream)),
             Some(request) => drop(tokio::spawn(stream.map(move |()| drop(request)))),
         }

@@ -14,13 +14,14 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
 use super::frames::Frames;
-use super::{ALLOWANCE_BYTES, Account, DATA_FRAMES_MAX, SLOT_BYTES};
+use super::{ALLOWANCE_BYTES, Account, SLOT_BYTES};
 use crate::ConnectInfo;
 use crate::acceptor::permit;
 use crate::http2::BURST_BYTES;
 
-/// Most bytes that an unauthenticated connection reads before its new requests are counted. A
-/// request can take a hundred times more memory than it took on the wire.
+/// Most bytes that an unauthenticated connection reads, besides the rest of a DATA frame, before
+/// its new requests are counted. A request can take a hundred times more memory than it took on the
+/// wire.
 const STEP_BYTES: usize = 256;
 /// How long an unauthenticated connection may be over its allowance, with or without a slot.
 pub(super) const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +38,9 @@ pub struct Metered<S> {
 
 /// The state of a connection that is over its allowance.
 struct Excess {
-    deadline: Pin<Box<Sleep>>,
+    /// Expires after each half of [`EXCESS_TIMEOUT`].
+    timer: Pin<Box<Sleep>>,
+    is_second_half: bool,
     slot: MaybeDone<BoxFuture<'static, OwnedSemaphorePermit>>,
     is_signer_slot: bool,
 }
@@ -59,6 +62,7 @@ impl<S> Metered<S> {
         let held_bytes = self.account.held_bytes();
         if held_bytes <= ALLOWANCE_BYTES {
             self.excess = None;
+            self.account.set_under_pressure(false);
         } else {
             let Account { port, info, .. } = &*self.account;
             let is_signer_slot = info.as_ref().is_some_and(ConnectInfo::has_named_signer);
@@ -68,7 +72,8 @@ impl<S> Metered<S> {
                 maybe_done(async move { permit(&slots).await }.boxed())
             };
             let excess = self.excess.get_or_insert_with(|| Excess {
-                deadline: Box::pin(sleep(EXCESS_TIMEOUT)),
+                timer: Box::pin(sleep(EXCESS_TIMEOUT / 2)),
+                is_second_half: false,
                 slot: slot(),
                 is_signer_slot,
             });
@@ -77,12 +82,18 @@ impl<S> Metered<S> {
             {
                 (excess.slot, excess.is_signer_slot) = (slot(), is_signer_slot);
             }
-            if held_bytes > SLOT_BYTES || excess.deadline.poll_unpin(context).is_ready() {
-                let why = "a connection without a valid credential exceeded its memory allowance";
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, why)));
+            while excess.timer.poll_unpin(context).is_ready() {
+                if std::mem::replace(&mut excess.is_second_half, true) {
+                    let why = "an unauthenticated connection exceeded its memory allowance";
+                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, why)));
+                }
+                let deadline = excess.timer.deadline() + EXCESS_TIMEOUT / 2;
+                excess.timer.as_mut().reset(deadline);
             }
+            let is_full = held_bytes > SLOT_BYTES;
+            self.account.set_under_pressure(is_full || excess.is_second_half);
             ready!(excess.slot.poll_unpin(context));
-            if self.account.data_frames.load(Relaxed) >= DATA_FRAMES_MAX {
+            if is_full {
                 return Poll::Pending;
             }
         }
@@ -123,13 +134,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
             return Poll::Ready(Ok(()));
         }
         ready!(this.poll_room(context))?;
-        let mut step =
-            ReadBuf::new(buffer.initialize_unfilled_to(buffer.remaining().min(STEP_BYTES)));
+        let len_max = buffer.remaining().min(this.frames.missing_data() + STEP_BYTES);
+        let mut step = ReadBuf::new(buffer.initialize_unfilled_to(len_max));
         ready!(Pin::new(&mut this.inner).poll_read(context, &mut step))?;
         let len = step.filled().len();
-        this.account.data_frames.fetch_add(this.frames.count_data(step.filled()), Relaxed);
+        this.frames.follow(step.filled());
         buffer.advance(len);
-        this.account.received_bytes.fetch_add(len, Relaxed);
         this.account.burst_bytes.store(BURST_BYTES, Relaxed);
         Poll::Ready(Ok(()))
     }

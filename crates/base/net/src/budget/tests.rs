@@ -2,13 +2,16 @@ use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::channel::mpsc;
 use futures::{StreamExt as _, stream};
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body, Frame};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, repeat};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use super::request::REFUSABLE_BYTES;
 use super::socket::EXCESS_TIMEOUT;
 use super::*;
 
@@ -19,13 +22,51 @@ fn unauthenticated(budget: &Budget) -> Arc<Account> {
     budget.account(Some(ConnectInfo::unauthenticated()), 4096)
 }
 
-/// Receives `len` bytes, and then waits for more until the socket fails.
-fn receive(account: &Arc<Account>, len: usize) -> JoinHandle<io::Result<u64>> {
-    let account = Arc::clone(account);
+type Chunk = Result<Frame<Bytes>, Infallible>;
+
+/// An HTTP/2 request whose body does not end.
+struct Upload {
+    sender: mpsc::UnboundedSender<Chunk>,
+    body: RequestBody<StreamBody<mpsc::UnboundedReceiver<Chunk>>>,
+}
+
+impl Upload {
+    fn new(account: &Arc<Account>) -> Self {
+        let (sender, chunks) = mpsc::unbounded();
+        let (mut head, ()) = http::Request::new(()).into_parts();
+        head.version = http::Version::HTTP_2;
+        Self { sender, body: account.admit(&mut head, StreamBody::new(chunks)) }
+    }
+
+    fn request(&self) -> &OpenRequest {
+        self.body.open_request().unwrap()
+    }
+
+    /// Receives `len` bytes of the body, and then waits for more until the socket fails.
+    fn receive(&self, account: &Arc<Account>, len: usize) -> JoinHandle<io::Result<()>> {
+        let (account, sender) = (Arc::clone(account), self.sender.clone());
+        tokio::spawn(async move {
+            let (silent, _open) = duplex(1);
+            let wire = tokio::io::repeat(0).take(len as u64).chain(silent);
+            let (mut socket, mut buffer) = (Metered::new(wire, &account), [0; 512]);
+            let reading = async {
+                loop {
+                    let len = socket.read(&mut buffer).await?;
+                    let _ = sender.unbounded_send(Ok(Frame::data(buffer[..len].to_vec().into())));
+                }
+            };
+            account.drive(reading).await
+        })
+    }
+}
+
+/// As [`Upload::receive`], for a request that stays open and unread.
+fn receive(account: &Arc<Account>, len: usize) -> JoinHandle<io::Result<()>> {
+    let upload = Upload::new(account);
+    let receiving = upload.receive(account, len);
     tokio::spawn(async move {
-        let (silent, _open) = duplex(1);
-        let mut socket = Metered::new(repeat(0).take(len as u64).chain(silent), &account);
-        account.drive(tokio::io::copy(&mut socket, &mut tokio::io::sink())).await
+        let _open = upload;
+        receiving.await.unwrap()
     })
 }
 
@@ -62,10 +103,13 @@ async fn unauthenticated_connections_share_a_few_slots_until_their_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_that_outgrows_its_slot_is_closed_at_once() {
-    let started = Instant::now();
-    receive(&unauthenticated(&Budget::for_callers()), 2 * SLOT_BYTES).await.unwrap().unwrap_err();
-    assert_eq!(started.elapsed(), Duration::ZERO);
+async fn connection_that_outgrows_its_slot_is_not_read_until_its_deadline() {
+    let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
+    let reader = receive(&account, 2 * SLOT_BYTES);
+    sleep(EXCESS_TIMEOUT - MOMENT).await;
+    assert!((SLOT_BYTES..SLOT_BYTES + 1024).contains(&account.held_bytes()));
+    reader.await.unwrap().unwrap_err();
+    assert_eq!(started.elapsed().as_secs(), EXCESS_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,15 +117,15 @@ async fn waiting_connection_resumes_when_it_is_authenticated_or_its_requests_end
     let budget = Budget::for_callers();
     let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
     let [first, second] = [(); 2].map(|()| unauthenticated(&budget));
-    let request = second.open_request();
-    let readers = [&first, &second].map(|account| receive(account, 3 * ALLOWANCE_BYTES / 2));
+    let (request, len) = (Upload::new(&second), 3 * ALLOWANCE_BYTES / 2);
+    let readers = [receive(&first, len), request.receive(&second, len)];
     sleep(MOMENT).await;
     assert!(first.held_bytes() > ALLOWANCE_BYTES && second.held_bytes() > ALLOWANCE_BYTES);
     first.info.as_ref().unwrap().set_authenticated();
     drop(request);
     sleep(2 * EXCESS_TIMEOUT).await;
     assert!(!readers.iter().any(JoinHandle::is_finished));
-    assert!((ALLOWANCE_BYTES / 2..ALLOWANCE_BYTES).contains(&second.held_bytes()));
+    assert_eq!(second.held_bytes(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,13 +142,20 @@ async fn unauthenticated_client_that_does_not_read_is_not_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_with_many_small_frames_is_not_read_even_with_a_slot() {
-    let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
-    let wire = frames::tests::wire(&[(0, 1); 7000]);
-    let mut socket = Metered::new(&wire[..], &account);
-    account.drive(tokio::io::copy(&mut socket, &mut tokio::io::sink())).await.unwrap_err();
-    assert_eq!(started.elapsed().as_secs(), EXCESS_TIMEOUT.as_secs());
-    assert!(account.data_frames.load(Relaxed) < DATA_FRAMES_MAX + 32);
+async fn small_frames_leave_their_queue_at_once_and_cost_only_their_bytes() {
+    let account = unauthenticated(&Budget::for_callers());
+    let (mut upload, buffer) = (Upload::new(&account), Bytes::from(vec![7; 7000]));
+    for at in 0..buffer.len() {
+        upload.sender.unbounded_send(Ok(Frame::data(buffer.slice(at..=at)))).unwrap();
+    }
+    account.drive(async {}).await;
+    assert!(buffer.is_unique());
+    assert_eq!(account.held_bytes(), buffer.len());
+    account.info.as_ref().unwrap().set_authenticated();
+    upload.sender.unbounded_send(Ok(Frame::data("end".into()))).unwrap();
+    drop(upload.sender);
+    let whole = (&mut upload.body).collect().await.unwrap().to_bytes();
+    assert_eq!(whole, [&buffer[..], b"end"].concat());
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,16 +172,52 @@ async fn waiting_connection_gets_another_slot_when_it_names_a_signer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn discarded_chunk_is_refunded_only_if_no_other_request_can_hold_its_buffer() {
-    let account = unauthenticated(&Budget::for_callers());
-    let (_draining, other) = (account.open_request(), account.open_request());
-    let _reader = receive(&account, 8);
+async fn discarded_body_needs_no_slot_while_another_request_is_open() {
+    let budget = Budget::for_callers();
+    let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
+    let account = unauthenticated(&budget);
+    let (mut upload, _other) = (Upload::new(&account), Upload::new(&account));
+    let _reader = upload.receive(&account, 2 * SLOT_BYTES);
     sleep(MOMENT).await;
-    account.discard("data".into());
-    assert_eq!(account.received_bytes.load(Relaxed), 8);
-    drop(other);
-    account.discard("data".into());
-    assert_eq!(account.received_bytes.load(Relaxed), 4);
+    upload.request().discard_body();
+    let mut drained = 0;
+    while drained < 2 * SLOT_BYTES {
+        drained += upload.body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+    }
+    assert_eq!(account.held_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_body_with_an_invalid_credential_fails_instead_of_its_connection() {
+    for (len, waited) in [(2 * SLOT_BYTES, Duration::ZERO), (MIB, EXCESS_TIMEOUT / 2)] {
+        let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
+        let [large, mut small] = [(); 2].map(|()| {
+            let upload = Upload::new(&account);
+            upload.request().refuse_under_pressure(|| "refused".into());
+            upload
+        });
+        small.sender.unbounded_send(Ok(Frame::data(vec![0; REFUSABLE_BYTES - 1].into()))).unwrap();
+        let reader = large.receive(&account, len);
+        assert_eq!(large.body.collect().await.unwrap_err().to_string(), "refused");
+        assert_eq!(started.elapsed().as_secs(), waited.as_secs());
+        assert!((&mut small.body).collect().now_or_never().is_none());
+        sleep(2 * EXCESS_TIMEOUT).await;
+        assert!(!reader.is_finished());
+    }
+}
+
+#[test]
+fn open_requests_use_the_ports_memory_before_the_allowance_and_return_both() {
+    let budget = Budget::for_callers();
+    let account = unauthenticated(&budget);
+    let mut uploads: Vec<_> = (0..128).map(|_| Upload::new(&account)).collect();
+    assert_eq!(account.held_bytes(), 0);
+    let rest = budget.head_bytes.available_permits();
+    let rest = budget.head_bytes.try_acquire_many(rest as u32).unwrap();
+    uploads.push(Upload::new(&account));
+    assert_eq!(account.held_bytes(), 4096 + "/".len());
+    drop((uploads, rest));
+    assert_eq!((account.held_bytes(), budget.head_bytes.available_permits()), (0, HEAD_BYTES));
 }
 
 /// Returns a body whose chunks of four bytes arrive one second apart.
