@@ -105,7 +105,8 @@ class Run:
             approvals.approve(self.cluster, request[0])
         user.submit(button, values)
         warning = user.t("pending-one-zone", zone="a")
-        assert (warning in user.page.locator("#notice").inner_text()) == bool(self.lost)
+        notice = user.page.locator("#notice").inner_text()
+        assert (warning in notice) == bool(self.lost), notice
         user.inspect("submitted")
 
     def status(self, state):

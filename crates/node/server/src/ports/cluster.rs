@@ -12,7 +12,7 @@ use twinkeep_core::clock::{Clock, now_ms};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, NodeRecord, Record};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, Mode, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_keyring::CommandVerifier;
@@ -383,13 +383,13 @@ pub(crate) fn watch_topology(
     jobs: &Supervisor,
     stop: CancellationToken,
 ) -> watch::Receiver<Topology> {
-    let (sender, receiver) = watch::channel(topology(&node, me));
+    let (sender, receiver) = watch::channel(topology(&node, me, &mut None));
     jobs.spawn("topology", Schedule::Periodic, move || {
         let (node, sender, stop) = (node.clone(), sender.clone(), stop.clone());
         async move {
-            let mut tick = interval(TOPOLOGY_INTERVAL);
+            let (mut tick, mut leads_since) = (interval(TOPOLOGY_INTERVAL), None);
             while !sender.is_closed() && stop.run_until_cancelled(tick.tick()).await.is_some() {
-                let now = topology(&node, me);
+                let now = topology(&node, me, &mut leads_since);
                 sender.send_if_modified(|current| {
                     let changed = *current != now;
                     *current = now;
@@ -401,8 +401,17 @@ pub(crate) fn watch_topology(
     receiver
 }
 
-fn topology(node: &Node, me: NodeId) -> Topology {
+fn topology(node: &Node, me: NodeId, leads_since: &mut Option<Instant>) -> Topology {
     let status = node.status();
+    *leads_since =
+        (status.leader == Some(me.get())).then(|| leads_since.unwrap_or_else(Instant::now));
+    let mode = node.replication().applied().borrow().mode.clone();
+    // A new leader has no time of silence for a node that it has never heard from.
+    let may_yet_respond = |record: &NodeRecord| {
+        let is_degraded =
+            matches!(&mode, Mode::Degraded { zone } if *zone == record.placement.zone);
+        leads_since.is_none_or(|since| !is_degraded && since.elapsed() <= SILENT_MAX)
+    };
     // Only the leader hears from every node. Followers report all nodes as reachable.
     let silent: BTreeMap<u64, Duration> =
         status.members.iter().filter_map(|m| Some((m.node, m.silent_for?))).collect();
@@ -416,7 +425,10 @@ fn topology(node: &Node, me: NodeId) -> Topology {
         zone: record.placement.zone.clone(),
         address: record.placement.client_address,
         reachable: record.id == me
-            || silent.get(&record.id.get()).is_none_or(|silence| *silence <= SILENT_MAX),
+            || match silent.get(&record.id.get()) {
+                Some(silence) => *silence <= SILENT_MAX,
+                None => may_yet_respond(record),
+            },
         draining: leadership.is_drained(&record.placement.zone),
     });
     Topology {
