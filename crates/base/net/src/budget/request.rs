@@ -35,8 +35,10 @@ pub struct OpenRequest {
 
 /// The body of an [`OpenRequest`].
 struct Inbox {
-    /// `None` once it has ended or failed, or has no reader.
+    /// `None` once it has ended or failed.
     source: Option<Pin<Box<dyn Source>>>,
+    is_http2: bool,
+    has_reader: bool,
     unread: Vec<u8>,
     error: Option<StdError>,
     reader: Waker,
@@ -100,12 +102,15 @@ impl Account {
         let pooled = Arc::clone(&self.port.head_bytes).try_acquire_many_owned(permits).ok();
         let head_bytes = if pooled.is_some() { 0 } else { bytes };
         self.held_bytes.fetch_add(head_bytes, Relaxed);
+        let is_http2 = head.version == http::Version::HTTP_2;
         let request = Arc::new(OpenRequest {
             account: Arc::clone(self),
             head_bytes,
             _pooled: pooled,
             inbox: Mutex::new(Inbox {
                 source: Some(source),
+                is_http2,
+                has_reader: true,
                 unread: Vec::new(),
                 error: None,
                 reader: Waker::noop().clone(),
@@ -115,7 +120,7 @@ impl Account {
             }),
         });
         // HTTP/1.1 queues nothing, and reading its body would send `100 Continue`.
-        if head.version == http::Version::HTTP_2 {
+        if is_http2 {
             self.streams.lock().push(Arc::downgrade(&request));
         }
         request
@@ -182,6 +187,7 @@ impl Inbox {
         while let Some(source) = &mut self.source {
             match source.as_mut().poll_next(&mut Context::from_waker(&self.reader)) {
                 Poll::Pending => return,
+                Poll::Ready(Some(Ok(_))) if !self.has_reader => {}
                 Poll::Ready(Some(Ok(frame))) => {
                     let chunk = frame.into_data().unwrap_or_default();
                     self.unread.extend_from_slice(&chunk);
@@ -207,13 +213,17 @@ enum Kind<B> {
     Counted(Reader),
 }
 
-/// Closes the source when it is dropped, so that h2 discards the rest.
+/// The rest of the body is discarded when this is dropped. An HTTP/2 source stays open for that,
+/// because h2 would queue the trailers of a closed one.
 struct Reader(Arc<OpenRequest>);
 
 impl Drop for Reader {
     fn drop(&mut self) {
         let mut inbox = self.0.inbox.lock();
-        (inbox.source, inbox.unread) = (None, Vec::new());
+        (inbox.has_reader, inbox.unread) = (false, Vec::new());
+        if !inbox.is_http2 {
+            inbox.source = None;
+        }
     }
 }
 

@@ -207,6 +207,23 @@ async fn large_body_with_an_invalid_credential_fails_instead_of_its_connection()
 }
 
 #[test]
+fn trailers_leave_their_queue_after_the_body_has_lost_its_reader() {
+    let account = unauthenticated(&Budget::for_callers());
+    let Upload { sender, body } = Upload::new(&account);
+    let request = Arc::clone(body.open_request().unwrap());
+    drop(body);
+    let data = Bytes::from(vec![0; 1024]);
+    let value = http::HeaderValue::from_static("value");
+    let trailers = [(http::header::VIA, value)].into_iter().collect();
+    for frame in [Frame::data(data.clone()), Frame::trailers(trailers)] {
+        sender.unbounded_send(Ok(frame)).expect("h2 queues the trailers of a closed body");
+    }
+    request.receive();
+    assert!(data.is_unique() && sender.is_empty());
+    assert_eq!(account.held_bytes(), 0);
+}
+
+#[test]
 fn open_requests_use_the_ports_memory_before_the_allowance_and_return_both() {
     let budget = Budget::for_callers();
     let account = unauthenticated(&budget);
