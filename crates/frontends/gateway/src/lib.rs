@@ -6,7 +6,7 @@
 //!
 //! | module                | contents                                                          |
 //! |-----------------------|-------------------------------------------------------------------|
-//! | `server`, `drain`     | HTTP/1.1 and HTTP/2 on TLS connections                            |
+//! | `server`              | HTTP/1.1 and HTTP/2 on TLS connections                            |
 //! | `routes`              | the router                                                        |
 //! | `json_api`, `error`   | the JSON API                                                      |
 //! | [`alibaba`], `xks`    | other products' APIs                                              |
@@ -16,6 +16,7 @@
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
 //! | `signed_body`         | reads a body before its signature can be checked                  |
 //! | [`sigv4`]             | AWS Signature Version 4                                           |
+//! | `drain`               | delays a response until the rest of its request has arrived       |
 //! | `audit`               | the audit record of a request that makes no call                  |
 //! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
@@ -58,13 +59,13 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
                 &["limits", "encoding", "readiness"],
-                &["json", "http", "routing", "audit"],
+                &["json", "http", "routing", "audit", "drain"],
                 &["client", "signed_body", "sigv4"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],
                 &["json_api", "error"],
                 &["routes"],
-                &["server", "drain"],
+                &["server"],
             ],
         );
     }

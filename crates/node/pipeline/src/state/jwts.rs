@@ -19,9 +19,9 @@ use crate::error::Unauthenticated;
 use crate::limits::RECORDS_CACHED_MAX;
 use crate::metrics::JWKS_FETCHES_TOTAL;
 use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Signed, UNTRUSTED, Unverified};
+use crate::state::audit_detail::add;
 use crate::state::cache::Bounded;
 use crate::state::records::Records;
-use crate::steps::message::AuditFields;
 
 /// How long a token's signature is not checked again.
 const VERIFIED_MS: u64 = 60_000;
@@ -58,10 +58,10 @@ pub struct Verified {
 
 /// Returns the resources that name a JWT in audit records.
 pub(crate) fn audit_resources(issuer: &IssuerName, claims: &Claims) -> Vec<Resource> {
-    let mut fields = AuditFields::default();
-    fields.detail("jwt-issuer", issuer);
-    fields.detail("jwt-subject", &claims.subject);
-    fields.resources
+    let mut all = Vec::new();
+    add(&mut all, "jwt-issuer", issuer);
+    add(&mut all, "jwt-subject", &claims.subject);
+    all
 }
 
 impl Verified {

@@ -20,11 +20,11 @@ use crate::error::CallError;
 use crate::parse::jwt::keeps_key;
 use crate::parse::login_token::MacKey;
 use crate::ports::{ControlPlane, KeyCustody};
+use crate::state::audit_detail::add;
 use crate::state::cache::Bounded;
 use crate::state::caller::account;
 use crate::state::records::{Cached, Records, Stamped};
 use crate::state::tenant::Tenant;
-use crate::steps::message::AuditFields;
 
 /// Room for about 20,000 tokens.
 const CACHE_BYTES: usize = 32 << 20;
@@ -93,15 +93,15 @@ impl ShortLived {
     /// Returns the resources that name it in audit records, with the role or credential behind it.
     pub(crate) fn audit_resources(&self) -> &[Resource] {
         self.audit_resources.get_or_init(|| {
-            let mut fields = AuditFields::default();
-            fields.detail("token", self.id());
-            self.claims.aws_session.iter().for_each(|name| fields.detail("aws-session", name));
+            let mut all = Vec::new();
+            add(&mut all, "token", self.id());
+            self.claims.aws_session.iter().for_each(|name| add(&mut all, "aws-session", name));
             match &self.claims.source {
-                Source::Role { key, .. } => fields.detail("login-role", key),
-                Source::Token { id, .. } => fields.detail("parent-token", id),
-                Source::Jwt { issuer, .. } => fields.detail("jwt-issuer", &issuer.0),
+                Source::Role { key, .. } => add(&mut all, "login-role", key),
+                Source::Token { id, .. } => add(&mut all, "parent-token", id),
+                Source::Jwt { issuer, .. } => add(&mut all, "jwt-issuer", &issuer.0),
             }
-            fields.resources
+            all
         })
     }
 

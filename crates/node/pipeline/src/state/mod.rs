@@ -1,5 +1,6 @@
 //! A node's in-memory caches of the replicated state.
 
+pub(crate) mod audit_detail;
 mod budget;
 mod cache;
 mod cache_shard;

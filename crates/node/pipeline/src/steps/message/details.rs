@@ -6,8 +6,6 @@
 
 use std::fmt::Display;
 
-use twinkeep_audit::Text;
-use twinkeep_audit::call::{NAME_BYTES_MAX, Resource};
 use twinkeep_core::external;
 use twinkeep_core::mount::{MOUNTS_MAX, MountPath};
 use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
@@ -20,6 +18,7 @@ use twinkeep_proto::v1;
 use super::AuditFields;
 use crate::parse::field;
 use crate::parse::reference::{InstanceRef, KeyRef};
+use crate::state::audit_detail;
 
 /// Most items of a repeated field that are recorded. Requests with more are refused.
 const ITEMS_MAX: usize = 16;
@@ -27,23 +26,14 @@ const ITEMS_MAX: usize = 16;
 pub(super) const CERTIFICATES_MAX: usize = 256;
 
 impl AuditFields {
-    /// Adds a value that the node produced or has validated. If it is too long for one resource,
-    /// the name ends in `…` and the value continues in a resource of the kind `continued`.
-    pub fn detail(&mut self, mut kind: &'static str, value: impl Display) {
-        let mut text = value.to_string();
-        while text.len() > NAME_BYTES_MAX {
-            let end = text.floor_char_boundary(NAME_BYTES_MAX - '…'.len_utf8());
-            let rest = text.split_off(end);
-            text.push('…');
-            self.truncated_detail(kind, text);
-            (kind, text) = ("continued", rest);
-        }
-        self.truncated_detail(kind, text);
+    /// Adds a value that the node produced or has validated, in several resources if it is long.
+    pub fn detail(&mut self, kind: &'static str, value: impl Display) {
+        audit_detail::add(&mut self.resources, kind, value);
     }
 
     /// Adds as much of a text as fits into one resource.
     pub(crate) fn truncated_detail(&mut self, kind: &'static str, text: String) {
-        self.resources.push(Resource::Named { kind: Text::new(kind), name: Text::new(text) });
+        self.resources.push(audit_detail::named(kind, text));
     }
 
     /// Adds an identifier: 1 to 64 letters, digits, `-`, `.` and `_`.
