@@ -406,8 +406,10 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                 });
             }
             for (name, field) in fields {
-                if let ("grants" | "policies" | "instances", Value::Array(list)) =
-                    (name.as_str(), &mut *field)
+                if let (
+                    "grants" | "policies" | "instances" | "localInstanceIds",
+                    Value::Array(list),
+                ) = (name.as_str(), &mut *field)
                 {
                     list.retain(|entry| !foreign.iter().any(|id| entry.to_string().contains(id)));
                 }
