@@ -7,7 +7,7 @@ use twinkeep_testkit::tier::sized;
 
 use super::{CALLERS, Eve, run_with, secret_admin};
 use crate::approval_rules::{APPROVERS, approve, rule, statement};
-use crate::node::{Json, OTHER, ROLES, on_instance};
+use crate::node::{Json, MAIN, OTHER, ROLES, on_instance};
 use crate::vault::Vault;
 
 /// The instances that have a rule.
@@ -56,8 +56,8 @@ pub(super) async fn add_instances(node: &Json, eve: &mut Eve) -> Vec<String> {
         let request = json!({"name": name, "type": "INSTANCE_TYPE_SOFTWARE"});
         let mut created = node.call("admin", "CreateInstance", request.clone()).await;
         if created["reason"] == "APPROVAL_REQUIRED" {
-            let listed = node.ok("bob", "ListApprovalRules", json!({})).await;
-            if listed["rules"].as_array().is_some_and(|rules| !rules.is_empty()) {
+            let listed = node.ok("admin", "ListApprovalRules", json!({})).await;
+            if listed["rules"].to_string().contains(&MAIN.to_string()) {
                 continue;
             }
             created = call(node, "admin", "CreateInstance", request).await;
