@@ -74,8 +74,10 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.succeeds("printf %064d 8 >twinkeep-unseal")?;
     setup("", 1, &["restore the previous credential"])?;
     shell.succeeds("printf %064d 7 >twinkeep-unseal; mkdir lost; mv my*/backup/* lost")?;
+    // A file in place of the directory keeps the node from writing a new snapshot meanwhile.
+    shell.succeeds("cd my*/backup; rm -rf snapshots; touch snapshots")?;
     setup("", 1, &["is missing or incomplete"])?;
-    shell.succeeds("twinkeep backup schedule disable")?;
+    shell.succeeds("twinkeep backup schedule disable; rm my*/backup/snapshots")?;
     setup("--context admin --backup $PWD/'my kms/backup'", 0, &["is ready"])?;
     // After a restore at a new address, the saved contexts still have the old one.
     let contexts = "my*/setup/cluster/{admin/admin,ops/ops}.toml";
