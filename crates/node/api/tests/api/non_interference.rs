@@ -377,8 +377,8 @@ fn toggle_grants(control: &MemoryControl) {
     }
 }
 
-/// Removes what may differ between runs: times, indexes, random bytes, and the entries of lists
-/// that span instances.
+/// Removes what may differ between runs: times, indexes, random bytes, the order of random ids,
+/// and the entries of lists that span instances.
 fn normalize(value: &mut Value, foreign: &[String]) {
     match value {
         Value::Object(fields) => {
@@ -396,6 +396,9 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                 ];
                 !name.ends_with("UnixMs") && !varies.contains(&name.as_str())
             });
+            if let Some(Value::Array(keys)) = fields.get_mut("keys") {
+                keys.sort_by_key(|key| format!("{} {}", key["aliases"], key["description"]));
+            }
             // ListInstances has an entry in `health` for each instance, in the same order.
             if let Some(Value::Array(instances)) = fields.get("instances").cloned()
                 && let Some(Value::Array(health)) = fields.get_mut("health")
