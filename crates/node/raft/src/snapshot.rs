@@ -114,6 +114,11 @@ impl Snapshots {
         Ok(stored.map(SnapshotData::of).transpose()?)
     }
 
+    /// As [`SnapshotStore::lost_index`].
+    pub(crate) fn lost_index(&self) -> Option<u64> {
+        self.store.lost_index()
+    }
+
     /// Builds, signs and stores a snapshot; `None` if this node is sealed, or if the root key is
     /// switched meanwhile.
     ///

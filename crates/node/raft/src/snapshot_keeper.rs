@@ -101,6 +101,9 @@ fn is_due(shared: &Shared) -> bool {
     let every = shared.config.snapshot_every;
     let applied = shared.applied_index().map_or(0, |index| index + 1);
     let covered = newest(shared).map_or(0, |index| index + 1);
+    if shared.snapshots.lost_index().is_some_and(|lost| lost >= covered) {
+        return true;
+    }
     if can_build(shared) {
         // A snapshot of fewer entries than the log keeps anyway would let nothing be purged.
         let covered = covered.max(shared.config.log_kept);

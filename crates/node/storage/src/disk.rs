@@ -69,6 +69,11 @@ pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, DiskError> 
     }
 }
 
+/// Tells whether a file is known not to exist.
+pub(crate) fn is_missing(path: &Path) -> bool {
+    path.try_exists().is_ok_and(|exists| !exists)
+}
+
 /// Lists the names in a directory, sorted. Skips names that are not UTF-8.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
     let mut names = Vec::new();

@@ -32,7 +32,8 @@ use super::assembly::Assembly;
 use super::unsealing::{self, Unsealing};
 use super::verification::{Verification, remember};
 use super::{
-    damage, endpoint, https, instance_names, jobs, local_service, outbound, root_follower,
+    damage, deleted_files, endpoint, https, instance_names, jobs, local_service, outbound,
+    root_follower,
 };
 use crate::admin::hsm_seal::HsmSeal;
 use crate::admin::root_rotation::RootRotation;
@@ -113,11 +114,10 @@ pub(crate) async fn serve(
                 error
             });
         }
-        () = data_dir_missing(data) => bail!(
-            "the data folder {} is gone, so new writes would be lost when the process exits: \
-             restore the folder, or replace the node",
-            config.node.data_dir.display()
-        ),
+        () = data_dir_missing(data) => return Err(data_dir_gone(config)),
+        error = deleted_files::detected(&assembly) => {
+            return Err(if data.has_identity() { error } else { data_dir_gone(config) });
+        }
         ended = &mut work => return ended.context("the endpoint has closed"),
         () = assembly.host.shutdown_signal() => {
             tracing::info!("shutting down; transferring leadership");
@@ -150,6 +150,7 @@ pub(crate) async fn serve(
             "no leader took the freshness lease back; revocations wait until it expires"
         );
     }
+    let files = deleted_files::check(&assembly).await;
     node.shutdown().await;
     ensure!(
         !is_removed,
@@ -157,7 +158,7 @@ pub(crate) async fn serve(
         data_exposure(config.node.role),
         config.node.data_dir.display()
     );
-    Ok(())
+    files
 }
 
 /// The two phases of a graceful shutdown.
@@ -187,6 +188,14 @@ async fn data_dir_missing(data: &DataDir) {
     while data.has_identity() {
         sleep(FOLDER_INTERVAL).await;
     }
+}
+
+fn data_dir_gone(config: &Config) -> anyhow::Error {
+    anyhow::anyhow!(
+        "the data folder {} is gone, so new writes would be lost when the process exits: restore \
+         the folder, or replace the node",
+        config.node.data_dir.display()
+    )
 }
 
 /// Waits until the log or a peer reports that this node was removed.

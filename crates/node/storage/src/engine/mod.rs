@@ -42,6 +42,11 @@ impl Error {
     pub fn is_damage(&self) -> bool {
         self.is_damage
     }
+
+    /// Reports that a file of an open database has no name any more.
+    pub(crate) fn deleted(file: &Path) -> Self {
+        Self { is_damage: true, ..Self::new(format!("{} was deleted", file.display())) }
+    }
 }
 
 impl From<Damaged> for Error {
@@ -160,6 +165,15 @@ pub trait Engine: Rows + Send + Sync {
 
     /// Returns the disk and memory usage of the given families.
     fn usage(&self, families: &[Family]) -> Usage;
+
+    /// Checks that the database could be opened again with all its rows. Writes to an open file
+    /// succeed even after it was deleted. Saves the rows of a lost write-ahead log.
+    ///
+    /// # Errors
+    /// [`Error`] when another file is missing, or the rows cannot be saved.
+    fn check_files(&self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Returns the first corruption that any read has found.
     fn damage(&self) -> Option<Error> {

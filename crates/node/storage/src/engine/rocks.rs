@@ -1,5 +1,6 @@
 //! [`Engine`] on RocksDB.
 
+mod files;
 mod scrub;
 
 use std::path::Path;
@@ -186,6 +187,11 @@ impl Engine for Rocks {
 
     fn usage(&self, families: &[Family]) -> Usage {
         options::usage(&self.db, families)
+    }
+
+    fn check_files(&self) -> Result<(), Error> {
+        self.replace_lost_wal()?;
+        self.deleted_file().map_or(Ok(()), |file| Err(Error::deleted(&file)))
     }
 
     fn damage(&self) -> Option<Error> {

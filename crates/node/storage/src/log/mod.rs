@@ -26,7 +26,7 @@ mod writer;
 
 use std::fs::{File, TryLockError};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -50,6 +50,9 @@ use crate::record::{self, Damaged};
 
 /// Number of purged entries after which a compaction reclaims their space.
 const COMPACT_AFTER_PURGED: u64 = 100_000;
+
+/// The name of the [`mark`]'s file.
+const MARK_FILE: &str = "acknowledged";
 
 /// When a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -108,6 +111,8 @@ pub struct LogDb {
     /// Entries purged since the last compaction.
     uncompacted: AtomicU64,
     syncs: Arc<RecentSyncs>,
+    /// `None` for a log without a folder.
+    mark_file: Option<PathBuf>,
     /// Held while the log is open. `None` for a log without a folder.
     _lock: Option<File>,
 }
@@ -156,7 +161,8 @@ impl LogDb {
             .spawn(move || writer.run())
             .at("start the writer of", folder)?;
         let (write_mode, uncompacted) = (WriteMode::Thread(Some(writer)), AtomicU64::new(0));
-        Ok(Self { rows, queue, write_mode, uncompacted, syncs, _lock: Some(lock) })
+        let mark_file = Some(folder.join(MARK_FILE));
+        Ok(Self { rows, queue, write_mode, uncompacted, syncs, mark_file, _lock: Some(lock) })
     }
 
     /// Opens a log on the given engine, without a writer thread: call [`Self::write_queued`] to
@@ -177,7 +183,7 @@ impl LogDb {
         writer.stamp_if_new(identity)?;
         let (syncs, uncompacted) = (writer.syncs(), AtomicU64::new(0));
         let write_mode = WriteMode::Manual(Mutex::new(writer));
-        Ok(Self { rows, queue, write_mode, uncompacted, syncs, _lock: None })
+        Ok(Self { rows, queue, write_mode, uncompacted, syncs, mark_file: None, _lock: None })
     }
 
     /// Writes, syncs and completes the queued changes. Does nothing if the log has a writer thread.
@@ -344,6 +350,16 @@ impl LogDb {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Checks that the log's files still exist, as [`Engine::check_files`] does.
+    ///
+    /// # Errors
+    /// When the log could not be opened again. The node must stop.
+    pub fn check_files(&self) -> Result<(), engine::Error> {
+        self.rows.check_files()?;
+        let missing = self.mark_file.as_deref().filter(|file| disk::is_missing(file));
+        missing.map_or(Ok(()), |file| Err(engine::Error::deleted(file)))
     }
 
     /// Returns the log's disk and memory usage.
@@ -548,7 +564,7 @@ fn lock(folder: &Path) -> Result<File, OpenError> {
 
 /// Checks the folder's contents. Creates the mark if the folder is empty.
 fn check_folder(folder: &Path, identity: Identity) -> Result<(Mark, Recovered), OpenError> {
-    let (db, mark) = (folder.join("db"), folder.join("acknowledged"));
+    let (db, mark) = (folder.join("db"), folder.join(MARK_FILE));
     let current = db.join("CURRENT");
     match (Mark::open(&mark)?, current.exists()) {
         (Some(mark), true) => {

@@ -340,6 +340,43 @@ fn missing_files_are_refused() {
     }
 }
 
+#[test]
+fn open_log_survives_the_loss_of_its_write_ahead_log() {
+    let delete = |wal: PathBuf| fs::remove_file(wal).unwrap();
+    let empty = |wal: PathBuf| fs::write(wal, b"").unwrap();
+    let rotate = |wal: PathBuf| {
+        fs::rename(&wal, wal.with_extension("log.1")).unwrap();
+        fs::write(wal, b"").unwrap();
+    };
+    let losses: [fn(PathBuf); 3] = [delete, empty, rotate];
+    for lose in losses {
+        let dir = LogDir::new();
+        let log = dir.open().unwrap();
+        let wal = dir.wal().0;
+        log.check_files().unwrap();
+        assert_eq!(dir.wal().0, wal, "an intact log is not flushed");
+        lose(wal);
+        log.save_vote(Bytes::from("before")).unwrap();
+        log.check_files().unwrap();
+        log.expect_snapshot(7).unwrap();
+        drop(log);
+        assert_eq!(dir.open().unwrap().vote(), Some(Bytes::from("before")));
+    }
+}
+
+#[test]
+fn open_log_reports_a_deleted_file() {
+    for part in ["acknowledged", "CURRENT", "MANIFEST-", ".sst"] {
+        let dir = filled();
+        let log = dir.open().unwrap();
+        log.check_files().unwrap();
+        let has_part = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().contains(part);
+        dir.files().into_keys().filter(has_part).for_each(|path| fs::remove_file(path).unwrap());
+        let error = log.check_files().unwrap_err();
+        assert!(error.is_damage() && error.to_string().contains(part), "{error}");
+    }
+}
+
 /// Without `CURRENT`, RocksDB creates an empty database and deletes the files of the old one.
 #[test]
 fn database_without_current_file_is_refused_even_without_the_mark() {

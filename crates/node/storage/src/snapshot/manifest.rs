@@ -182,6 +182,11 @@ impl Manifest {
         self.files.iter().map(|file| file.name.as_str())
     }
 
+    /// Returns the names of the files without contents.
+    pub(super) fn empty_files(&self) -> impl Iterator<Item = &str> {
+        self.files.iter().filter(|file| file.bytes == 0).map(|file| file.name.as_str())
+    }
+
     /// Returns the SST files by name. Unlike the other files, they never change.
     pub(super) fn sst_files(&self) -> BTreeMap<&str, &File> {
         let files = self.files.iter().filter(|file| file.name.ends_with(".sst"));

@@ -165,13 +165,8 @@ impl Snapshot {
     fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
-}
 
-impl Drop for Snapshot {
-    fn drop(&mut self) {
-        if !self.retired.load(Ordering::Acquire) {
-            return;
-        }
+    fn remove_folder(&self) {
         // Rename first, to a name that the next start cleans up. Otherwise a crash would leave a
         // half-deleted snapshot permanently.
         let removal_path = store::removal_path(&self.folder);
@@ -183,6 +178,14 @@ impl Drop for Snapshot {
                 folder = %self.folder.display(),
                 "cannot delete an old snapshot"
             );
+        }
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        if self.retired.load(Ordering::Acquire) {
+            self.remove_folder();
         }
     }
 }

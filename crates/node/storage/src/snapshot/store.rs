@@ -28,6 +28,8 @@ pub struct SnapshotStore {
     /// Sorted by last index.
     kept: Mutex<Vec<Arc<Snapshot>>>,
     next_work_number: AtomicU64,
+    /// The highest last index of a snapshot that [`Self::check_files`] has discarded.
+    lost: Mutex<Option<u64>>,
 }
 
 impl SnapshotStore {
@@ -59,6 +61,7 @@ impl SnapshotStore {
             cluster,
             kept: Mutex::new(kept),
             next_work_number: AtomicU64::new(0),
+            lost: Mutex::new(None),
         };
         Ok(store)
     }
@@ -83,6 +86,31 @@ impl SnapshotStore {
     pub fn damage(&self) -> Option<SnapshotError> {
         // `adopt` holds the lock during a sync, so do not wait for it.
         self.kept.try_lock()?.iter().find_map(|kept| Some(kept.torn(*kept.torn_chunk.get()?)))
+    }
+
+    /// Discards the snapshots of which another program has deleted a file. An empty file, which a
+    /// checkpoint's write-ahead log usually is, is created again instead.
+    pub fn check_files(&self) {
+        for snapshot in self.kept() {
+            let Some(file) = lost_file(&snapshot) else { continue };
+            let mut kept = self.kept.lock();
+            let Some(at) = kept.iter().position(|kept| Arc::ptr_eq(kept, &snapshot)) else {
+                continue;
+            };
+            kept.remove(at);
+            tracing::warn!(file = %file.display(), "discarding a snapshot that has lost a file");
+            // Not left to the last reader, because the replacement may get the same name.
+            snapshot.remove_folder();
+            let mut lost = self.lost.lock();
+            *lost = (*lost).max(Some(snapshot.manifest().index()));
+        }
+    }
+
+    /// Returns the highest last index of a snapshot that [`Self::check_files`] has discarded. The
+    /// log may be purged that far, so the node needs a snapshot that is at least as new.
+    #[must_use]
+    pub fn lost_index(&self) -> Option<u64> {
+        *self.lost.lock()
     }
 
     /// Returns the retained snapshots, oldest first.
@@ -177,6 +205,19 @@ fn load(folder: &Path, cluster: ClusterId) -> Result<Snapshot, SnapshotError> {
     manifest.check_lengths(folder)?;
     let folder = folder.to_owned();
     Ok(Snapshot::new(folder, manifest, signed))
+}
+
+/// Creates a snapshot's missing empty files, and returns a file that is still missing.
+fn lost_file(snapshot: &Snapshot) -> Option<PathBuf> {
+    let (folder, manifest) = (snapshot.folder(), snapshot.manifest());
+    let empty = manifest.empty_files().map(|name| folder.join(name));
+    for file in empty.filter(|file| disk::is_missing(file)) {
+        if fs::write(&file, b"").is_ok() && disk::sync_dir(folder).is_ok() {
+            tracing::warn!(file = %file.display(), "restored a deleted file of a snapshot");
+        }
+    }
+    let mut files = manifest.files().chain([MANIFEST_FILE]).map(|name| folder.join(name));
+    files.find(|file| disk::is_missing(file))
 }
 
 /// Returns the name that a snapshot's folder has while it is removed.

@@ -451,3 +451,21 @@ fn files_that_the_receiver_holds_need_not_be_sent() {
         assert_eq!(to.last_row(), Some(20));
     }
 }
+
+#[test]
+fn snapshot_that_loses_a_file_is_repaired_or_discarded() {
+    let node = Node::filled(1, 1, 5);
+    let snapshot = node.build();
+    let wal = snapshot.manifest().empty_files().next().unwrap();
+    fs::remove_file(snapshot.folder().join(wal)).unwrap();
+    node.snapshots.check_files();
+    assert_eq!((node.snapshots.lost_index(), node.reopened().kept().len()), (None, 1));
+
+    fs::remove_file(snapshot.folder().join("CURRENT")).unwrap();
+    node.snapshots.check_files();
+    assert_eq!(node.snapshots.lost_index(), Some(5));
+    assert!(node.snapshots.latest().is_none() && node.snapshot_folders().is_empty());
+    node.build();
+    drop(snapshot);
+    node.reopened().latest().unwrap().verify().unwrap();
+}

@@ -58,6 +58,12 @@ impl Folder {
         disk::replace(&self.root.join(ACTIVE), &record::frame(ACTIVE.as_bytes(), name))
     }
 
+    /// Returns the identity stamp's or the active name's file, if it does not exist.
+    pub(super) fn missing_file(&self) -> Option<PathBuf> {
+        let mut files = [NODE, ACTIVE].into_iter().map(|name| self.root.join(name));
+        files.find(|file| disk::is_missing(file))
+    }
+
     /// Returns the path for the next database folder, which does not exist yet.
     pub(super) fn next(&self) -> Result<PathBuf, DiskError> {
         let last = disk::names(&self.root)?.iter().filter_map(|name| number(name)).max();

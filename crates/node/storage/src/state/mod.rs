@@ -254,6 +254,15 @@ impl StateDb {
         store.db.damage().or_else(|| store.damaged_row.get().cloned().map(engine::Error::from))
     }
 
+    /// Checks that the state's files still exist, as [`Engine::check_files`] does.
+    ///
+    /// # Errors
+    /// When the state could not be opened again. The node must stop.
+    pub fn check_files(&self) -> Result<(), engine::Error> {
+        self.current().db.check_files()?;
+        self.folder.missing_file().map_or(Ok(()), |file| Err(engine::Error::deleted(&file)))
+    }
+
     /// Returns the state's disk and memory usage.
     #[must_use]
     pub fn usage(&self) -> Usage {

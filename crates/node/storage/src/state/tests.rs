@@ -47,6 +47,29 @@ fn transaction_and_applied_index_commit_atomically_and_persist() {
 }
 
 #[test]
+fn open_state_survives_a_deleted_write_ahead_log_and_reports_other_files() {
+    for name in ["node", "active", "db-00000001/CURRENT"] {
+        let home = tempfile::tempdir().unwrap();
+        let (state, root) = (open(&home).unwrap(), home.path().join("state"));
+        put_row(&state, 1, b"a", b"1");
+        let db = root.join("db-00000001");
+        for wal in disk::names(&db).unwrap().iter().filter(|name| name.ends_with(".log")) {
+            fs::remove_file(db.join(wal)).unwrap();
+        }
+        state.check_files().unwrap();
+        put_row(&state, 2, b"b", b"2");
+        drop(state);
+
+        let state = open(&home).unwrap();
+        assert_eq!(state.applied().unwrap(), Some(applied(2)));
+        assert_eq!(state.get(Table::Keys, b"a").unwrap(), Some(b"1".to_vec()));
+        fs::remove_file(root.join(name)).unwrap();
+        let error = state.check_files().unwrap_err();
+        assert!(error.is_damage() && error.to_string().contains(name), "{error}");
+    }
+}
+
+#[test]
 fn stepwise_verification_reaches_a_damaged_last_row_and_blocks_snapshots() {
     let home = tempfile::tempdir().unwrap();
     let state = open(&home).unwrap();

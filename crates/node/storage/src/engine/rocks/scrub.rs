@@ -54,7 +54,7 @@ impl Rocks {
     }
 
     /// Flushes every family, because only then is the write-ahead log deleted.
-    fn flush_all(&self) -> Result<(), Error> {
+    pub(super) fn flush_all(&self) -> Result<(), Error> {
         let all: Vec<_> = self.families.iter().map(|name| self.family(name)).collect();
         Ok(self.db.flush_cfs_opt(&all, &FlushOptions::default())?)
     }
