@@ -32,8 +32,7 @@ pub(crate) const TRANSFER_WINDOW: Duration = ms(2_000);
 pub struct Timing {
     /// The profile that they derive from.
     pub profile: TimingProfile,
-    /// Shortest wait for an election after the election lease. A vote request gets three quarters
-    /// of it.
+    /// Shortest wait for an election after the election lease, and the limit for a vote request.
     pub election_min: Duration,
     /// Longest wait for an election, and the election lease: a voter that hears a leader refuses
     /// candidates for this long.

@@ -13,7 +13,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let is_up = |id: &&u64| facts.nodes.iter().any(|node| node.id == **id && node.counts());
     let lagging = lagging.iter().filter(is_up).map(|node| (node, "does not keep up with writes"));
     let slow = disks.chain(lagging).map(|(node, text)| {
-        let remedy = Remedy::from("check its disk, CPU and network").see("runbook.md", "node-slow");
+        let action = "check its disk, CPU and network; if all disks stay slow, `twinkeep cluster \
+                      set-timing wide-area` gives elections more time";
+        let remedy = Remedy::from(action).see("runbook.md", "node-slow");
         warning("node-slow", text, remedy).with_subject(*node)
     });
     links(facts).into_iter().chain(slow).collect()

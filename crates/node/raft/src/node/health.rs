@@ -56,7 +56,7 @@ impl DiskHistory {
 impl Shared {
     /// Times a sync of the log at intervals, until the log fails.
     pub(super) async fn probe_disk(self: Arc<Self>) {
-        // A candidate waits this long for a vote, which must be synced first.
+        // A vote is synced before it is sent, and needs the rest of its limit for the round trip.
         let vote_timeout = self.config.timing.election_min * 3 / 4;
         loop {
             sleep(PROBE_INTERVAL).await;

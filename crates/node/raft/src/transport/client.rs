@@ -122,7 +122,8 @@ impl Client {
         let (mut client, _) = self.peer.client(Purpose::Votes)?;
         let header = self.peer.raft_header()?;
         let call = client.request_vote(wire::vote_request_out(header, kind, &request));
-        let response = self.within(RPCTypes::Vote, option.soft_ttl(), call).await?.into_inner();
+        // The voter syncs its vote first, so a slow disk needs all the time that openraft allows.
+        let response = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?.into_inner();
         let start = response.start;
         self.peer.count(start, &request.vote, None)?;
         let response = wire::vote_response_in(response)?;
