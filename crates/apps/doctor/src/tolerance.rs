@@ -107,13 +107,15 @@ fn any_node(facts: &Facts) -> Tolerance {
 
 fn assess(facts: &Facts, lost: Lost, is_lost: impl Fn(&Node) -> bool) -> Tolerance {
     let left: Vec<_> = facts.nodes.iter().filter(|node| node.counts() && !is_lost(node)).collect();
-    let slack = facts.slack(left.iter().copied());
+    let keys = left.iter().any(|node| facts.completes_calls(node));
+    // A write is a call too.
+    let slack = facts.slack(left.iter().copied()).filter(|_| keys);
     let tolerance = Tolerance {
         loss: lost.to_string(),
         lost,
         changes: slack.is_some(),
         slack: slack.unwrap_or(0),
-        keys: left.iter().any(|node| facts.completes_calls(node)),
+        keys,
         without_hsm: without_hsm(facts, &left),
         durable: is_durable(facts, &is_lost),
         sentence: String::new(),

@@ -700,6 +700,16 @@ fn wide_area_timing_allows_slower_links_and_names_nodes_that_need_a_restart() {
 }
 
 #[test]
+fn writes_stop_if_no_remaining_node_can_audit_them() {
+    let mut facts = healthy();
+    for node in facts.nodes.iter_mut().filter(|node| node.zone == "b") {
+        node.own.as_mut().unwrap().audit_problem = "the disk is full".to_owned();
+    }
+    let tolerances = tolerances(&facts);
+    assert!(!lost(&tolerances, "zone a").changes && lost(&tolerances, "zone b").changes);
+}
+
+#[test]
 fn callers_without_a_default_instance_are_named_in_a_note() {
     let mut facts = healthy();
     let own = facts.nodes[1].own.as_mut().unwrap();
