@@ -5,6 +5,7 @@ use std::fs::{self, File};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use twinkeep_client::v1;
 use twinkeep_tests::network::{Fault, among_clients};
 use twinkeep_tests::{Cluster, eventually, prometheus, until};
 
@@ -19,8 +20,13 @@ fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
 
 /// Blocks a node's syncs until the result is dropped.
 fn hang_disk(cluster: &Cluster, node: &str) -> anyhow::Result<File> {
+    delay_syncs(cluster, node, 3_600_000)
+}
+
+/// Delays each of a node's syncs until the result is dropped.
+fn delay_syncs(cluster: &Cluster, node: &str, millis: u32) -> anyhow::Result<File> {
     let path = cluster.path(&format!("{node}/sync-delay"));
-    fs::write(&path, "3600000")?;
+    fs::write(&path, millis.to_string())?;
     let control = File::open(path)?;
     control.lock()?;
     Ok(control)
@@ -128,6 +134,76 @@ async fn removal_that_needs_a_hung_disk_is_refused() -> anyhow::Result<()> {
         cluster.shell(&format!("twinkeep --as admin --endpoint {at} cluster remove 3 --yes"))?;
     ensure!(removal.err.contains("cannot be removed now"), "{removal:?}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_removal_that_needs_a_faulty_disk_is_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.twinkeep(&["zone", "drain", "b"])?;
+    let at = cluster.node("a1")?.client_address;
+    let remove = |node| format!("twinkeep --as admin --endpoint {at} cluster remove {node} --yes");
+    let hang = hang_disk(&cluster, "w")?;
+    until_status(&cluster, &["the disk of node 3 hangs"])?;
+    cluster.fails(&remove(2), 4, "cannot be removed now")?;
+    drop(hang);
+
+    let _delay = delay_syncs(&cluster, "b1", 300)?;
+    until_status(&cluster, &["the disk of node 2 is too slow"])?;
+    cluster.fails(&remove(3), 4, "the disk of node 2 is too slow").map(drop)
+}
+
+#[test]
+fn slow_removal_that_needs_a_broken_link_is_refused() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let Some(network) = network else { return Ok(()) };
+        let cluster = Cluster::small_with(&["--namespaces", network.beginning()]).await?;
+        network.inject(Fault::Cut("b", "w"))?;
+        let a1 = cluster.node("a1")?;
+        let client = cluster.client_at("admin", a1)?;
+        until(async || {
+            let seen = client.get_status(Default::default()).await?.observations;
+            let mut probes = seen.iter().flat_map(|seen| &seen.probes);
+            ensure!(probes.any(|of| of.node_id == 2 && of.down_node_ids == [3]));
+            Ok(())
+        })
+        .await?;
+        let at = a1.client_address;
+        let remove = format!("twinkeep --as admin --endpoint {at} cluster remove 1 --yes");
+        cluster.fails(&remove, 4, "node 2 to node 3")?;
+        eventually(|| cluster.create_key()).map(drop)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
+    let learner = cluster.add_node("a2", "a")?;
+    cluster.until_caught_up().await?;
+    let admin = format!("twinkeep --as admin --endpoint {}", cluster.node("a1")?.client_address);
+    let promote = format!("{admin} --timeout 3 cluster promote {learner}");
+    let hang = hang_disk(&cluster, "a2")?;
+    // No probe has noticed the fault yet.
+    let early = cluster.shell(&promote)?;
+    ensure!(early.code != 0, "{early:?}");
+    eventually(|| cluster.succeeds(&format!("{admin} --timeout 3 zone prefer a")))?;
+    eventually(|| cluster.fails(&promote, 4, "its disk hangs"))?;
+    drop(hang);
+    eventually(|| cluster.succeeds(&promote)).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_disks_elect_a_leader_once_the_nodes_override_the_timing() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.kill(cluster.nodes())?;
+    cluster
+        .succeeds(r#"sed -i 's/^\[node\]$/&\ntiming-profile = "wide-area"/' */twinkeepd.toml"#)?;
+    cluster.start_all()?;
+    let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    let delays = cluster.nodes().iter().map(|node| delay_syncs(&cluster, &node.name, 400));
+    let _delays = delays.collect::<anyhow::Result<Vec<_>>>()?;
+    cluster.kill([leader])?;
+    let set = "twinkeep --as admin cluster set-timing wide-area --force";
+    eventually(|| cluster.succeeds(set)).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -95,6 +95,17 @@ pub enum ClusterError {
         /// Ids of the remaining voters that are unreachable.
         silent: String,
     },
+    /// The remaining voters run, but could not form a majority.
+    #[error(
+        "node {node} cannot be removed now, because writes could stop without it: {faults}; fix \
+         that first, or stop node {node} and remove it if writes still work"
+    )]
+    NodeNeeded {
+        /// The node that was to go.
+        node: NodeId,
+        /// The broken links and slow disks of the remaining voters.
+        faults: String,
+    },
     /// Another node was promoted and does not vote yet. Only one membership change runs at a time.
     #[error(
         "node {node} cannot be removed now: node {awaited} was promoted but does not vote yet, \

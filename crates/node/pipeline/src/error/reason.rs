@@ -513,6 +513,7 @@ impl Coded for ClusterError {
             Self::NotReady { .. }
             | Self::VersionUnsupported { .. }
             | Self::WouldStop { .. }
+            | Self::NodeNeeded { .. }
             | Self::Awaited { .. }
             | Self::StillLeader(_)
             | Self::NoSuchSeal { .. }

@@ -1,7 +1,7 @@
 //! Cluster initialization, and the leader's task that reconciles the membership with the node
 //! records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,12 @@ pub enum InitializeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the membership change is not complete yet: {0}")]
 pub struct MembershipPending(pub String);
+
+/// A change of voters that is due, and the end of the log when it became due.
+struct Promotion {
+    voters: BTreeSet<u64>,
+    index: Option<u64>,
+}
 
 impl Node {
     /// Initializes a cluster with this node as its only voter. The genesis command comes next.
@@ -90,19 +96,23 @@ impl Shared {
     }
 
     /// Makes the next membership change if this node leads and one is due.
-    async fn reconcile_once(&self) {
+    async fn reconcile_once(&self, promotion: &mut Option<Promotion>) {
         // A removed leader that has tried to transfer leadership can change nothing, and Raft would
         // log an error for each attempt.
         if self.draining() && self.is_removed() {
             return;
         }
+        let earlier = promotion.take();
         let Some((leader, current)) = self.settled_leadership() else { return };
         let rule = match self.state.view(|state| Rule::read(state)) {
             Ok(rule) => rule,
             Err(error) => return tracing::error!(%error, "the membership approval cannot be read"),
         };
         if let Some(target) = self.due_target(current.membership()) {
-            if self.approve(&rule, leader, target.clone()).await {
+            *promotion = self.unproven_promotion(current.membership(), &target, earlier);
+            if promotion.is_some() {
+                self.links.flush_all();
+            } else if self.approve(&rule, leader, target.clone()).await {
                 self.change_membership(leader, current, &target).await;
             }
         } else if rule.awaits_first_approval() {
@@ -134,6 +144,27 @@ impl Shared {
         }
         tracing::debug!(?step, "the membership differs from the node records");
         step.target(current)
+    }
+
+    /// Returns the promotion in `target` until each new voter has stored the entry that promoted
+    /// it. A node whose disk hangs still responds to heartbeats, and in a quiet cluster is hardly
+    /// behind. A joint membership that needs such a node never commits, and cannot be withdrawn.
+    fn unproven_promotion(
+        &self,
+        current: &Membership,
+        target: &Target,
+        earlier: Option<Promotion>,
+    ) -> Option<Promotion> {
+        observe(&self.raft, |metrics| {
+            let earlier = earlier.filter(|earlier| earlier.voters == target.voters);
+            let index = earlier.map_or(metrics.last_log_index, |earlier| earlier.index);
+            let matched = |node: &u64| {
+                metrics.replication.as_ref()?.get(node).copied().flatten().map(|id| id.index)
+            };
+            let voters: BTreeSet<u64> = current.voter_ids().collect();
+            let is_unproven = target.voters.difference(&voters).any(|node| matched(node) < index);
+            is_unproven.then(|| Promotion { voters: target.voters.clone(), index })
+        })
     }
 
     /// Commits an approval if the cluster version has them. Returns whether the change may begin.
@@ -209,9 +240,10 @@ impl Shared {
 
     /// Reconciles the membership with the records for as long as Raft runs.
     pub(super) async fn reconcile_membership(&self) {
+        let mut promotion = None;
         while until_raft_leads(&self.raft).await {
             sleep(POLL_INTERVAL).await;
-            self.reconcile_once().await;
+            self.reconcile_once(&mut promotion).await;
         }
     }
 }

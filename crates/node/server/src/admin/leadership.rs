@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use twinkeep_core::health::{Survey, Voter};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, ZoneName};
@@ -16,6 +15,7 @@ use twinkeep_pipeline::ports::{
 };
 use twinkeep_state::command::{Command, Proposal};
 
+use super::voters::Voters;
 use crate::ports::cluster::Cluster;
 
 /// How often the leader and its possible successors are polled.
@@ -117,32 +117,8 @@ impl Cluster {
     /// Describes the links and disks that would keep the running voters outside the zone from
     /// forming a majority. Too few running voters are no reason to refuse: the response warns then.
     fn faults_without(&self, zone: &ZoneName) -> Option<String> {
-        let records = self.node().roster().records();
-        let voters = records.values().filter(|record| record.standing == Standing::Voter);
-        let voter = |record: &NodeRecord| Voter {
-            id: record.id.get(),
-            can_lead: record.role == NodeRole::Data,
-        };
-        let all: Vec<_> = voters.clone().map(voter).collect();
-        let mut view = self.node().health();
-        // A voter that lags or has just restarted needs no operator.
-        view.lagging.clear();
-        view.reports.values_mut().for_each(|report| report.abstains = false);
-        // A voter that this node cannot reach still runs if another data voter reaches it.
-        let peers = all.iter().filter(|peer| peer.can_lead && peer.id != view.node);
-        let peers: Vec<_> = peers.filter_map(|peer| view.reports.get(&peer.id).cloned()).collect();
-        for voter in &all {
-            if peers.iter().any(|peer| !peer.links.contains_key(&voter.id)) {
-                view.reports.entry(voter.id).or_default();
-            }
-        }
-        let survey = Survey::trusted(&[view], &all);
-        let outside = voters.filter(|record| record.placement.zone != *zone).map(voter);
-        let left: Vec<_> = outside.filter(|voter| survey.running.contains(&voter.id)).collect();
-        let is_left = |node| left.iter().any(|voter| voter.id == node);
-        let is_enough = |survey: &Survey| survey.slack(&left, all.len()).is_some();
-        (is_enough(&Survey::default()) && !is_enough(&survey))
-            .then(|| survey.faults(is_left, |node| node).join("; "))
+        let voters = Voters::of(self.node());
+        voters.faults_among(|record| record.placement.zone != *zone, voters.count())
     }
 
     /// Tells whether the zone has a data node. Other zones cannot have been drained.

@@ -10,18 +10,20 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use twinkeep_core::health::Disk;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_core::topology::Standing;
 use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_raft::{Member, Node};
+
+use super::voters::Voters;
 
 /// How long the other nodes have to respond. Nodes exchange hellos once a second.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often their responses are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Refuses to remove a voter if too few other voters respond, or while Raft does not yet count a
-/// promoted node as a voter. Responses from before this call are ignored, because their senders may
-/// have failed since.
+/// Refuses to remove a voter if too few other voters respond, if their links or disks allow no
+/// majority, or while Raft does not yet count a promoted node as a voter. Responses from before
+/// this call are ignored, because their senders may have failed since.
 pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
     let asked = Instant::now();
     loop {
@@ -31,11 +33,9 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
         }
         let waited = asked.elapsed();
         let reports = raft.health().reports;
-        // A node responds while its disk hangs, but cannot store the change.
-        let hangs = |node| {
-            raft.roster().active(node).is_some_and(|record| record.role == NodeRole::Data)
-                && reports.get(&node).is_some_and(|report| report.disk == Disk::Hung)
-        };
+        // A node responds while its disk hangs, but cannot store the change. A witness is believed
+        // here, because it could have the same effect by staying silent.
+        let hangs = |node| reports.get(&node).is_some_and(|report| report.disk == Disk::Hung);
         let responds = |member: &Member| {
             let is_heard = member.peer_status.is_some_and(|read| read.ago < waited);
             (member.node == me.get() || is_heard) && !hangs(member.node)
@@ -51,7 +51,10 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
                 ClusterError::WouldStop { node, left, silent }
             }
             (Ok(()), Some(awaited)) if votes => ClusterError::Awaited { node, awaited },
-            (Ok(()), _) => return Ok(()),
+            (Ok(()), _) => match Voters::of(raft).faults_after_removing(node) {
+                Some(faults) => ClusterError::NodeNeeded { node, faults },
+                None => return Ok(()),
+            },
         };
         if waited > RESPONSE_TIMEOUT {
             return Err(blocker);

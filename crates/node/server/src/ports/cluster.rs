@@ -9,6 +9,7 @@ use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::{Clock, now_ms};
+use twinkeep_core::health::Disk;
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
@@ -262,6 +263,11 @@ impl ClusterControl for Cluster {
         let epoch = self.epoch()?;
         for node in nodes {
             let record = self.record(*node)?;
+            let reports = self.node().health().reports;
+            if reports.get(&node.get()).is_some_and(|report| report.disk == Disk::Hung) {
+                let why = "its disk hangs; fix the disk, or remove the node".into();
+                return Err(ClusterError::NotReady { node: *node, why });
+            }
             // The cluster would rely on a sealed voter that cannot take over as leader.
             if record.role == NodeRole::Data && *node != self.me {
                 self.possession.check(&record).await?;
