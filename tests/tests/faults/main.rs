@@ -3,6 +3,7 @@
 mod access;
 mod clean_stop;
 mod crash;
+mod deleted_files;
 mod distant_witness;
 mod exactly_once;
 mod health;
@@ -17,6 +18,7 @@ mod slow_false_alarms;
 mod slow_secret_rotation;
 mod stalled_disk;
 mod stream_storm;
+mod unconfirmed_switch;
 mod upgrade;
 mod waits;
 mod zone_durability;

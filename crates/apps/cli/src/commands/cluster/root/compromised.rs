@@ -17,7 +17,7 @@ use twinkeep_pki::{PrivateKey, PublicKey, pem};
 use super::describe::latest;
 use super::directory::Directory;
 use super::exposure::Exposure;
-use super::nodes::data_node_keys;
+use super::nodes::{data_node_keys, not_switched};
 use crate::context::{CallerFiles, Context};
 use crate::system::private::write_private;
 use crate::ui::exit::Usage;
@@ -191,8 +191,25 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// Waits until every data node shows the switch, and returns those that do not. A node that is
+    /// cut off from the leader accepts the stolen credentials throughout its grace period.
+    pub(super) async fn wait_for_nodes(&self, client: &Client, members: &[v1::Member]) -> Vec<u64> {
+        let deadline = Instant::now() + RELOAD_MAX;
+        loop {
+            let nodes = not_switched(client, members, self.order).await;
+            if nodes.is_empty() || Instant::now() >= deadline {
+                return nodes;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
     /// Writes the list of what stays exposed.
-    pub(super) async fn save_exposure(&self, client: &Client) -> anyhow::Result<()> {
+    pub(super) async fn save_exposure(
+        &self,
+        client: &Client,
+        is_switched_everywhere: bool,
+    ) -> anyhow::Result<()> {
         let exposure = Exposure::read(client, false).await.context("cannot list the exposure")?;
         write_list(self.dir, EXPOSED, |out| exposure.table(out))?;
         if let Err(error) = self.wait_for_context().await {
@@ -201,9 +218,13 @@ impl<'a> Recovery<'a> {
                 plain(&format!("{error:#}"))
             );
         }
+        let revoked = match is_switched_everywhere {
+            true => "Every earlier credential is revoked.",
+            false => "Some nodes may still accept earlier credentials.",
+        };
         eprintln!(
-            "Every earlier credential is revoked. Continue as {} with `twinkeep --config {}`.\nTo \
-             change or review: {}. See {}.",
+            "{revoked} Continue as {} with `twinkeep --config {}`.\nTo change or review: {}. See \
+             {}.",
             self.admin.caller,
             shown(&self.files().path("toml")),
             exposure.counts(false),

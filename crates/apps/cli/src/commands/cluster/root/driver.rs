@@ -363,9 +363,14 @@ impl<'a> Ceremony<'a> {
             root = self.client.describe_root(v1::DescribeRootRequest::default()).await?;
         }
         if let Some(recovery) = self.recovery() {
-            recovery.save_exposure(&self.client).await?;
+            report.nodes_not_switched = recovery.wait_for_nodes(&self.client, &root.members).await;
+            recovery.save_exposure(&self.client, report.nodes_not_switched.is_empty()).await?;
         }
-        report.state = if report.rewrap.is_some() { State::Rewrapping } else { State::Complete };
+        report.state = match report.rewrap {
+            _ if !report.nodes_not_switched.is_empty() => State::WaitingForNodes,
+            Some(_) => State::Rewrapping,
+            None => State::Complete,
+        };
         Ok(report)
     }
 }
@@ -425,11 +430,18 @@ fn signature(approval: &Approval) -> v1::Approval {
 }
 
 fn lost(survey: &Survey) -> anyhow::Error {
-    conflict(format!(
-        "no node holds the staged root key, as after a restart of all data nodes ({}); run the \
-         command with --restage, and have everybody confirm the new handout",
-        survey.missing(&[]).unwrap_or_default()
-    ))
+    let nodes = survey.missing(&[]).unwrap_or_default();
+    conflict(match survey.is_incomplete {
+        true => format!(
+            "no node that responds holds the staged root key ({nodes}); run the command again \
+             when the others respond. Add --restage only if they have stopped, because everybody \
+             must then confirm again"
+        ),
+        false => format!(
+            "no node holds the staged root key, as after a restart of all data nodes ({nodes}); \
+             run the command with --restage, and have everybody confirm the new handout"
+        ),
+    })
 }
 
 /// Returns an error with the exit code of a state conflict.

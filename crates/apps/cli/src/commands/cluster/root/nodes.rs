@@ -1,4 +1,4 @@
-//! Finds out which data nodes hold the staged root key.
+//! Finds out which data nodes hold the staged root key, and which have applied the switch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use futures::future::join_all;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::root::RootOrder;
 use twinkeep_core::topology::NodeRole;
+use twinkeep_orders::root_order;
 
 /// How long each node has to respond.
 const NODE_LIMIT: Duration = Duration::from_secs(3);
@@ -18,18 +19,29 @@ pub(super) struct Survey {
     pub(super) holder: Option<(Client, String)>,
     /// The other nodes by id, each with the reason.
     pub(super) lacking: BTreeMap<u64, String>,
+    /// Whether one of those did not respond, and so may hold the key.
+    pub(super) is_incomplete: bool,
 }
 
 impl Survey {
     pub(super) async fn of(client: &Client, members: &[v1::Member], key: &v1::RootKeyId) -> Self {
         let data = members.iter().filter(|member| member.role() == v1::NodeRole::Data);
-        let asked =
-            data.map(|member| async move { (member.node_id, ask(client, member, key).await) });
+        let asked = data.map(|member| async move { (member.node_id, ask(client, member).await) });
+        let is_held = |staged: &v1::StagedRoot| {
+            staged.root_key.as_ref() == Some(key) && !staged.handout.is_empty()
+        };
         let mut survey = Self::default();
         for (node, result) in join_all(asked.collect::<Vec<_>>()).await {
-            match result {
-                Ok(holder) => survey.holder = survey.holder.take().or(Some(holder)),
+            match result.map(|(client, root)| (client, root.staged.filter(is_held))) {
+                Ok((client, Some(staged))) => {
+                    survey.holder = survey.holder.take().or(Some((client, staged.handout)));
+                }
+                Ok((_, None)) => {
+                    let why = "it is sealed, or has not received the key";
+                    survey.lacking.insert(node, why.to_owned());
+                }
                 Err(why) => {
+                    survey.is_incomplete = true;
                     survey.lacking.insert(node, why);
                 }
             }
@@ -51,19 +63,34 @@ pub(super) fn data_node_keys(order: &RootOrder) -> Vec<[u8; 32]> {
     data.map(|member| member.spki_sha256).collect()
 }
 
+/// Returns the data nodes of the order that are still `members`, and do not show its switch.
+pub(super) async fn not_switched(
+    client: &Client,
+    members: &[v1::Member],
+    order: &RootOrder,
+) -> Vec<u64> {
+    let digest = root_order::digest(order);
+    let is_switch = |rotation: &v1::RootRotation| rotation.order_sha256[..] == digest[..];
+    let data = members.iter().filter(|member| member.role() == v1::NodeRole::Data);
+    let ordered = data.filter(|now| order.members.iter().any(|one| one.node.get() == now.node_id));
+    let asked = ordered.map(|member| async move { (member.node_id, ask(client, member).await) });
+    let mut nodes = Vec::new();
+    for (node, result) in join_all(asked.collect::<Vec<_>>()).await {
+        if !result.is_ok_and(|(_, root)| root.rotations.iter().any(is_switch)) {
+            nodes.push(node);
+        }
+    }
+    nodes
+}
+
+/// Returns a client of one node, and that node's description of the root key.
 async fn ask(
     client: &Client,
     member: &v1::Member,
-    key: &v1::RootKeyId,
-) -> Result<(Client, String), String> {
+) -> Result<(Client, v1::DescribeRootResponse), String> {
     let node = member.placement.as_ref().and_then(|place| client.at(&place.client_address));
     let node = node.ok_or("it has no valid address")?;
     let request = v1::DescribeRootRequest::default();
     let described = node.with_deadline(NODE_LIMIT).describe_root(request).await;
-    match described.map_err(|error| error.to_string())?.staged {
-        Some(staged) if staged.root_key.as_ref() == Some(key) && !staged.handout.is_empty() => {
-            Ok((node, staged.handout))
-        }
-        _ => Err("it is sealed, or has not received the key".to_owned()),
-    }
+    Ok((node, described.map_err(|error| error.to_string())?))
 }

@@ -21,6 +21,8 @@ pub(super) enum State {
     WaitingForConfirmations,
     /// A recovery from a compromise is confirmed, and needs `--yes`.
     WaitingForYes,
+    /// After a recovery's switch, a data node has not confirmed that it knows of it.
+    WaitingForNodes,
     Rewrapping,
     Complete,
     Cancelled,
@@ -45,6 +47,7 @@ pub(super) struct Report {
     pub(super) switch_index: Option<u64>,
     pub(super) rewrap: Option<Rewrap>,
     pub(super) nodes_without_key: Vec<u64>,
+    pub(super) nodes_not_switched: Vec<u64>,
     pub(super) former_hsm_object: Option<String>,
     /// The only caller with a credential after a recovery from a compromise.
     #[serde(skip)]
@@ -80,6 +83,7 @@ impl Report {
             switch_index: None,
             rewrap: None,
             nodes_without_key: Vec::new(),
+            nodes_not_switched: Vec::new(),
             former_hsm_object: None,
             new_admin: order.compromised.as_ref().map(|admin| admin.caller.to_string()),
         }
@@ -99,6 +103,7 @@ impl Report {
             State::WaitingForApprovals
             | State::WaitingForConfirmations
             | State::WaitingForYes
+            | State::WaitingForNodes
             | State::Rewrapping => EXIT_WAITING.into(),
         }
     }
@@ -169,7 +174,18 @@ impl Report {
                 "The new root key is in use, and the cluster is re-wrapping by itself: {rewrap}. \
                  Run this command again to follow it."
             )?,
+            None if self.state == State::WaitingForNodes => {
+                writeln!(out, "The new root key is in use, but the recovery is not complete.")?;
+            }
             None => writeln!(out, "The rotation is complete, and the old keys are retired.")?,
+        }
+        for node in &self.nodes_not_switched {
+            writeln!(
+                out,
+                "- Node {node} has not confirmed the switch, and may still accept the stolen \
+                 credentials. Stop it now on its host. Then reconnect and start it, or remove it, \
+                 and run this command again."
+            )?;
         }
         if !self.not_confirmed_by.is_empty() {
             writeln!(
@@ -242,7 +258,7 @@ impl Show for Report {
                 "The new keys are confirmed. The switch revokes every credential, and stops every \
                  application.\nRun this command with --yes to switch."
             ),
-            State::Rewrapping | State::Complete => self.after_switch(out),
+            State::WaitingForNodes | State::Rewrapping | State::Complete => self.after_switch(out),
             State::Cancelled => writeln!(
                 out,
                 "The ceremony is cancelled, and the root key is unchanged. Files from its handout \

@@ -1,0 +1,26 @@
+//! A recovery from a compromise is complete only when every data node is known to have switched.
+
+use anyhow::ensure;
+use twinkeep_tests::ceremony::{Ceremony, WAITING};
+use twinkeep_tests::{Cluster, eventually};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_recovery_waits_for_a_node_that_does_not_confirm_the_switch() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.succeeds("(umask 077; echo another passphrase entirely >new-passphrase)")?;
+    let ceremony = Ceremony::rotate_root(&cluster, "recovery")
+        .with("--compromised --admin alice --passphrase-file new-passphrase");
+    ceremony.prepare()?;
+    let ceremony = ceremony.with("--yes");
+    ensure!(ceremony.switch()?.err.contains("Every earlier credential is revoked"));
+
+    // To the command, this looks like a node that is cut off and still serves its own callers.
+    cluster.kill([cluster.node("a2")?])?;
+    let ran = cluster.shell(ceremony.command())?;
+    ensure!(ran.code == WAITING && ran.out.contains("Node 2 has not confirmed"), "{ran:?}");
+    ensure!(!ran.err.contains("is revoked") && !ran.out.contains("rotation is complete."));
+
+    let remove = "twinkeep --config recovery/alice.toml cluster remove 2 --yes --skip-audit-flush";
+    eventually(|| cluster.succeeds(remove))?;
+    ceremony.switch().map(drop)
+}
