@@ -1,6 +1,6 @@
 //! DrainZone, UndrainZone and PreferZone: which zones may hold leadership.
 
-use twinkeep_core::health::Survey;
+use twinkeep_core::health::{Disk, Survey};
 use twinkeep_core::leadership::{Leadership, RemainingVoters};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::{LeadershipRecord, NodeRecord, Record as _};
@@ -28,7 +28,11 @@ impl Handle<op::DrainZone> for Cluster {
         let view = self.changes.control().view();
         let nodes = NodeRecord::all(&*view)?;
         let survey = Survey::of(&[self.cluster.status().health], &[]);
-        let is_reachable = |node: &NodeRecord| survey.running.contains(&node.id.get());
+        // A node whose disk hangs responds, but neither stores writes nor serves calls.
+        let is_reachable = |node: &NodeRecord| {
+            let id = node.id.get();
+            survey.running.contains(&id) && survey.disks.get(&id) != Some(&Disk::Hung)
+        };
         let stays = |id| nodes.iter().any(|n| n.id.get() == id && n.placement.zone != zone);
         let faults = survey.faults(stays, |node| node).into_iter();
         let faults = faults.map(|fault| format!("{fault}, so writes may stop sooner"));
