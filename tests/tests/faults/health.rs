@@ -5,7 +5,6 @@ use std::fs::{self, File};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use twinkeep_client::v1;
 use twinkeep_tests::network::{Fault, among_clients};
 use twinkeep_tests::{Cluster, eventually, prometheus, until};
 
@@ -106,6 +105,12 @@ async fn hung_disk_of_an_idle_witness_is_reported() -> anyhow::Result<()> {
     let hang = hang_disk(&cluster, "w")?;
     until_zone_a_is_needed(&cluster, "node-slow", "node 3 has a disk that hangs")?;
     until_status(&cluster, &["DEGRADED", "the disk of node 3 hangs"])?;
+    eventually(|| {
+        let drained = cluster.twinkeep(&["zone", "drain", "b"])?;
+        ensure!(drained.contains("not a majority"), "{drained}");
+        Ok(())
+    })?;
+    cluster.twinkeep(&["zone", "undrain", "b"])?;
     drop(hang);
     until_status(&cluster, &["HEALTHY"])
 }
@@ -195,13 +200,14 @@ async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<
 async fn slow_disks_elect_a_leader_once_the_nodes_override_the_timing() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     cluster.kill(cluster.nodes())?;
-    cluster
-        .succeeds(r#"sed -i 's/^\[node\]$/&\ntiming-profile = "wide-area"/' */twinkeepd.toml"#)?;
-    cluster.start_all()?;
-    let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
-    let delays = cluster.nodes().iter().map(|node| delay_syncs(&cluster, &node.name, 400));
-    let _delays = delays.collect::<anyhow::Result<Vec<_>>>()?;
-    cluster.kill([leader])?;
+    // `dev up` would undo this edit.
+    let start = r#"sed -i 's/^\[node\]$/&\ntiming-profile = "wide-area"/' "$0"
+                   exec twinkeep-sync-delay "${0%/*}/sync-delay" twinkeepd run --config "$0""#;
+    let mut delays = Vec::new();
+    for node in cluster.nodes() {
+        delays.push(delay_syncs(&cluster, &node.name, 200)?);
+        cluster.restart_after(node, start)?;
+    }
     let set = "twinkeep --as admin cluster set-timing wide-area --force";
     eventually(|| cluster.succeeds(set)).map(drop)
 }

@@ -20,7 +20,9 @@ async fn slow_recovery_waits_for_a_node_that_does_not_confirm_the_switch() -> an
     ensure!(ran.code == WAITING && ran.out.contains("Node 2 has not confirmed"), "{ran:?}");
     ensure!(!ran.err.contains("is revoked") && !ran.out.contains("rotation is complete."));
 
-    let remove = "twinkeep --config recovery/alice.toml cluster remove 2 --yes --skip-audit-flush";
-    eventually(|| cluster.succeeds(remove))?;
+    for step in ["access grant alice --role OPERATOR", "cluster remove 2 --yes --skip-audit-flush"]
+    {
+        eventually(|| cluster.succeeds(&format!("twinkeep --config recovery/alice.toml {step}")))?;
+    }
     ceremony.switch().map(drop)
 }
