@@ -187,6 +187,17 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn dev_commands_fail_if_the_witness_exits() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1+1+1"]).await?;
+    cluster.succeeds("twinkeep dev kill-node w; mv w/data w/elsewhere")?;
+    for command in ["twinkeep dev start-node w", "twinkeep dev up"] {
+        cluster.fails(command, 1, "node w has exited")?;
+    }
+    cluster.succeeds("rm -rf w/data; mv w/elsewhere w/data; twinkeep dev start-node w")?;
+    cluster.until_caught_up().await
+}
+
 #[test]
 fn slow_dev_up_waits_for_nodes_that_stall() -> anyhow::Result<()> {
     let home = tempfile::Builder::new().prefix("twinkeep-test-").tempdir()?;

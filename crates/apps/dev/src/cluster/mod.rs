@@ -19,6 +19,7 @@ pub(crate) mod up;
 mod vault;
 pub(crate) mod verify;
 mod view;
+mod witness;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -227,7 +228,7 @@ async fn start(home: &Path, zone: &str) -> anyhow::Result<String> {
 async fn start_node(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
     process::start(layout, node)?;
     if node.witness {
-        return Ok(());
+        return witness::wait_until_started(layout, node).await;
     }
     up::wait_until_serving(layout, node).await
 }

@@ -98,6 +98,19 @@ pub(crate) fn running(layout: &Layout, node: &DevNode) -> Option<Pid> {
     (is_ours || is_dying()).then(|| Pid::from_raw(id)).flatten()
 }
 
+/// Fails with the node's last messages if its process has exited.
+pub(super) fn ensure_running(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
+    if running(layout, node).is_none() {
+        bail!(
+            "node {} has exited:\n{}\nThe other nodes are still running. Fix the error and run \
+             `twinkeep dev up` again, or stop them with `twinkeep dev down`",
+            node.name,
+            log_tail(layout, node, 5)
+        );
+    }
+    Ok(())
+}
+
 /// Tells whether a process is paused by SIGSTOP.
 pub(crate) fn is_stopped(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));

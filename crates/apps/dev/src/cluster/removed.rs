@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 use twinkeep_client::v1;
 
-use super::{process, up};
+use super::{process, up, witness};
 use crate::layout::{DevNode, Layout};
 
 /// Longest time until those who serve again have applied what a removed node has.
@@ -21,7 +21,7 @@ const EXIT_MAX: Duration = Duration::from_secs(15);
 /// How long to wait for a node before printing a notice.
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
-/// Waits until every data node among those that were `started` serves or turns out to have been
+/// Waits until each of the `started` nodes serves, is a running witness, or turns out to have been
 /// removed. Returns the removed ones.
 pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result<Vec<DevNode>> {
     let (mut serving, mut failed) = (Vec::new(), Vec::new());
@@ -29,6 +29,11 @@ pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result
         match wait_with_notice(layout, node).await {
             Ok(()) => serving.push(node.clone()),
             Err(error) => failed.push((node.name.clone(), error)),
+        }
+    }
+    for node in started.iter().filter(|node| node.witness) {
+        if let Err(error) = witness::wait_until_started(layout, node).await {
+            failed.push((node.name.clone(), error));
         }
     }
     let began = Instant::now();

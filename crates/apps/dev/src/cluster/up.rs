@@ -443,14 +443,7 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
             Ok(status) if status.leader_node_id != 0 => return Ok(()),
             _ => {}
         }
-        if process::running(layout, node).is_none() {
-            bail!(
-                "node {} has exited:\n{}\nThe other nodes are still running. Fix the error and \
-                 run `twinkeep dev up` again, or stop them with `twinkeep dev down`",
-                node.name,
-                process::log_tail(layout, node, 5)
-            );
-        }
+        process::ensure_running(layout, node)?;
         if started.elapsed() > READY_MAX {
             let (name, log_location) = (&node.name, process::log_location(layout, node));
             match status {
