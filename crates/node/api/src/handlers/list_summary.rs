@@ -55,7 +55,8 @@ impl Directory<'_> {
         let scoped = caller.binding.revision_in(&[instance, InstanceId::CLUSTER]);
         let revision = scoped.filter(|_| kind != ListKind::Instances);
         revision.unwrap_or(caller.binding.revision).get().hash(&mut version);
-        // Access points change policies without those revisions.
+        // Login roles and access points change access without those revisions.
+        caller.binding.attached.local.contains(&instance).hash(&mut version);
         for attached in policies_in(&caller, instance) {
             minicbor::to_vec(attached).ok()?.hash(&mut version);
         }

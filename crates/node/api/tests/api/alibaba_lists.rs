@@ -14,7 +14,7 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::front_ends::signed_uri;
-use crate::node::{Json, MAIN, on_instance};
+use crate::node::{Json, MAIN, OTHER, on_instance};
 use crate::page_tokens::{copy, create, hide_tagged, start};
 
 const COPIES: u32 = 3000;
@@ -187,4 +187,28 @@ async fn write_changes_the_list_of_its_own_instance() {
     assert_eq!(List::changed_by(Table::Cluster, &secret, None), Some(List::Secrets(MAIN)));
     assert_eq!(List::changed_by(Table::Cluster, &SecretCount::row(&MAIN), None), None);
     assert_ne!(List::Keys(MAIN).mark(), List::Keys(crate::node::OTHER).mark());
+}
+
+#[tokio::test]
+async fn total_omits_an_instance_whose_access_has_become_local() {
+    let node = start().await;
+    node.bind("tenant", &[on_instance(Role::Admin, MAIN)]);
+    for (admin, instance) in [("admin", "other"), ("tenant", "main")] {
+        let grants = json!([{"role": "ROLE_AUDITOR", "instanceId": instance}]);
+        node.ok(admin, "GrantRoles", json!({"caller": "orders", "grants": grants})).await;
+    }
+    let key = json!({"instanceId": "other", "spec": "KEY_SPEC_AES_256"});
+    node.ok("key-admin", "CreateKey", key).await;
+    let client = Client::new(&node, "orders").await;
+    let filter = json!([{"Key": "DKMSInstanceId", "Values": [OTHER.to_string(), MAIN.to_string()]}]);
+    let filter = filter.to_string();
+    let total = async || {
+        let params = [("Filters", filter.as_str()), ("PageSize", "1"), ("PageNumber", "9")];
+        client.call("ListKeys", &params).await.0["TotalCount"].as_u64().unwrap()
+    };
+    assert_eq!(total().await, 2);
+    let name = json!({"instanceId": "main", "mount": "approle", "name": "orders"});
+    let role = json!({"name": name, "caller": "orders", "appRole": {}});
+    node.ok("tenant", "PutLoginRole", json!({"role": role})).await;
+    assert_eq!(total().await, 1);
 }
