@@ -28,8 +28,9 @@ pub const EXPIRING_KINDS: [&str; 7] =
 const INLINE_ROWS_MAX: usize = 4096;
 /// Rows that are read before other tasks may run.
 const PAGE: usize = 256;
-/// A renewed certificate that is valid for at most this long is renewed within its notice period.
-const RENEWED_OFTEN_MS: u64 = 16 * DAY_MS;
+/// A renewed certificate that is valid for at most this long is renewed within its notice period:
+/// clients wait until as little as 40% is left.
+const RENEWED_OFTEN_MS: u64 = 20 * DAY_MS;
 /// Most limits on token records that are listed.
 const USAGES_MAX: usize = 20;
 
