@@ -189,6 +189,9 @@ pub(super) fn held(
         let within = scope_name(state, *scope)?;
         all.push((*scope, format!("{count} key or secret policies allow {caller} in {within}")));
     }
+    for (_, line) in all.iter_mut().filter(|(scope, _)| attached.local.contains(scope)) {
+        line.push_str(" (only with that instance's login roles)");
+    }
     let (shown, hidden): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(scope, _)| is_visible(proposed, *scope));
     let mut lines: Lines = shown.into_iter().map(|(_, line)| line).collect();

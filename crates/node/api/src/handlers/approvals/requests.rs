@@ -107,7 +107,7 @@ impl Handle<op::RejectChange> for Approvals {
                 .rules
                 .iter()
                 .any(|scope| own_rules.contains(scope) && described.changes(*scope));
-            if found.requester == *call.caller() || is_approver && !found.changes_rule() {
+            if call.is_requester_of(&described) || is_approver && !found.changes_rule() {
                 return Ok(ApprovalChange::Reject(id).into());
             }
             Err(CallError::NeedsMoreAccess(
@@ -132,7 +132,8 @@ impl Handle<op::SetApprovalReason> for Approvals {
         let reason = field::reason(&request.reason)?;
         let command = || -> Result<Command, CallError> {
             self.changes.cluster_from(ClusterVersion::APPROVAL_REVIEWS)?;
-            if self.find(call, &*self.changes.control().view(), id)?.requester != *call.caller() {
+            let view = self.changes.control().view();
+            if !is_requester(call, &*view, &self.find(call, &*view, id)?)? {
                 return Err(CallError::NeedsMoreAccess("only its requester can give a reason"));
             }
             Ok(ApprovalChange::SetReason(id, reason.to_owned()).into())
@@ -162,20 +163,32 @@ impl Approvals {
 
     fn listed(&self, call: &AdmittedCall, state: &dyn Read) -> Result<Vec<Request>, CallError> {
         let own_rules = own_rules(call, state)?;
-        let mut all = Request::pending(state, &[], self.clock.unix_ms())?;
-        all.retain(|one| {
+        let mut listed = Vec::new();
+        for one in Request::pending(state, &[], self.clock.unix_ms())? {
             let scope = if one.scope == InstanceId::CLUSTER {
                 Subject::Cluster
             } else {
                 Subject::Instance(one.scope)
             };
-            is_reached(call, one)
-                && (one.requester == *call.caller()
-                    || one.rules.iter().any(|scope| own_rules.contains(scope))
-                    || call.has(Permission::ListApprovalRules, scope))
-        });
-        Ok(all)
+            if is_reached(call, &one)
+                && (one.rules.iter().any(|scope| own_rules.contains(scope))
+                    || call.has(Permission::ListApprovalRules, scope)
+                    || is_requester(call, state, &one)?)
+            {
+                listed.push(one);
+            }
+        }
+        Ok(listed)
     }
+}
+
+fn is_requester(
+    call: &AdmittedCall,
+    state: &dyn Read,
+    request: &Request,
+) -> Result<bool, CallError> {
+    Ok(request.requester == *call.caller()
+        && call.is_requester_of(&Details::of(state, request)?.statement.call))
 }
 
 /// A token from an instance's login role can carry any name, so it stays in that instance.

@@ -154,6 +154,8 @@ async fn issuer_key_is_removed_at_once_and_nothing_else_changes_with_it() {
     second["issuer"]["name"] = json!("second");
     with_approval(node, "PutJwtIssuer", second).await;
     gated(node, OWNER, "PutJwtIssuer", &with_keys(json!([one.jwk()]))).await;
+    with_approval(node, "DeleteJwtIssuer", json!({"name": all["issuer"]["name"]})).await;
+    node.ok(OWNER, "DeleteJwtIssuer", json!({"name": "second"})).await;
 }
 
 #[tokio::test]

@@ -85,3 +85,64 @@ async fn cluster_admins_change_that_redirects_nobody_concerns_only_its_instance(
     let id = gated(node, OWNER, "PutPolicy", &policy("shop")).await;
     assert!(shown(node, &id, "adds access").await.contains("default instances"));
 }
+
+/// Gives `main` its own caller `orders`, beside a cluster-wide one that works in `other`.
+async fn with_namesakes() -> (Json, Value) {
+    let node = start().await;
+    node.bind("tenant", &[on_instance(Role::Admin, MAIN)]);
+    node.ok(OWNER, "GrantRoles", orders_gets("ROLE_KEY_USER", "other")).await;
+    let name = json!({"instanceId": "main", "mount": "approle", "name": "orders"});
+    let role = json!({"name": name, "caller": "orders", "appRole": {"roleId": "orders"}});
+    node.ok("tenant", "PutLoginRole", json!({"role": role})).await;
+    (node, name)
+}
+
+fn orders_gets(role: &str, instance: &str) -> Value {
+    json!({"caller": "orders", "grants": [{"role": role, "instanceId": instance}]})
+}
+
+#[tokio::test]
+async fn approval_of_local_access_does_not_outlast_the_login_role() {
+    let target = json!({"caller": "orders", "name": "p", "instanceId": "main"});
+    for (rpc, body) in [
+        ("GrantRoles", orders_gets("ROLE_KEY_USER", "main")),
+        ("PutPolicy", json!({"target": target, "template": "secret-reader"})),
+    ] {
+        let (node, role) = &with_namesakes().await;
+        enable(node, "main").await;
+        let id = gated(node, "tenant", rpc, &body).await;
+        approve(node, &id).await;
+        node.ok("tenant", "DeleteLoginRole", json!({"role": role})).await;
+        assert_ne!(node.reason("tenant", rpc, body).await, "OK", "{rpc}");
+    }
+}
+
+#[tokio::test]
+async fn approvers_see_that_a_grant_is_local() {
+    let (node, _) = &with_namesakes().await;
+    enable(node, "main").await;
+    let id = gated(node, "tenant", "GrantRoles", &orders_gets("ROLE_KEY_USER", "main")).await;
+    assert_eq!(
+        shown(node, &id, "adds access").await,
+        "orders has KEY_USER on instance main (only with that instance's login roles)"
+    );
+}
+
+#[tokio::test]
+async fn cluster_wide_namesake_is_not_the_requester_of_a_local_admins_change() {
+    let (node, role) = &with_namesakes().await;
+    node.ok("tenant", "GrantRoles", orders_gets("ROLE_ADMIN", "main")).await;
+    let secret = node.ok("tenant", "CreateSecretId", json!({"role": role})).await;
+    let proof = json!({"instanceId": "main", "roleId": "orders", "secretId": secret["secretId"]});
+    let login = node.ok("orders", "Login", proof).await;
+    let local = &format!("Bearer {}", login["token"].as_str().unwrap());
+    enable(node, "main").await;
+
+    let id = gated(node, local, "GrantRoles", &grant("main")).await;
+    let (reject, reason) = (json!({"approvalId": id}), json!({"approvalId": id, "reason": "x"}));
+    assert_eq!([pending(node, local).await, pending(node, "orders").await], [1, 0]);
+    for (rpc, body) in [("SetApprovalReason", reason), ("RejectChange", reject)] {
+        assert_eq!(node.reason("orders", rpc, body.clone()).await, "PERMISSION_DENIED");
+        node.ok(local, rpc, body).await;
+    }
+}

@@ -10,14 +10,16 @@ use twinkeep_core::backup::Backups;
 use twinkeep_core::credential::CredentialChange;
 use twinkeep_core::external::ExternalChange;
 use twinkeep_core::hsm::HsmChange;
-use twinkeep_core::id::Revision;
+use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::Policy;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Origin, Record as _};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Origin, Record as _};
 use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_core::tenancy::BindingEdit;
 use twinkeep_state::command::Command;
 
 use crate::steps::bearer::sha256;
@@ -87,12 +89,18 @@ pub(super) fn target(state: &dyn Read, command: &Command) -> Result<Option<Revis
             _ => return Ok(None),
         },
         Command::Binding(change) => {
-            revised(format!("access of {}", change.caller), change.expected)
+            let target = revised(format!("access of {}", change.caller), change.expected);
+            let BindingEdit::Grant(_) = change.edit else { return Ok(Some(target)) };
+            let scopes = change.edit.scopes(state)?;
+            with_local(state, target, scopes.into_iter().map(|id| (change.caller.clone(), id)))?
         }
         Command::Policy(change) => {
             let origin = change.origin.map(|origin| format!(" ({origin})")).unwrap_or_default();
+            let (place, callers) =
+                (&change.place, change.place.target.allowed_callers(change.policy.as_ref()));
+            let target = revised(format!("policy {}{origin}", place.target), change.expected);
             let (name, revision) =
-                revised(format!("policy {}{origin}", change.place.target), change.expected);
+                with_local(state, target, callers.into_iter().map(|one| (one, place.scope)))?;
             // The same text allows other credentials once one of its roles is deleted.
             let arns = change.policy.iter().flat_map(Policy::favored_arns);
             let bound: Vec<_> = arns.filter(|arn| arn.role.is_some()).collect();
@@ -104,6 +112,28 @@ pub(super) fn target(state: &dyn Read, command: &Command) -> Result<Option<Revis
         }
         _ => return setting(state, command),
     }))
+}
+
+/// Adds which of the callers would get local access. Deleting a login role needs no approval, and
+/// the same change would then give the access to the cluster-wide caller of that name.
+fn with_local(
+    state: &dyn Read,
+    (name, revision): Revised,
+    granted: impl Iterator<Item = (CallerName, InstanceId)>,
+) -> Result<Revised, Fault> {
+    let mut local = Vec::new();
+    for (caller, instance) in granted.filter(|(_, scope)| *scope != InstanceId::CLUSTER) {
+        let stored = Binding::load(state, &caller)?;
+        let binding = stored.unwrap_or_else(|| Binding::empty(caller.clone()));
+        if binding.gets_local_access(state, instance)? {
+            local.push((caller, instance));
+        }
+    }
+    if local.is_empty() {
+        return Ok((name, revision));
+    }
+    let (name, callers) = fingerprinted(name, Some(local));
+    Ok((name, format!("{revision}, local callers in {callers}")))
 }
 
 /// As [`target`], for the settings of the cluster and its instances.

@@ -21,12 +21,26 @@ use crate::steps::change::Changes;
 /// Separates these digests from those of idempotency tokens. No protobuf message starts with 0.
 const LABEL: &[u8] = b"\0twinkeep-approval-request-v1\0";
 
+/// Labels the instance to which the requester's token is confined.
+const SIGNED_IN_TO: &str = "requester signed in to";
+
 /// How far a call reaches.
 pub(super) struct Reach {
     /// Its only instance, or [`InstanceId::CLUSTER`].
     scope: InstanceId,
     /// The scopes whose rules it needs.
     pub(super) rules: Vec<InstanceId>,
+}
+
+impl AdmittedCall {
+    /// Tells whether this caller made a request. The name alone does not show that, because an
+    /// instance can have its own caller of that name.
+    #[must_use]
+    pub fn is_requester_of(&self, described: &GatedCall) -> bool {
+        let signed_in = described.targets.iter().find(|(label, _)| label == SIGNED_IN_TO);
+        let own = self.authenticated.instance().map(|id| id.to_string());
+        described.requester == *self.caller() && signed_in.map(|(_, id)| id) == own.as_ref()
+    }
 }
 
 impl Gating {
@@ -159,7 +173,7 @@ fn resolved(call: &AdmittedCall, gating: &Gating) -> Result<Vec<(String, String)
     let mut found = Vec::new();
     // An instance's admin chooses the name in such a token, so it is not the caller of that name.
     if let Some(instance) = call.authenticated.instance() {
-        found.push(("requester signed in to".to_owned(), instance.to_string()));
+        found.push((SIGNED_IN_TO.to_owned(), instance.to_string()));
     }
     for id in gating.instances() {
         let instance = call.records().instance(id)?;

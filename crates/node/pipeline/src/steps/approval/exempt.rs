@@ -32,6 +32,9 @@ pub(super) fn is_harmless(
             CredentialChange::SetIssuer(name, Some(issuer), _) => {
                 has_reviews(state)? && only_removes_keys(state, name, issuer)?
             }
+            CredentialChange::SetIssuer(name, None, _) => {
+                !has_reviews(state)? || !has_successor(state, name)?
+            }
             _ => false,
         },
         _ => false,
@@ -135,6 +138,13 @@ fn only_removes_keys(state: &dyn Read, name: &IssuerName, new: &JwtIssuer) -> Re
     Ok(all.values().all(|(other, _)| other.issuer != new.issuer)
         && keys(new).zip(keys(&old)).is_some_and(|(new, old)| is_strict_subset(&new, &old))
         && old == JwtIssuer { keys: old.keys.clone(), ..new.clone() })
+}
+
+/// Tells whether another issuer's rules could take over an issuer's JWTs.
+fn has_successor(state: &dyn Read, name: &IssuerName) -> Result<bool, Fault> {
+    let mut all = JwtIssuers::load(state, &())?.map(|all| all.issuers).unwrap_or_default();
+    let Some((deleted, _)) = all.remove(name) else { return Ok(false) };
+    Ok(all.values().any(|(other, _)| other.issuer == deleted.issuer && !other.rules.is_empty()))
 }
 
 fn is_strict_subset<T: PartialEq>(new: &[T], old: &[T]) -> bool {
