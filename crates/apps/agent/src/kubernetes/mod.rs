@@ -119,7 +119,7 @@ impl Module for Plugin {
 
     fn problem(&self) -> Option<String> {
         let problem = "kubernetes.key has not passed its check; see the agent's log";
-        (!self.service.check.passes()).then(|| problem.to_owned())
+        self.socket.problem().or_else(|| (!self.service.check.passes()).then(|| problem.to_owned()))
     }
 
     fn metrics(&self, out: &mut Exposition) {

@@ -165,7 +165,11 @@ impl Module for Proxy {
     fn problem(&self) -> Option<String> {
         let expired = "proxy.tls-certificate has expired; replace it and send SIGHUP";
         let expired = (self.certificate_left_s() == Some(0)).then_some(expired);
-        expired.or_else(|| self.forwarder.problem()).map(str::to_owned)
+        let lost = self.listeners.iter().find_map(|listener| match listener {
+            Listener::Unix(socket) => socket.problem(),
+            Listener::Tcp(..) => None,
+        });
+        lost.or_else(|| expired.or_else(|| self.forwarder.problem()).map(str::to_owned))
     }
 
     fn metrics(&self, out: &mut Exposition) {
