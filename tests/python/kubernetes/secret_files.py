@@ -92,6 +92,7 @@ def check_bad_settings_name_their_key():
     for sections, words in [
         (entry("db/a", "same") + entry("db/b", "./same"), "is used twice"),
         (entry("db/a", "billing/billing.key"), "is used twice"),
+        (entry("db/a", "billing/../billing/billing.key"), "is used twice"),
         (entry("db/a", "callers"), "not a regular file"),
         (entry("", "x"), "secrets.file.secret"),
         ('[secrets]\ninterval = "0s"\n' + entry("db/a", "x"), "secrets.interval"),

@@ -162,16 +162,19 @@ impl Config {
     fn check_written_files(&self) -> anyhow::Result<()> {
         let Cluster { root, certificate, private_key, token_file, memory_file, .. } = &self.cluster;
         let files = [certificate, private_key, token_file, memory_file].into_iter().flatten();
-        let mut taken: BTreeSet<_> = files.chain([root]).collect();
-        taken.extend(self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file));
-        taken.extend(self.logins.values().flat_map(logins::Config::files));
+        let files = files
+            .chain([root])
+            .chain(self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file))
+            .chain(self.logins.values().flat_map(logins::Config::files));
+        let mut taken: BTreeSet<_> = files.map(|path| real_path(path)).collect();
         ensure!(self.sinks.len() <= SINKS_MAX, "sink: list at most {SINKS_MAX}");
         for sink in &self.sinks {
             sink.mode()?;
             let path = sink.path.display();
-            ensure!(taken.insert(&sink.path), "sink.path: {path} is used twice; choose another");
+            let is_new = taken.insert(real_path(&sink.path));
+            ensure!(is_new, "sink.path: {path} is used twice; choose another");
         }
-        self.secrets.as_ref().map_or(Ok(()), |secrets| secrets.check(taken.into_iter()))
+        self.secrets.as_ref().map_or(Ok(()), |secrets| secrets.check(taken))
     }
 
     /// Refuses two listeners on one address or socket.
@@ -206,7 +209,7 @@ fn covers(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Resolves the directory of a file that may not exist yet.
-fn real_path(path: &Path) -> PathBuf {
+pub(crate) fn real_path(path: &Path) -> PathBuf {
     let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     resolved().unwrap_or_else(|| path.to_owned())
 }

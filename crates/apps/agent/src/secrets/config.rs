@@ -48,18 +48,14 @@ impl Config {
     }
 
     /// `taken` has the agent's other files, which a secret must not replace.
-    pub(crate) fn check<'a>(
-        &'a self,
-        taken: impl Iterator<Item = &'a PathBuf>,
-    ) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, mut taken: BTreeSet<PathBuf>) -> anyhow::Result<()> {
         ensure!((1..=86_400).contains(&self.interval.as_secs()), "secrets.interval: use 1s to 24h");
         ensure!((1..=FILES_MAX).contains(&self.files.len()), "secrets.file: list 1 to {FILES_MAX}");
-        let mut paths: BTreeSet<_> = taken.collect();
         for file in &self.files {
             let path = file.path.display();
             ensure!(!file.secret.is_empty(), "secrets.file.secret: name the secret for {path}");
             ensure!(
-                paths.insert(&file.path),
+                taken.insert(crate::config::real_path(&file.path)),
                 "secrets.file.path: {path} is used twice; choose another path"
             );
         }
