@@ -3,7 +3,7 @@
 //! Each call has its own connection, so a fork, a closed descriptor or a restart of the agent
 //! leaves nothing to repair. Every call that the module makes is safe to repeat.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -120,15 +120,29 @@ impl Agent {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         // This also limits `connect`, which blocks while the agent's backlog is full.
         socket.set_write_timeout(Some(TIMEOUT))?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
         socket.connect(&SockAddr::unix(&self.socket)?)?;
         // `UnixStream` writes with MSG_NOSIGNAL. The program may not ignore SIGPIPE.
         let mut stream = UnixStream::from(socket);
         stream.write_all(request)?;
         let mut response = Zeroizing::new(Vec::with_capacity(RESPONSE_CAPACITY));
-        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
+        let reader = UntilDeadline(stream, Instant::now() + TIMEOUT);
+        reader.take(RESPONSE_BYTES_MAX).read_to_end(&mut response)?;
         let (status, body) = split_response(&response).ok_or(ErrorKind::UnexpectedEof)?;
         Ok((status, body.to_vec().into()))
+    }
+}
+
+/// A socket's own timeout starts again with each read, and a periodic signal causes many.
+struct UntilDeadline(UnixStream, Instant);
+
+impl Read for UntilDeadline {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = self.1.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        self.0.set_read_timeout(Some(left))?;
+        self.0.read(buffer)
     }
 }
 
@@ -161,4 +175,24 @@ pub(crate) fn split_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
 /// Deserializes a `bytes` field.
 pub(crate) fn base64<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
     STANDARD.decode(<&str>::deserialize(input)?).map_err(D::Error::custom)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_do_not_extend_the_deadline() {
+        let (own, mut agent) = UnixStream::pair().unwrap();
+        let mut reader = UntilDeadline(own, Instant::now() + Duration::from_millis(50));
+        let trickle = std::thread::spawn(move || {
+            while agent.write_all(b"x").is_ok() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let result = reader.by_ref().take(5000).read_to_end(&mut Vec::new());
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::WouldBlock);
+        drop(reader);
+        trickle.join().unwrap();
+    }
 }
