@@ -196,3 +196,15 @@ async fn stored_keys_that_a_login_has_outgrown_are_listed_until_they_are_replace
     node.call(&old.bearer(json!({})), "GetCallerIdentity", json!({})).await;
     assert_eq!(listed(&node, "auditor").await, ["jwks corp"], "a JWT as the bearer token");
 }
+
+/// Clients renew such a certificate with 7 to 9 days left.
+#[tokio::test]
+async fn renewed_certificate_of_18_days_is_not_listed() {
+    let node = Json::start().await;
+    for (number, name, renewal_of) in [(1, "first", None), (2, "renewed", Some(3))] {
+        let (id, mut details) = certificate(name, number, 11, 7);
+        details.renewal_of = renewal_of.map(|old: u128| Serial(old.to_be_bytes()));
+        node.control.apply(None, CredentialChange::Add(id, details).into());
+    }
+    assert_eq!(listed(&node, "auditor").await, ["certificate first"]);
+}
