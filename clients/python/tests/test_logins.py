@@ -11,11 +11,14 @@ import shutil
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
-from cryptography.hazmat.primitives import hashes
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from support import Cluster, ScriptedNode, approle, eventually, refuses, silent
 
@@ -292,7 +295,7 @@ def test_failed_renewal_is_logged_changes_no_file_and_is_repeated(pki, monkeypat
 
         script["RenewCertificate"] = lambda _: {"certificate_chain_pem": old + "\n"}
         eventually(lambda: path.read_text() == old + "\n")
-    eventually(lambda: os.listdir("files") == ["app.pem"])
+    eventually(lambda: sorted(os.listdir("files")) == ["app.pem", "app.pem.previous"])
     node.server.stop(0)
 
 
@@ -331,8 +334,39 @@ def test_renewal_sets_no_mode_through_a_replaced_draft(pki, monkeypatch):
         draft.symlink_to(private)
 
     monkeypatch.setattr(os, "fchown", replace_draft)
-    renewal_of(pki, path)
+    _renewal.Renewal(path, pki / "node.key")._save(path.read_text(), "")
     assert private.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("step", ["fsync", "replace"])
+def test_no_certificate_is_requested_if_it_cannot_be_saved(pki, monkeypatch, step):
+    renewal, calls = _renewal.Renewal(Path(shutil.copy(pki / "node.pem", "app.pem")), pki / "node.key"), []
+    monkeypatch.setattr(os, step, Mock(side_effect=OSError("no space, or a mount point")))
+    with pytest.raises(OSError, match="no space"):
+        renewal._renew(lambda *call: calls.append(call))
+    assert not calls
+
+
+def test_certificate_is_renewed_although_its_group_cannot_be_kept(pki, monkeypatch, caplog):
+    monkeypatch.setattr(os, "fchown", Mock(side_effect=PermissionError))
+    renewal_of(pki, Path(shutil.copy(pki / "node.pem", "app.pem")))
+    assert Path("app.pem").read_text().endswith("\n\n") and "another owner" in caplog.text
+
+
+def test_renewal_under_a_wrong_clock_is_undone(pki, monkeypatch):
+    path, old = Path(shutil.copy(pki / "node.pem", "app.pem")), (pki / "node.pem").read_text()
+    key, start = pki / "node.key", datetime.now(timezone.utc) + timedelta(days=40)
+    signer, name = serialization.load_pem_private_key(key.read_bytes(), None), x509.Name([])
+    builder = x509.CertificateBuilder(name, name, signer.public_key(), 1, start, start + timedelta(days=30))
+    new = builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+    _renewal.Renewal(path, key)._renew(lambda *_: SimpleNamespace(certificate_chain_pem=new, warning=""))
+    assert path.read_text() == new
+    _renewal.Renewal(path, key)
+    assert path.read_text() == old
+    # It was this clock that was wrong.
+    monkeypatch.setattr(_renewal, "time", SimpleNamespace(time=lambda: start.timestamp() + 1))
+    _renewal.Renewal(path, key)
+    assert path.read_text() == new
 
 
 def test_file_with_certificate_and_key_is_not_renewed(pki):

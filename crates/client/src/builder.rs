@@ -492,6 +492,11 @@ impl Builder {
                 credentials.token.replace(source.read()?);
             }
         } else {
+            if let Some(Identity::Files { chain, key }) = &self.identity
+                && self.renew_certificate
+            {
+                crate::credentials::revert_if_invalid(chain, key);
+            }
             credentials.certificate = self.read_identity()?.map(Arc::new);
         }
         Ok(credentials)

@@ -5,6 +5,7 @@ import random
 import stat
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
@@ -25,6 +26,8 @@ DUE = (0.5, 0.6)
 BACKDATED_S = 300
 PAUSE_MIN_S = 10.0
 PAUSE_MAX_S = 600.0
+PREVIOUS = ".previous"
+_FAILURES = (Error, OSError, ValueError, TypeError, UnsupportedAlgorithm)
 
 
 class Renewal:
@@ -32,17 +35,19 @@ class Renewal:
         if "PRIVATE KEY" in read_text(certificate, f"certificate {certificate}"):
             raise ConfigError(f"renew_certificate replaces {certificate}, so move the key to another file")
         self._certificate, self._private_key = certificate, private_key
+        self._revert_if_invalid()
 
     def run(self, send: Send, closed: Closed) -> None:
         share, pause = random.uniform(*DUE), PAUSE_MIN_S
         while not closed.is_set():
+            self._revert_if_invalid()
             try:
                 if self._is_due(share):
                     self._renew(send)
                     pause = min(2 * pause, PAUSE_MAX_S)
                 else:
                     pause = PAUSE_MIN_S
-            except (Error, OSError, ValueError, TypeError, UnsupportedAlgorithm) as error:
+            except _FAILURES as error:
                 if not closed.is_set():
                     log.warning("cannot renew the certificate %s: %s", self._certificate, error)
                 pause = min(2 * pause, PAUSE_MAX_S)
@@ -55,28 +60,52 @@ class Renewal:
         return time.time() >= start + (end - start) * share
 
     def _renew(self, send: Send) -> None:
+        # A certificate that cannot be saved would count against the caller's limit, and would end the
+        # warnings about the one in use. So both files are first written with the current one.
+        current = self._read("")
+        self._save(current, "")
+        self._save(current, PREVIOUS)
+        response = send("CredentialService.RenewCertificate", {"csr_pem": self._csr()}, (), TIMEOUT_S)
+        self._check(response.certificate_chain_pem, "the response")
+        self._save(response.certificate_chain_pem, "")
+        log.info("renewed the certificate %s", self._certificate)
+        if response.warning:
+            log.warning("the certificate %s was not extended: %s", self._certificate, response.warning)
+
+    def _revert_if_invalid(self) -> None:
+        """Exchanges the certificate with the previous one if only that is valid now.
+
+        This undoes a renewal under a clock that was ahead, and itself under one that was behind.
+        """
+        with suppress(*_FAILURES):
+            if not _is_valid(current := self._read("")) and _is_valid(previous := self._read(PREVIOUS)):
+                self._save(previous, "")
+                self._save(current, PREVIOUS)
+                log.warning("%s is not valid at this time; using the previous one", self._certificate)
+
+    def _read(self, suffix: str) -> str:
+        """Reads only a certificate, because the path could be another user's link to a file of root."""
+        path = Path(f"{self._target()[0]}{suffix}")
+        self._check(chain := read_text(path, "certificate"), str(path))
+        return chain
+
+    def _save(self, chain: str, suffix: str) -> None:
+        """Replaces the certificate, or its neighbor with a suffix, keeping its owner, group and mode."""
         (path, old), pid = self._target(), os.getpid()
-        # The new file comes first: a caller may have only so many certificates, even if none was saved.
         descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
         try:
             with open(descriptor, "w", encoding="utf-8") as file:
-                if hasattr(os, "fchown"):
-                    os.fchown(descriptor, old.st_uid, old.st_gid)
+                _give(descriptor, old, path)
                 # Not by name, because another user of the directory could put a link there.
                 os.chmod(descriptor if os.chmod in os.supports_fd else name, stat.S_IMODE(old.st_mode))
-                response = send("CredentialService.RenewCertificate", {"csr_pem": self._csr()}, (), TIMEOUT_S)
-                self._check(response.certificate_chain_pem)
-                file.write(response.certificate_chain_pem)
+                file.write(chain)
                 file.flush()
                 os.fsync(descriptor)
-            os.replace(name, path)
+            os.replace(name, f"{path}{suffix}")
         finally:
             # A green thread that a fork has copied must leave its parent's file alone.
             if os.getpid() == pid:
                 Path(name).unlink(missing_ok=True)
-        log.info("renewed the certificate %s", self._certificate)
-        if response.warning:
-            log.warning("the certificate %s was not extended: %s", self._certificate, response.warning)
 
     def _target(self) -> tuple[Path, os.stat_result]:
         """Returns the file to replace, and its status."""
@@ -91,11 +120,12 @@ class Renewal:
         path = Path(os.path.realpath(self._certificate))
         return path, path.stat()
 
-    def _check(self, chain: str) -> None:
-        """Keeps a response that could not be used from replacing a certificate that works."""
+    def _check(self, chain: str, source: str) -> None:
+        """Keeps a text that could not be used from replacing a certificate that works."""
         key = serialization.load_pem_private_key(read_text(self._private_key, "private_key").encode(), None)
-        if x509.load_pem_x509_certificate(chain.encode()).public_key() != key.public_key():
-            raise ConfigError("the response is not a certificate for private_key")
+        certificate = x509.load_pem_x509_certificate(chain.encode())
+        if "PRIVATE KEY" in chain or certificate.public_key() != key.public_key():
+            raise ConfigError(f"{source} is not a certificate for private_key")
 
     def _csr(self) -> str:
         key = serialization.load_pem_private_key(read_text(self._private_key, "private_key").encode(), None)
@@ -106,3 +136,21 @@ class Renewal:
         builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
         request = builder.sign(key, None if isinstance(key, ed25519.Ed25519PrivateKey) else digest)
         return request.public_bytes(serialization.Encoding.PEM).decode()
+
+
+def _is_valid(chain: str) -> bool:
+    certificate = x509.load_pem_x509_certificate(chain.encode())
+    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return start.timestamp() <= time.time() <= end.timestamp()
+
+
+def _give(descriptor: int, old: os.stat_result, path: Path) -> None:
+    if not hasattr(os, "fchown"):
+        return
+    try:
+        os.fchown(descriptor, old.st_uid, old.st_gid)
+    except PermissionError:
+        # Only root can give a file away. Giving up would let the certificate expire for everyone.
+        with suppress(PermissionError):
+            os.fchown(descriptor, -1, old.st_gid)
+        log.warning("the certificate %s gets another owner or group", path)

@@ -1,7 +1,7 @@
 //! Renews the caller's certificate after 50 to 60% of its lifetime.
 //!
 //! The private key stays, so a renewal replaces one file and a crash cannot leave a mismatched
-//! pair.
+//! pair. The replaced certificate is kept as `FILE.previous`, in case the clock was wrong.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -9,7 +9,9 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tokio::task::spawn_blocking;
 use twinkeep_files::input;
+use twinkeep_pki::credential::CredentialError;
 use twinkeep_pki::{Credential, Facts, Validity, pem};
 use twinkeep_proto::v1;
 use twinkeep_sysmem::file::Replacement;
@@ -22,6 +24,7 @@ use crate::jitter::{between, jitter};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+const PREVIOUS: &str = ".previous";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -54,6 +57,9 @@ impl Renewal {
     pub(super) async fn renew_if_due(&mut self, client: &Client) {
         let Credentials { label, certificate, renewals, .. } = &client.shared.credentials;
         let Some(facts) = certificate.as_ref().map(|in_use| in_use.facts()) else { return };
+        if !facts.valid_at(now_unix()) && revert_if_invalid(&self.chain, &self.key) {
+            return client.shared.reload();
+        }
         let Facts { not_before_unix, not_after_unix, .. } = facts;
         let lifetime = Duration::from_secs(not_after_unix.saturating_sub(not_before_unix))
             .saturating_sub(Validity::CLOCK_SKEW);
@@ -83,14 +89,17 @@ impl Renewal {
         let key = input::pem(&self.key, input::SECRET_BYTES_MAX)?;
         let request = pem::read_private_key(&key)?.certificate_request()?;
         let cannot_write = |error: io::Error| format!("cannot write {:?}: {error}", self.chain);
-        // Created first, so that no certificate is issued for a read-only directory.
-        let file = replacement(&self.chain).map_err(cannot_write)?;
+        // A certificate that cannot be saved would count against the caller's limit, and would end
+        // the warnings about the one in use. So both files are first written with the current one.
+        let (path, current) = (self.chain.clone(), read_chain(&self.chain, &key)?);
+        let saved = spawn_blocking(move || save_both(&path, &current, &current)).await?;
+        let file = saved.and_then(|()| replacement(&self.chain, "")).map_err(cannot_write)?;
         let csr_pem = pem::certificate_request(&request);
         let request = v1::RenewCertificateRequest { csr_pem, ..Default::default() };
         let response = client.renew_certificate(request).await?;
         let chain = response.certificate_chain_pem;
         Credential::from_pem(chain.as_bytes(), &key, now_unix())?;
-        let written = tokio::task::spawn_blocking(move || file.commit(chain.as_bytes())).await?;
+        let written = spawn_blocking(move || file.commit(chain.as_bytes())).await?;
         written.map_err(cannot_write)?;
         client.shared.reload();
         // The certificate still expires as planned, for example together with its CA.
@@ -98,14 +107,59 @@ impl Renewal {
     }
 }
 
-/// Creates the successor of a file, with its owner, group and mode.
-fn replacement(path: &Path) -> io::Result<Replacement> {
+/// Exchanges a certificate with the previous one if only that is valid now, and tells whether it
+/// did. This undoes a renewal under a clock that was ahead, and itself under one that was behind.
+pub(crate) fn revert_if_invalid(chain: &Path, key: &Path) -> bool {
+    let exchange = || -> Result<bool, Failure> {
+        let key = input::pem(key, input::SECRET_BYTES_MAX)?;
+        let is_valid = |chain: &[u8]| Credential::from_pem(chain, &key, now_unix()).is_ok();
+        let current = read_chain(chain, &key)?;
+        let previous = read_chain(&with_suffix(&chain.canonicalize()?, PREVIOUS), &key)?;
+        if is_valid(&current) || !is_valid(&previous) {
+            return Ok(false);
+        }
+        save_both(chain, &previous, &current)?;
+        tracing::warn!(?chain, "the certificate is not valid at this time; using the previous one");
+        Ok(true)
+    };
+    // The caller goes on to report the invalid certificate.
+    exchange().unwrap_or(false)
+}
+
+/// Reads a certificate, whatever its validity. Nothing else may be copied, because the path
+/// could be another user's link to a file of root.
+fn read_chain(path: &Path, key: &[u8]) -> Result<Vec<u8>, Failure> {
+    let chain = input::pem(path, input::SECRET_BYTES_MAX)?;
+    match Credential::from_pem(&chain, key, now_unix()) {
+        Ok(_) | Err(CredentialError::Validity { .. }) => {}
+        Err(error) => return Err(error.into()),
+    }
+    if pem::read_private_key(&chain).is_ok() {
+        return Err("the file also holds a private key; use two files".into());
+    }
+    Ok(chain.to_vec())
+}
+
+fn save_both(path: &Path, current: &[u8], previous: &[u8]) -> io::Result<()> {
+    replacement(path, "")?.commit(current)?;
+    replacement(path, PREVIOUS)?.commit(previous)
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Creates the successor of a file, or of its neighbor with a suffix. It gets the file's owner,
+/// group and mode.
+fn replacement(path: &Path, suffix: &str) -> io::Result<Replacement> {
     let named = path.symlink_metadata()?;
     let path = if named.is_symlink() { path.canonicalize()? } else { path.to_owned() };
     let old = if named.is_symlink() { path.metadata()? } else { named.clone() };
     // Other processes may renew the same file.
     let name = format!(".certificate-{:016x}.new", RandomState::new().hash_one(0));
-    let new = Replacement::create(&path, &path.with_file_name(name), 0o600)?;
+    let new = Replacement::create(&with_suffix(&path, suffix), &path.with_file_name(name), 0o600)?;
     // That user could make root overwrite any file.
     if named.is_symlink() && named.uid() != 0 && new.file().metadata()?.uid() == 0 {
         return Err(io::Error::other(
@@ -126,6 +180,10 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{lchown, symlink};
 
+    use twinkeep_core::id::ClusterId;
+    use twinkeep_pki::PrivateKey;
+    use twinkeep_pki::authority::{Authority, Callers};
+
     use super::*;
 
     #[test]
@@ -134,12 +192,40 @@ mod tests {
         let [file, link] = ["file", "link"].map(|name| dir.path().join(name));
         fs::write(&file, "old").unwrap();
         symlink(&file, &link).unwrap();
-        replacement(&link).unwrap().commit(b"new").unwrap();
+        replacement(&link, "").unwrap().commit(b"new").unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"new");
 
         // Only root can give a link away.
         let is_given = lchown(&link, Some(4201), None).is_ok();
-        assert_eq!(replacement(&link).is_err(), is_given);
+        assert_eq!(replacement(&link, "").is_err(), is_given);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no draft is left");
+    }
+
+    #[test]
+    fn certificate_is_exchanged_only_with_a_valid_predecessor() {
+        let (dir, day) = (tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
+        let [chain, previous, key_file] =
+            ["a.pem", "a.pem.previous", "a.key"].map(|name| dir.path().join(name));
+        let (key, now) = (PrivateKey::generate().unwrap(), now_unix());
+        fs::write(&key_file, pem::danger_private_key(&key).as_bytes()).unwrap();
+        let lifetime = Validity::starting(now - 90 * 86_400, day * 365);
+        let ca = Authority::<Callers>::create(ClusterId::from_bytes([7; 16]), lifetime).unwrap();
+        let [expired, valid, early] = [now - 40 * 86_400, now, now + 4 * 86_400].map(|start| {
+            let (name, validity) = ("app".parse().unwrap(), Validity::starting(start, day * 30));
+            pem::certificates(&[ca.issue_caller(&key.public_key(), name, validity).unwrap()])
+        });
+        for (current, older, is_exchanged) in [
+            (&early, &valid, true),
+            (&expired, &valid, true),
+            (&early, &expired, false),
+            (&valid, &early, false),
+        ] {
+            fs::write(&chain, current).unwrap();
+            fs::write(&previous, older).unwrap();
+            assert_eq!(revert_if_invalid(&chain, &key_file), is_exchanged);
+            let found = [&chain, &previous].map(|path| fs::read_to_string(path).unwrap());
+            let expected = if is_exchanged { [older, current] } else { [current, older] };
+            assert_eq!(found.each_ref(), expected);
+        }
     }
 }

@@ -41,6 +41,12 @@ async fn certificate_is_renewed_and_reloaded_and_a_refusal_is_logged_once() -> a
     let reloading = builder(&cluster).identity_files(&chain, &key).build()?;
     let first = reloading.get_caller_identity(Default::default()).await?.credential_id;
 
+    // No certificate is issued while the files cannot be written.
+    brief_certificate(&cluster, "stuck").await?;
+    cluster.succeeds("twinkeep --as admin access grant stuck --role AUDITOR; mkdir stuck.pem.previous")?;
+    let files = (cluster.path("stuck.pem"), cluster.path("stuck.key"));
+    let stuck = builder(&cluster).identity_files(files.0, files.1).renew_certificate(true).build()?;
+
     // A caller without any role may not renew its certificate.
     brief_certificate(&cluster, "nobody").await?;
     let rest = "certificate = 'nobody.pem'\nprivate-key = 'nobody.key'\n[proxy]\nsocket = 's'";
@@ -55,6 +61,10 @@ async fn certificate_is_renewed_and_reloaded_and_a_refusal_is_logged_once() -> a
         assert_eq!(client.activity().credential_problem, None);
     }
     assert_eq!(access()?, before);
+    ensure!(stuck.activity().renewal_failures > 0);
+    let request = v1::ListCredentialsRequest { caller: "stuck".to_owned(), ..Default::default() };
+    let issued = cluster.client("admin")?.list_credentials(request).await?.credentials;
+    ensure!(issued.len() <= 1, "{issued:?}");
     Ok(())
 }
 
