@@ -8,6 +8,7 @@ import time
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support import ScriptedNode, eventually, refuses, responds, silent
@@ -97,6 +98,9 @@ def test_bad_source_or_destination_is_named(kms, key):
         (b"data", "out", {}, "source must be a path or a binary stream"),
         (io.BytesIO(), io.StringIO(), {}, "destination must be a path or a binary stream"),
         (waiting, "out", {}, "blocking stream"),
+        (io.BytesIO(), SimpleNamespace(write=lambda _: asyncio.sleep(0)), {}, "blocking stream"),
+        (io.BytesIO(), SimpleNamespace(write=lambda _: None, drain=None), {}, "blocking stream"),
+        (io.BytesIO(), SimpleNamespace(write=lambda _: 1), {}, "took 1 of"),
         (io.BytesIO(), "pipe", {"overwrite": True}, "not a regular file"),
         (io.BytesIO(), "out", {"chunk_size": 1000}, "chunk_size"),
     ]:

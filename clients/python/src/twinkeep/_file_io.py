@@ -1,6 +1,7 @@
 """Opens the input and output of file encryption: paths, or binary streams."""
 
 import errno
+import inspect
 import io
 import os
 import stat
@@ -13,6 +14,8 @@ from typing import Protocol
 from ._file_format import Metadata, Read, is_file_name
 from ._files import StrPath
 from .errors import InvalidArgument
+
+_NOT_BLOCKING = "destination must be a path or a blocking stream"
 
 
 class Reader(Protocol):
@@ -46,6 +49,9 @@ def writing(
     """A path gets its file only if the block succeeds. Without a mode to restore, that file is private."""
     if not isinstance(destination, str | os.PathLike):
         _check_stream("destination", destination, "write")
+        # asyncio's writers only queue the data, and drop it after a disconnect.
+        if hasattr(destination, "drain") or hasattr(destination, "is_closing"):
+            raise InvalidArgument(_NOT_BLOCKING)
         yield partial(_write, destination)
         if flush := getattr(destination, "flush", None):
             flush()
@@ -119,9 +125,15 @@ def _read(source: Reader, size: int) -> bytes:
 def _write(destination: Writer, data: bytes) -> None:
     while data:
         written = destination.write(data)
+        if inspect.isawaitable(written):
+            getattr(written, "close", lambda: None)()
+            raise InvalidArgument(_NOT_BLOCKING)
         if not isinstance(destination, io.RawIOBase):
+            # It may wrap an unbuffered file, or count compressed bytes, so the rest is unknown.
+            if type(written) is int and written < len(data):
+                raise InvalidArgument(f"destination took {written} of {len(data)} bytes; buffer it")
             return
-        # Only unbuffered streams write less than they are given.
+        # Unbuffered streams may write less than they are given.
         if not isinstance(written, int) or not written:
-            raise InvalidArgument("destination must be a blocking stream")
+            raise InvalidArgument(_NOT_BLOCKING)
         data = data[written:]
