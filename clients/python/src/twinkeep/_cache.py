@@ -20,7 +20,8 @@ def check_limit(name: str, value: float) -> None:
 
 @dataclass
 class _Fetch:
-    done: threading.Event
+    # Its owner holds it in a `with`, so even an exception from a signal handler releases it.
+    running: threading.Lock
     error: Error | None = None
 
 
@@ -52,27 +53,30 @@ class Cache(Generic[K, V]):
                 del self._entries[key]
 
     def is_fetching(self, key: K) -> bool:
-        return key in self._fetches
+        fetch = self._fetches.get(key)
+        return fetch is not None and fetch.running.locked()
 
     def fetch(self, key: K, run: Callable[[], V]) -> V | None:
         """Returns the result of `run`, or waits for another caller's fetch and returns None.
 
         If that fetch fails, its waiters fail too. Otherwise each would wait out an outage in turn.
         """
-        own = _Fetch(threading.Event())
-        with self.lock:
-            fetch = self._fetches.setdefault(key, own)
-        if fetch is not own:
-            fetch.done.wait()
+        own = _Fetch(threading.Lock())
+        with own.running:
+            with self.lock:
+                fetch = self._fetches.get(key)
+                if fetch is None or not fetch.running.locked():
+                    fetch = self._fetches[key] = own
+            if fetch is own:
+                try:
+                    return run()
+                except Error as error:
+                    own.error = error
+                    raise
+                finally:
+                    with self.lock:
+                        del self._fetches[key]
+        with fetch.running:
             if fetch.error:
                 raise copy.copy(fetch.error)
             return None
-        try:
-            return run()
-        except Error as error:
-            own.error = error
-            raise
-        finally:
-            with self.lock:
-                del self._fetches[key]
-            own.done.set()

@@ -63,6 +63,7 @@ class Pool:
         self.is_collected = False
         """Set without a lock, because the garbage collector runs in any thread."""
         self._is_started = False
+        self._claims: dict[int, object] = {}
 
     def ensure_started(self) -> None:
         if self.closed.is_set():
@@ -76,7 +77,6 @@ class Pool:
                 return
             self._reload()
             self._update()
-            self._is_started = True
             atexit.register(self.close)
             tasks = [self._follow_credentials, *self.tasks]
             tasks += [
@@ -84,8 +84,17 @@ class Pool:
             ]
             if self._discover:
                 tasks.append(self._follow_topology)
-            for task in tasks:
-                threading.Thread(target=task, name="twinkeep-pool", daemon=True).start()
+            for numbered in enumerate(tasks):
+                thread = threading.Thread(target=self._run_once, args=numbered, name="twinkeep-pool")
+                thread.daemon = True
+                thread.start()
+            # Last, so that the next call repeats a start that an exception has interrupted.
+            self._is_started = True
+
+    def _run_once(self, number: int, task: Callable[[], None]) -> None:
+        claim = object()
+        if self._claims.setdefault(number, claim) is claim:
+            task()
 
     def close(self) -> None:
         if self.process.is_inherited:

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -63,9 +64,15 @@ class Runtime:
 
 def wait(start: Callable[[Callable[[], None]], Call]) -> Any:
     """Starts a call with a function that wakes this thread, and returns its response."""
-    event = threading.Event()
-    with start(event.set) as call:
+    # Not an Event, whose inner lock stays held if a signal handler raises at the wrong moment.
+    asleep = threading.Lock()
+    asleep.acquire()
+
+    def wake() -> None:
+        with suppress(RuntimeError):
+            asleep.release()
+
+    with start(wake) as call:
         while (seconds := call.step()) is not None:
-            event.wait(seconds)
-            event.clear()
+            asleep.acquire(timeout=max(seconds, 0))
         return call.response

@@ -46,7 +46,9 @@ class Session:
         self._token: _Token | None = parent._token if parent else None
         # The parent may have renewed that token since the fork.
         self._may_be_renewed = bool(self._token)
-        self._changed = threading.Condition()
+        # Taken directly: a signal handler's exception could leave the condition's `with` with it held.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._waiters: set[Callable[[], None]] = set()
         self._due: float = parent._due if parent and self._token else 0.0
         self._not_before = 0.0
@@ -60,7 +62,7 @@ class Session:
 
     def acquire(self, wake: Callable[[], None]) -> Metadata | None:
         """Returns the header, or None if the call must wait for `wake`. Raises if the login was refused."""
-        with self._changed:
+        with self._lock:
             if metadata := self.metadata():
                 return metadata
             if self.error and not isinstance(self.error, _TEMPORARY):
@@ -72,19 +74,20 @@ class Session:
             return None
 
     def release(self, wake: Callable[[], None]) -> None:
-        with self._changed:
+        with self._lock:
             self._waiters.discard(wake)
 
     def reject(self, metadata: Metadata) -> None:
         """Replaces a token that a node has refused, unless that has already happened."""
-        with self._changed:
+        with self._lock:
             if self._token and self._token.metadata == metadata:
-                self._token = None
-                self._due = max(time.monotonic() + random.uniform(0, SPREAD_S), self._not_before)
+                # In this order, an interruption leaves no client without a token or a login.
                 self._changed.notify()
+                self._due = max(time.monotonic() + random.uniform(0, SPREAD_S), self._not_before)
+                self._token = None
 
     def close(self) -> None:
-        with self._changed:
+        with self._lock:
             self._closed.set()
             self._changed.notify()
             self._wake_calls()
@@ -97,7 +100,7 @@ class Session:
                 self._failed(error)
 
     def _wait_until_due(self) -> bool:
-        with self._changed:
+        with self._lock:
             while not self._closed.is_set() and (wait := self._due - time.monotonic()) > 0:
                 self._changed.wait(wait)
             return not self._closed.is_set()
@@ -132,7 +135,7 @@ class Session:
         return _Token(metadata, time.monotonic() + details.ttl_s, details.expires_unix_ms)
 
     def _succeeded(self, token: _Token) -> None:
-        with self._changed:
+        with self._lock:
             now = time.monotonic()
             self._token, self.error, self._pause = token, None, PAUSE_MIN_S
             self._may_be_renewed = False
@@ -141,7 +144,7 @@ class Session:
             self._wake_calls()
 
     def _failed(self, error: errors.Error) -> None:
-        with self._changed:
+        with self._lock:
             if self._closed.is_set():
                 return
             now, pause = time.monotonic(), self._pause
