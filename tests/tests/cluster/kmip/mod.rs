@@ -80,7 +80,7 @@ async fn locate_finds_a_key_during_its_rekeys() -> anyhow::Result<()> {
     let agent = start_agent(&cluster, "a", &add_client(&cluster, "ann", "main")?)?;
     let open = || Connection::open(&cluster, &agent, "ann");
     let mut clients = [open()?, open()?, open()?, open()?];
-    names::failed_rekeys_leave_no_key(&mut clients)?;
+    names::conflicts_destroy_no_key(&mut clients)?;
     names::locate_during_rekeys(&mut clients)
 }
 

@@ -1,6 +1,6 @@
 //! A name belongs to one object, with several agents and after interrupted writes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use twinkeep_kmip::spec::Operation::{
     AddAttribute, Destroy, Get, GetAttributes, Locate, ModifyAttribute, ReKey,
@@ -71,16 +71,30 @@ pub(super) fn locate_during_rekeys(clients: &mut [Connection]) -> anyhow::Result
     results.into_iter().collect()
 }
 
-pub(super) fn failed_rekeys_leave_no_key(clients: &mut [Connection]) -> anyhow::Result<()> {
-    let (old, group) = (clients[0].create("raced")?, [attribute("Object Group", "raced")]);
-    clients[0].on(&old, AddAttribute, &group)?;
-    let request = [Tag::UniqueIdentifier.is(old.as_str())];
-    let results = at_once(clients, &|_, client| client.ids(ReKey, &request));
-    let mut expected: Vec<_> = results.into_iter().flatten().flatten().chain([old]).collect();
-    let mut found = clients[0].ids(Locate, &group)?;
-    expected.sort();
-    found.sort();
-    assert_eq!(found, expected);
+/// The first client collects the keys of a group, while the others' Re-keys conflict.
+pub(super) fn conflicts_destroy_no_key(clients: &mut [Connection]) -> anyhow::Result<()> {
+    for round in 0..5 {
+        let label = format!("raced {round}");
+        let (old, group) = (clients[0].create(&label)?, [attribute("Object Group", &*label)]);
+        clients[0].on(&old, AddAttribute, &group)?;
+        let (request, running) =
+            ([Tag::UniqueIdentifier.is(old.as_str())], AtomicUsize::new(clients.len() - 1));
+        let seen = at_once(clients, &|number, client| {
+            let mut ids = Vec::new();
+            if number > 0 {
+                ids.extend(client.ids(ReKey, &request).into_iter().flatten());
+                running.fetch_sub(1, Ordering::Relaxed);
+            }
+            while number == 0 && running.load(Ordering::Relaxed) > 0 {
+                ids.extend(client.ids(Locate, &group).into_iter().flatten());
+            }
+            ids
+        });
+        let found = clients[0].ids(Locate, &group)?;
+        let lost: Vec<_> = seen.iter().flatten().filter(|id| !found.contains(id)).collect();
+        assert!(lost.is_empty(), "{lost:?}");
+        assert_eq!(clients[0].locate(&label)?.len(), 1);
+    }
     Ok(())
 }
 

@@ -81,12 +81,10 @@ impl Store {
         if !(self.claim(old.names(), id).await? && self.insert(new_id, &new).await?) {
             return Err(conflict());
         }
-        if !self.write(id, &old, &stamp, false).await? {
-            // Otherwise a search by group would find a key that replaces nothing.
-            drop(self.folder.delete(&path(new_id)).await);
-            return Err(conflict());
-        }
-        if !self.hand_over(new.names(), id, new_id).await? {
+        // After a conflict the new key stays: another client may have found it by its group.
+        if !(self.write(id, &old, &stamp, false).await?
+            && self.hand_over(new.names(), id, new_id).await?)
+        {
             return Err(conflict());
         }
         // The names have moved, so a failure to tidy up the old key changes no result.
