@@ -117,7 +117,11 @@ async fn missing(call: &Call<'_>) -> Outcome {
     if is_by_accessor(call) || !call.client.operations().is_fresh() {
         return Err(explain(Error::not_found()));
     }
-    roles::find(call).await.map(|_| Reply::empty()).map_err(explain)
+    match roles::find(call).await {
+        // A delegate may not read the role.
+        Err(error) if error.is(ErrorReason::PermissionDenied) => Ok(Reply::empty()),
+        found => found.map(|_| Reply::empty()).map_err(explain),
+    }
 }
 
 pub(super) async fn lookup(call: &Call<'_>) -> Outcome {

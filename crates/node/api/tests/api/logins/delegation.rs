@@ -65,6 +65,21 @@ async fn policy_allows_the_secret_ids_of_one_role_in_both_apis() {
 }
 
 #[tokio::test]
+async fn delegate_is_not_refused_for_a_secret_id_that_is_gone() {
+    let node = three_roles().await;
+    let allowed = ["RevokeSecretId", "ListSecretIds"].map(|action| statement("Allow", action, WEB));
+    node.policy(of_main("ci"), json!(allowed)).await;
+    let vault = Vault::sign_in(&node, "ci").await;
+    for action in ["lookup", "destroy"] {
+        for (role, is_allowed) in [("web", true), ("db", false)] {
+            let path = format!("auth/approle/role/{role}/secret-id/{action}");
+            let (status, _) = vault.send("POST", &path, json!({"secret_id": "0".repeat(32)})).await;
+            assert_eq!(status < 300, is_allowed, "{path}: {status}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_a_login_role_resource_allows_and_every_matching_deny_holds() {
     let node = three_roles().await;
     let all = statement("Allow", "kms:*", "login-role/approle/*");
