@@ -43,9 +43,12 @@ async fn certificate_is_renewed_and_reloaded_and_a_refusal_is_logged_once() -> a
 
     // No certificate is issued while the files cannot be written.
     brief_certificate(&cluster, "stuck").await?;
-    cluster.succeeds("twinkeep --as admin access grant stuck --role AUDITOR; mkdir stuck.pem.previous")?;
+    cluster.succeeds(
+        "twinkeep --as admin access grant stuck --role AUDITOR; mkdir stuck.pem.previous",
+    )?;
     let files = (cluster.path("stuck.pem"), cluster.path("stuck.key"));
-    let stuck = builder(&cluster).identity_files(files.0, files.1).renew_certificate(true).build()?;
+    let stuck =
+        builder(&cluster).identity_files(files.0, files.1).renew_certificate(true).build()?;
 
     // A caller without any role may not renew its certificate.
     brief_certificate(&cluster, "nobody").await?;

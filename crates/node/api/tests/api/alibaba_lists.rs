@@ -200,7 +200,8 @@ async fn total_omits_an_instance_whose_access_has_become_local() {
     let key = json!({"instanceId": "other", "spec": "KEY_SPEC_AES_256"});
     node.ok("key-admin", "CreateKey", key).await;
     let client = Client::new(&node, "orders").await;
-    let filter = json!([{"Key": "DKMSInstanceId", "Values": [OTHER.to_string(), MAIN.to_string()]}]);
+    let filter =
+        json!([{"Key": "DKMSInstanceId", "Values": [OTHER.to_string(), MAIN.to_string()]}]);
     let filter = filter.to_string();
     let total = async || {
         let params = [("Filters", filter.as_str()), ("PageSize", "1"), ("PageNumber", "9")];
