@@ -197,8 +197,10 @@ async fn total_omits_an_instance_whose_access_has_become_local() {
         let grants = json!([{"role": "ROLE_AUDITOR", "instanceId": instance}]);
         node.ok(admin, "GrantRoles", json!({"caller": "orders", "grants": grants})).await;
     }
-    let key = json!({"instanceId": "other", "spec": "KEY_SPEC_AES_256"});
-    node.ok("key-admin", "CreateKey", key).await;
+    for instance in ["main", "other"] {
+        let key = json!({"instanceId": instance, "spec": "KEY_SPEC_AES_256"});
+        node.ok("key-admin", "CreateKey", key).await;
+    }
     let client = Client::new(&node, "orders").await;
     let filter =
         json!([{"Key": "DKMSInstanceId", "Values": [OTHER.to_string(), MAIN.to_string()]}]);

@@ -204,6 +204,12 @@ async fn secrets(node: &Json) -> Value {
     ])
 }
 
+fn issuer(name: &str) -> Value {
+    let mut put = crate::jwt::with_keys(json!([crate::jwt::Signer::new("a").jwk()]));
+    put["issuer"]["name"] = json!(name);
+    put
+}
+
 fn access() -> Value {
     let role = json!({"instanceId": "main", "mount": "approle", "name": "r"});
     let deny = json!({"Statement": [{"Effect": "Deny", "Action": "TagKey", "Resource": "*"}]});
@@ -214,7 +220,9 @@ fn access() -> Value {
         ],
         ["CreateToken", {"caller": "bob"}],
         ["CreateAccessKey", {"caller": "bob"}],
-        ["PutJwtIssuer", crate::jwt::with_keys(json!([crate::jwt::Signer::new("a").jwk()]))],
+        ["PutJwtIssuer", issuer("first")],
+        ["PutJwtIssuer", issuer("second")],
+        ["DeleteJwtIssuer", {"name": "first"}],
         ["GrantRoles", grant("main")],
         ["SetDefaultInstances", {"caller": "bob", "instanceIds": ["other"]}],
         ["PutPolicy", {"target": {"caller": "bob", "name": "p"}, "document": deny.to_string()}],
