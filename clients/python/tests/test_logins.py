@@ -11,7 +11,7 @@ import shutil
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -355,7 +355,7 @@ def test_certificate_is_renewed_although_its_group_cannot_be_kept(pki, monkeypat
 
 def test_renewal_under_a_wrong_clock_is_undone(pki, monkeypatch):
     path, old = Path(shutil.copy(pki / "node.pem", "app.pem")), (pki / "node.pem").read_text()
-    key, start = pki / "node.key", datetime.now(timezone.utc) + timedelta(days=40)
+    key, start = pki / "node.key", datetime.now(UTC) + timedelta(days=40)
     signer, name = serialization.load_pem_private_key(key.read_bytes(), None), x509.Name([])
     builder = x509.CertificateBuilder(name, name, signer.public_key(), 1, start, start + timedelta(days=30))
     new = builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()

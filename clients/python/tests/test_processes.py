@@ -189,4 +189,4 @@ succeed(pid)
 """
     run_python(cluster, source, login._values["role_id"], cluster.home / "orphan.secret")
     assert Path("app.pem").read_text() != (cluster.home / "callers/app.pem").read_text()
-    assert os.listdir() == ["app.pem"]
+    assert sorted(os.listdir()) == ["app.pem", "app.pem.previous"]

@@ -192,26 +192,28 @@ async fn write_changes_the_list_of_its_own_instance() {
 #[tokio::test]
 async fn total_omits_an_instance_whose_access_has_become_local() {
     let node = start().await;
-    node.bind("tenant", &[on_instance(Role::Admin, MAIN)]);
-    for (admin, instance) in [("admin", "other"), ("tenant", "main")] {
-        let grants = json!([{"role": "ROLE_AUDITOR", "instanceId": instance}]);
+    node.bind("tenant", &[on_instance(Role::Admin, OTHER)]);
+    for (admin, instance) in [("admin", "main"), ("tenant", "other")] {
+        let grants = json!([{"role": "ROLE_KEY_ADMIN", "instanceId": instance}]);
         node.ok(admin, "GrantRoles", json!({"caller": "orders", "grants": grants})).await;
     }
-    for instance in ["main", "other"] {
+    for instance in ["main", "main", "other"] {
         let key = json!({"instanceId": instance, "spec": "KEY_SPEC_AES_256"});
         node.ok("key-admin", "CreateKey", key).await;
     }
     let client = Client::new(&node, "orders").await;
+    // As on a real node, the list's stamp does not move with other writes.
+    *node.control.unchanged.lock() = Some(List::Keys(OTHER).mark());
     let filter =
-        json!([{"Key": "DKMSInstanceId", "Values": [OTHER.to_string(), MAIN.to_string()]}]);
+        json!([{"Key": "DKMSInstanceId", "Values": [MAIN.to_string(), OTHER.to_string()]}]);
     let filter = filter.to_string();
     let total = async || {
-        let params = [("Filters", filter.as_str()), ("PageSize", "1"), ("PageNumber", "9")];
+        let params = [("Filters", filter.as_str()), ("PageSize", "1")];
         client.call("ListKeys", &params).await.0["TotalCount"].as_u64().unwrap()
     };
-    assert_eq!(total().await, 2);
-    let name = json!({"instanceId": "main", "mount": "approle", "name": "orders"});
+    assert_eq!(total().await, 3);
+    let name = json!({"instanceId": "other", "mount": "approle", "name": "orders"});
     let role = json!({"name": name, "caller": "orders", "appRole": {}});
     node.ok("tenant", "PutLoginRole", json!({"role": role})).await;
-    assert_eq!(total().await, 1);
+    assert_eq!(total().await, 2);
 }

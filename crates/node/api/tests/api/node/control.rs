@@ -63,6 +63,8 @@ pub(crate) struct MemoryControl {
     rows_read: Arc<AtomicU64>,
     /// Rows of sealed records whose stamp follows their contents.
     pub(crate) exact_rows: Mutex<Vec<Vec<u8>>>,
+    /// A stamp that no entry moves.
+    pub(crate) unchanged: Mutex<Option<RowMark>>,
     no_leader: AtomicBool,
     usable_up_to: AtomicU64,
     freshness: Mutex<Freshness>,
@@ -94,6 +96,7 @@ impl MemoryControl {
             last_change: AtomicU64::new(0),
             rows_read: Arc::default(),
             exact_rows: Mutex::default(),
+            unchanged: Mutex::default(),
             no_leader: AtomicBool::new(false),
             usable_up_to: AtomicU64::new(u64::MAX),
             freshness: Mutex::new(Freshness::Fresh),
@@ -335,6 +338,9 @@ impl ControlPlane for MemoryControl {
         static GROUPS: LazyLock<HashMap<RowMark, u8>> = LazyLock::new(|| {
             (0..=u8::MAX).map(|group| (InstanceRecord::group_mark(group), group)).collect()
         });
+        if *self.unchanged.lock() == Some(row) {
+            return 0;
+        }
         let is_marked = |key: &&Vec<u8>| RowMark::of(SealedRecord::TABLE, key) == row;
         if let Some(key) = self.exact_rows.lock().iter().find(is_marked) {
             let rows = self.state.lock().scan(SealedRecord::TABLE, key, &[], 1);
