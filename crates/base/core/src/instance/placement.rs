@@ -39,11 +39,11 @@ impl Placement {
         self.subnets.len() == 1 || self.subnet(zone).is_some()
     }
 
-    /// Tells whether neither zone has data nodes, as after a restore elsewhere. All nodes serve the
-    /// instance then.
+    /// Tells whether one of the zones has no data node, as after a restore elsewhere. All nodes
+    /// serve the instance then, so that it still survives the loss of a zone.
     #[must_use]
     pub fn is_abandoned(&self, members: &[NodeRecord]) -> bool {
-        !self.subnets.iter().any(|subnet| has_data(members, &subnet.zone))
+        !self.subnets.iter().all(|subnet| has_data(members, &subnet.zone))
     }
 
     /// Gives an HSM's sites the instance's vSwitches and addresses.

@@ -183,6 +183,41 @@ async fn network_refuses_overlaps_and_the_deletion_of_what_is_in_use() {
 }
 
 #[tokio::test]
+async fn zone_that_replaces_one_of_an_instances_zones_serves_it() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut network = NetworkServiceClient::new(node.channel_as("admin"));
+    let (mut instances, mut crypto) = (node.instances("admin"), node.crypto("key-user"));
+    let cidrs = texts(["10.0.0.0/8", "127.0.0.0/24"]);
+    assert_eq!(
+        call!(network, update_vpc, UpdateVpcRequest { vpc: "vpc-1", add_cidrs: cidrs }),
+        "OK"
+    );
+    for (id, zone, cidr) in [(2, "zone-b", "10.0.2.0/24"), (3, "zone-c", "10.0.3.0/24")] {
+        put_node(&node, id, zone);
+        let created = call!(
+            network,
+            create_vswitch,
+            CreateVswitchRequest { vswitch: zone, vpc: "vpc-1", zone: zone, cidr: cidr }
+        );
+        assert_eq!(created, "OK");
+    }
+    let vswitches = texts(["zone-b", "zone-c"]);
+    let enabled = call!(
+        instances,
+        enable_instance,
+        EnableInstanceRequest { instance_id: "main", vpc: "vpc-1", vswitches: vswitches }
+    );
+    assert_eq!(enabled, "OK");
+    let request = v1::EncryptRequest { key_id, plaintext: "x".into(), ..Default::default() };
+    let refused = crypto.encrypt(request.clone()).await.unwrap_err();
+    assert!(refused.message().contains("zone does not serve"), "{refused}");
+
+    put_node(&node, 3, "zone-a");
+    crypto.encrypt(request).await.unwrap();
+}
+
+#[tokio::test]
 async fn instance_admin_cannot_lift_its_own_limits() {
     let node = TestNode::start().await;
     node.bind("tenant", &[on_instance(Role::Admin, MAIN)]);

@@ -78,7 +78,7 @@ pub(super) struct Node {
 }
 
 impl Instances {
-    /// Returns the data nodes in the instance's zones.
+    /// Returns the data nodes that serve the instance.
     pub(super) fn nodes(&self, instance: &InstanceRecord) -> Vec<Node> {
         let (topology, reports) = (self.ports.cluster.topology(), self.caches.peers.reports.read());
         let (topology, none) = (topology.borrow(), Report::default());
@@ -94,14 +94,13 @@ impl Instances {
                 is_drained: endpoint.draining,
             }
         });
-        let mut nodes = all.collect();
-        prefer(&mut nodes, |node| {
-            instance
-                .settings
-                .placement
-                .as_ref()
-                .is_none_or(|placement| placement.is_served_in(&node.zone))
-        });
+        let mut nodes: Vec<_> = all.collect();
+        // Otherwise the placement is abandoned, and all nodes serve the instance.
+        if let Some(placement) = &instance.settings.placement
+            && placement.subnets.iter().all(|one| nodes.iter().any(|node| node.zone == one.zone))
+        {
+            nodes.retain(|node| placement.is_served_in(&node.zone));
+        }
         nodes
     }
 
