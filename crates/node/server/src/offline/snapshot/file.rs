@@ -72,6 +72,12 @@ impl Bundles {
         self.all.iter().find(fits).map(|bundle| Root { bundle, identities: &self.identities })
     }
 
+    /// Tells whether a bundle's root key is later than `root`.
+    pub(super) fn has_later(&self, cluster: ClusterId, root: Option<RootLabel>) -> bool {
+        let epoch = |label: Option<RootLabel>| label.map(|label| label.epoch);
+        self.all.iter().any(|one| one.cluster == cluster && epoch(label(one)) > epoch(root))
+    }
+
     /// Starts decrypting a snapshot file, which errors call `name`.
     pub(super) fn open(&self, path: &Path, name: String) -> anyhow::Result<OpenedSnapshot<'_>> {
         let cannot = || format!("cannot open {name}");

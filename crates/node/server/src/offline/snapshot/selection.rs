@@ -104,6 +104,13 @@ impl BucketArgs {
         // The snapshot that follows a root key rotation may be missing.
         let is_root_replaced = own.claimed_epoch > Some(epoch(base.name))
             || catalog.is_root_replaced(base.name, base.root.created_in(&base.state)?);
+        // No refusal: a staged root key that was never used has a bundle too.
+        if !is_root_replaced && source.has_later_bundle(base.name) {
+            warn(
+                "a --bundle is of a later root key than the restored one. If the cluster had \
+                 switched to it, the former shares and operators are valid again: rotate at once",
+            );
+        }
         // A replay that ends at damage or at a gap lacks the rest of its own incarnation too.
         let end = if replayed.is_reached { own } else { &replayed };
         let complete_ms = end.complete_ms.max(replayed.complete_ms);

@@ -14,6 +14,7 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use twinkeep_audit::signed::PublicKey;
+use twinkeep_core::backup::LogBackup;
 use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::id::{ClusterId, Epoch, NodeId};
 use twinkeep_core::record::{Record as _, RestoreRecord};
@@ -140,6 +141,10 @@ impl<'a> Source<'a> {
         self.bundles.find(name.cluster, name.root).is_some()
     }
 
+    pub(super) fn has_later_bundle(&self, name: Name) -> bool {
+        self.bundles.has_later(name.cluster, name.root)
+    }
+
     /// Downloads and verifies a snapshot. The inner error says why this snapshot is unusable; after
     /// the outer one, trying another snapshot would lose data for no reason.
     pub(super) fn fetch(&self, stored: Stored) -> anyhow::Result<Result<Base<'a>, String>> {
@@ -209,6 +214,9 @@ impl<'a> Source<'a> {
     ) -> anyhow::Result<Replayed> {
         let spool = Scratch(self.new_folder()?);
         let Chain { objects, mut findings, claimed_epoch } = self.scan(base, horizon, &spool.0)?;
+        if objects.is_empty() {
+            findings.extend(self.missing_log(base)?);
+        }
         let (trust, root) = (base.root.trust(&base.state)?, base.root.key()?);
         let identity = Identity { cluster: trust.cluster, node: NodeId::FIRST };
         let state = base.state.copy_to(&self.new_folder()?.join("state"), identity)?;
@@ -260,6 +268,26 @@ impl<'a> Source<'a> {
             findings,
             claimed_epoch,
         })
+    }
+
+    /// Reports a log that does not even reach the last object that the snapshot's state records.
+    /// No later object can show that loss.
+    fn missing_log(&self, base: &Base<'_>) -> anyhow::Result<Option<Finding>> {
+        let head = LogBackup::load(&base.state.latest(), &())?.and_then(|backup| backup.head);
+        let Some(head) = head.filter(|head| head.incarnation == base.folder.incarnation) else {
+            return Ok(None);
+        };
+        let listed = log::last_listed(&self.bucket, base.folder, head.last.saturating_sub(1));
+        let listed = self.runtime.block_on(listed).context("cannot list the bucket")?;
+        Ok((listed < head.last).then(|| Finding {
+            path: base.folder.to_string(),
+            problem: format!(
+                "the backup is continuous, but its log is missing from entry {} on; copy or mount \
+                 all of snapshot-log/ too",
+                head.last
+            ),
+            loses_entries: true,
+        }))
     }
 
     /// Verifies the log that follows a snapshot, and copies its objects into `spool`.
