@@ -54,8 +54,14 @@ fn setup_renews_its_certificates_and_reports_a_failure() -> anyhow::Result<()> {
     let renew = format!("{SETUP} --renew");
     shell.exits(&renew, 1, &["run setup without --renew first"])?;
     shell.succeeds(&format!("{SETUP} --address 127.0.1.1; cp -a my*/setup copy"))?;
+    // Only the real root can give a file away.
+    let access = format!("stat -c %u:%g:%a {ADMIN}");
+    let given = format!("chmod 640 {ADMIN}; chown 4201:4202 {ADMIN} 2>/dev/null || true; {access}");
+    let given = shell.succeeds(&given)?;
     set_day(&shell, 31)?;
     until_valid_on(&shell, 390)?;
+    let kept = shell.succeeds(&format!("{access} my*/setup/cluster/admin/admin.previous.pem"))?;
+    ensure!(kept.lines().eq([given.trim(); 2]), "{given} became {kept}");
     shell.succeeds("twinkeep --config copy/cluster/admin/admin.toml whoami")?;
     ensure!(!shell.succeeds(&renew)?.contains("was renewed"));
 

@@ -3,8 +3,9 @@
 //! A renewal keeps the key and does not revoke the old certificate. It therefore replaces a single
 //! file and needs no lock, and the owner's off-host copy stays valid until its own expiry.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use super::super::{ADMIN, OPS};
 use super::layout::Layout;
 use super::{CLUSTER_FILE, OUTPUT, WAIT_MAX, endpoints, new_admin};
 use crate::context::{CallerFiles, Context};
-use crate::ui::output::{Show, plain, replace, show, shown, time};
+use crate::ui::output::{Show, plain, replace, replace_with, show, shown, time};
 
 /// The age at which a certificate is renewed, unless half of its lifetime is less.
 const AGE_MAX_S: u64 = 30 * 24 * 3600;
@@ -87,7 +88,9 @@ pub(super) async fn renew(layout: &Layout, cluster: &ClusterFile) -> Report {
             Err(error) => {
                 // An outage between renewals leaves nothing to fix.
                 if is_refused(&error) || facts(&path).is_ok_and(|facts| is_due(&facts)) {
-                    let _ = replace(&failure, format!("{error:#}").as_bytes(), 0o600);
+                    let text = format!("{error:#}");
+                    let _ = write_like(&path, &failure, &text)
+                        .or_else(|_| replace(&failure, text.as_bytes(), 0o600));
                 }
                 report.failures.push(error.context(format!("cannot renew {}", shown(&path))));
             }
@@ -108,19 +111,19 @@ async fn renew_one(
         && older.valid_at(now_unix())
     {
         eprintln!("{} was renewed while the clock was ahead; undoing that", shown(&path));
-        replace(&path, input::text(&previous)?.as_bytes(), 0o600)?;
+        write_like(&path, &path, &chain_text(&previous)?)?;
         current = older;
     }
     let client = check(files, cluster).await?;
     let renewed = is_due(&current);
     if renewed {
         // First, so that a full disk does not use up the caller's certificates.
-        replace(&previous, input::text(&path)?.as_bytes(), 0o600)?;
+        write_like(&path, &previous, &chain_text(&path)?)?;
         let key = pem::read_private_key(&input::pem(files.path("key"), input::SECRET_BYTES_MAX)?)?;
         let csr_pem = pem::certificate_request(&key.certificate_request()?);
         let request = v1::RenewCertificateRequest { csr_pem, ..Default::default() };
         let chain = client.renew_certificate(request).await?.certificate_chain_pem;
-        replace(&path, chain.as_bytes(), 0o600)?;
+        write_like(&path, &path, &chain)?;
         let old = std::mem::replace(&mut current, facts(&path)?);
         ensure!(
             current.not_after_unix > old.not_after_unix,
@@ -130,6 +133,32 @@ async fn renew_one(
     }
     let valid_until = time(current.not_after_unix.saturating_mul(1000));
     Ok(Certificate { caller: files.caller, valid_until, renewed })
+}
+
+/// Writes a file with the owner, group and mode of `certificate`, which root may renew for a user.
+fn write_like(certificate: &Path, path: &Path, text: &str) -> anyhow::Result<()> {
+    let old = certificate.metadata();
+    let old = old.with_context(|| format!("cannot read {}", shown(certificate)))?;
+    replace_with(path, text.as_bytes(), 0o600, |new| {
+        // The mode comes first, because changing that of another user's file needs CAP_FOWNER.
+        new.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
+        let Err(error) = fchown(new, Some(old.uid()), Some(old.gid())) else { return Ok(()) };
+        let own = new.metadata()?;
+        if own.uid() != old.uid() {
+            let remedy = "run the command as that user, or as root with CAP_CHOWN";
+            return Err(io::Error::other(format!("cannot keep its owner: {error}; {remedy}")));
+        }
+        // An expired certificate would lock out its owner too.
+        if own.gid() != old.gid() {
+            eprintln!("warning: cannot keep the group of {}: {error}", shown(path));
+        }
+        Ok(())
+    })
+}
+
+/// Returns only a file's certificates, so that a link cannot make root copy anything else.
+fn chain_text(path: &Path) -> anyhow::Result<String> {
+    Ok(pem::certificates(&pem::read_certificates(&input::pem(path, input::TEXT_BYTES_MAX)?)?))
 }
 
 /// Returns a client if the cluster accepts the caller's certificate.
