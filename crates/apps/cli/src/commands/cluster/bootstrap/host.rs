@@ -143,7 +143,10 @@ impl Host<'_> {
         let status = child.wait().await?;
         if !status.success() {
             // Standard output may contain shares, and is never shown.
-            bail!("{} (`{program}`, {status})", String::from_utf8_lossy(&errors).trim());
+            let errors = String::from_utf8_lossy(&errors);
+            // The last line of a longer text may end with an option to copy.
+            let space = if errors.trim().contains('\n') { '\n' } else { ' ' };
+            bail!("{}{space}(`{program}`, {status})", errors.trim());
         }
         Results::parse(&output).context(
             "hosts.shell returned no result; it must start `sh` and pass standard input to it, \
