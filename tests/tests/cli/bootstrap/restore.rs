@@ -123,6 +123,99 @@ fn later_run_neither_changes_nor_skips_a_restore() -> anyhow::Result<()> {
 }
 
 #[test]
+fn slow_repeated_move_does_not_keep_the_state_of_its_first_attempt() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds(&format!("{KILL}; mv .config old; mv saved/recovery/shares/share-2.txt ."))?;
+    let restore =
+        format!("{SETUP} --volume my-new --restore saved --backup $PWD/backup --address 127.0.1.2");
+    shell.exits(&restore, 7, &["Waiting for shares"])?;
+    let write_on_old_host = |alias: &str| {
+        shell.succeeds(&format!(
+            "{KILL}; rm -rf .config; cp -a old .config; {SETUP} --volume my-old
+             twinkeep key create --alias {alias}
+             echo {alias} | twinkeep encrypt --key alias/{alias} -o {alias}.enc"
+        ))?;
+        until_backed_up(&shell, "twinkeep")?;
+        shell.succeeds(&format!("{KILL}; rm -r .config"))
+    };
+    let restore = format!("{restore} --share share-2.txt");
+    let refusal = ["later entries of incarnation 1", "backup-ends"];
+
+    write_on_old_host("second")?;
+    shell.exits(&restore, 1, &refusal)?;
+    shell.succeeds(&format!("{KILL}; rm -r my-new/data; {restore}"))?;
+    shell.exits("twinkeep decrypt second.enc", 0, &["second"])?;
+
+    // A complete restore is checked too, and the operator can give the writes up.
+    write_on_old_host("third")?;
+    shell.exits(&restore, 1, &refusal)?;
+    let (_, printed) = shell.run(&format!("rm my-new/setup/cluster/backup-ends; {restore}"))?;
+    ensure!(printed.contains("not read again"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn backup_without_its_log_is_refused_and_a_cancel_keeps_the_settings() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds(&format!(
+        "sed -i 's/^outbound.allow = .*/outbound.allow = [\"127.0.1.9:5432\"]/' \
+             my-old/setup/cluster.toml
+         {SETUP} --volume my-old; {KILL}
+         mv my-old/data data; mkdir copy; cp -a backup/snapshots copy"
+    ))?;
+    let restore = format!("{SETUP} --volume my-old --restore saved --backup $PWD/copy");
+    shell.exits(&restore, 1, &["its log is missing", "--accept-loss"])?;
+
+    shell.succeeds(&format!(
+        "rm -r my-old/data my-old/setup/cluster; mv data my-old/data
+         mv my-old/setup/cluster.~1~ my-old/setup/cluster; {SETUP} --volume my-old
+         grep 127.0.1.9:5432 my-old/twinkeepd.toml"
+    ))?;
+    let accepted = format!("{KILL}; rm -r my-old/data; {restore} --accept-loss");
+    shell.exits(&accepted, 0, &["cluster.~1~/replaced/cluster.toml, differs"]).map(drop)
+}
+
+#[test]
+fn slow_enabled_instance_serves_its_host_in_a_new_subnet() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds("twinkeep instance enable main --vpc vpc-main --vswitch vsw-a")?;
+    until_backed_up(&shell, "twinkeep")?;
+    shell.succeeds("ip address add 10.9.0.5/24 dev lo")?;
+    let restore = |volume: &str| {
+        shell.succeeds(&format!(
+            "{KILL}; rm -r .config; cp -a backup {volume}
+             {SETUP} --volume my-{volume} --restore saved --backup $PWD/{volume} \
+                 --address 10.9.0.5 --cidr 10.9.0.0/24"
+        ))
+    };
+    let printed = restore("new")?;
+    ensure!(!printed.contains("add-cidr"), "{printed}");
+    shell.exits("twinkeep decrypt hello.enc", 0, &["hello"])?;
+
+    // Without the cluster file, the vSwitch gets the name that the old range has.
+    shell.succeeds("rm saved/cluster.toml")?;
+    let remedy = "twinkeep network vpc add-cidr vpc-main --cidr 10.9.0.0/24";
+    let printed = restore("other")?;
+    ensure!(printed.contains(remedy), "{printed}");
+    shell.exits(&format!("{remedy}; twinkeep decrypt hello.enc"), 0, &["hello"]).map(drop)
+}
+
+#[test]
 fn warnings_do_not_displace_the_result_of_a_restore() -> anyhow::Result<()> {
     let steps = include_str!("../../../../crates/apps/cli/src/commands/cluster/bootstrap/host.sh");
     let log = "echo 'the backup is complete until then'; seq -f 'warning: name %g' 300";

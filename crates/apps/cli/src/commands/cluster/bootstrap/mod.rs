@@ -149,7 +149,7 @@ impl Bootstrap {
 
         let status = from_leader(&ops, false).await?;
         ops.require_state_index(status.applied_index);
-        let is_rotated = operators::check(&ops, cluster, out).await?;
+        let is_rotated = operators::check(&ops, cluster, &self.file, out).await?;
         membership::check(&nodes, &status.members)?;
         if self.is_setup {
             setup::check_members(&nodes, &status.members)?;

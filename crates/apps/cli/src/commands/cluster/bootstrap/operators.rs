@@ -1,6 +1,7 @@
 //! Compares the cluster file's operators with the cluster's, which only a ceremony can change.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::bail;
 use tonic::Code;
@@ -11,12 +12,14 @@ use super::cluster_file::ClusterFile;
 use super::initialize::check_unchanged;
 use super::output_dir::OutputDir;
 use crate::context::shell_word;
+use crate::ui::output::shown;
 
 /// Refuses a cluster file whose operators are not the cluster's. Returns whether the root key was
 /// rotated since `init`.
 pub(super) async fn check(
     ops: &Client,
     cluster: &ClusterFile,
+    file: &Path,
     out: &OutputDir,
 ) -> anyhow::Result<bool> {
     let root = match ops.describe_root(v1::DescribeRootRequest::default()).await {
@@ -30,9 +33,10 @@ pub(super) async fn check(
     if !options.is_empty() {
         let config = shell_word(&out.caller(OPS).path("toml").to_string_lossy());
         bail!(
-            "the cluster file's operators or approvals differ from the cluster's. Update the file \
+            "the cluster file's operators or approvals differ from the cluster's. Update {} \
              to match `twinkeep cluster root-key`, or change the cluster with\n  twinkeep \
              --config {config} operator change DIR {}",
+            shown(file),
             options.join(" ")
         );
     }

@@ -15,7 +15,7 @@ use super::super::host::Host;
 use super::super::output_dir::OutputDir;
 use super::super::prepare::Prepared;
 use super::super::{ADMIN, OPS};
-use super::{RestoreFlags, TEMPORARY_ADMIN};
+use super::{RestoreFlags, TEMPORARY_ADMIN, later_writes};
 use crate::context::CallerFiles;
 use crate::ui::output::plain_lines;
 
@@ -41,7 +41,7 @@ pub(super) async fn restore(
         }
         let folders = [ADMIN, OPS, TEMPORARY_ADMIN].map(|caller| out.path(caller));
         folders.iter().filter(|folder| folder.exists()).try_for_each(fs::remove_dir_all)?;
-        run(host, flags, source).await?;
+        run(host, out, flags, source).await?;
         nodes[0].in_cluster = true;
     }
     if id.exists() {
@@ -64,8 +64,14 @@ pub(super) async fn restore(
     Ok(())
 }
 
-async fn run(host: Host<'_>, flags: &RestoreFlags, source: &Access) -> anyhow::Result<()> {
+async fn run(
+    host: Host<'_>,
+    out: &OutputDir,
+    flags: &RestoreFlags,
+    source: &Access,
+) -> anyhow::Result<()> {
     let keys = flags.keys()?;
+    Box::pin(later_writes::record(out, flags, source, keys.bundles[0].cluster)).await?;
     let mut access = Zeroizing::new(Vec::with_capacity(64 << 10));
     source.danger_write_json(&mut *access)?;
     let mut options = flags.selection();

@@ -99,6 +99,11 @@ impl RestoreFlags {
         options.into_iter().flatten().chain(skipped).collect()
     }
 
+    /// Tells whether an incarnation in the backup is neither skipped nor the one to be started.
+    pub(super) fn is_former(&self, incarnation: u64) -> bool {
+        self.incarnation != Some(incarnation) && !self.skip_incarnation.contains(&incarnation)
+    }
+
     /// Returns the backup's location and the selection, one per line.
     pub(super) fn record(&self, url: &BucketUrl) -> String {
         [vec![url.to_string()], self.selection()].concat().join("\n")

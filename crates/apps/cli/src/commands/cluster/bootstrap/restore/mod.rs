@@ -1,14 +1,16 @@
 //! `twinkeep cluster bootstrap --restore`: starts the first node from a backup instead of
 //! initializing it, bootstraps the others, and resumes the backup.
 //!
-//! | module       | job                                                          |
-//! |--------------|--------------------------------------------------------------|
-//! | `flags`      | the options, and the operators' keys and shares              |
-//! | `first_node` | restores the first node, and watches for the old nodes       |
-//! | `unseal`     | starts and unseals the restored nodes                        |
-//! | `callers`    | issues the certificates that replace the saved ones          |
-//! | `backup`     | resumes the backup                                           |
-//! | `report`     | the checklist, and who must act if the restore has to wait   |
+//! | module         | job                                                        |
+//! |----------------|------------------------------------------------------------|
+//! | `flags`        | the options, and the operators' keys and shares            |
+//! | `first_node`   | restores the first node, and watches for the old nodes     |
+//! | `later_writes` | notices that the backup has grown since the restore        |
+//! | `unseal`       | starts and unseals the restored nodes                      |
+//! | `callers`      | issues the certificates that replace the saved ones        |
+//! | `network`      | checks that the restored network has the new ranges        |
+//! | `backup`       | resumes the backup                                         |
+//! | `report`       | the checklist, and who must act if the restore has to wait |
 //!
 //! The output directory has the file `restoring` until the last step has succeeded.
 
@@ -16,6 +18,8 @@ mod backup;
 mod callers;
 mod first_node;
 mod flags;
+mod later_writes;
+mod network;
 mod report;
 mod unseal;
 
@@ -80,7 +84,7 @@ impl Bootstrap {
         source: &Access,
     ) -> anyhow::Result<Outcome> {
         let marker = out.path(OutputDir::RESTORING);
-        if is_finished(out, &self.restore, &source.url)? {
+        if is_finished(out, &self.restore, source).await? {
             let report = Box::pin(self.advance(context, cluster, out)).await?;
             return Ok(Outcome::new(report, Restored::read(out, self.is_setup)?));
         }
@@ -94,9 +98,14 @@ impl Bootstrap {
         out.write(&marker, "")?;
         let wait = Duration::from_secs(self.wait);
         let mut nodes = prepare::prepare(cluster, out).await?;
+        let was_restored = nodes.iter().any(|node| node.in_cluster);
         first_node::restore(&mut nodes, out, &self.restore, source, self.first_admin()).await?;
         self.restore.check_unchanged(out, &source.url)?;
         first_node::check_old_nodes(&nodes, out, &self.restore.reused_addresses).await?;
+        if was_restored {
+            Box::pin(later_writes::check(out, source)).await?;
+            eprintln!("an earlier run has restored the first node; the backup is not read again");
+        }
 
         let joined = || nodes.iter().filter(|node| node.in_cluster && node.host.node.is_data());
         let client = |caller: &str| {
@@ -115,6 +124,7 @@ impl Bootstrap {
         let report = Box::pin(self.advance(context, cluster, out)).await?;
         if report.complete {
             Box::pin(backup::resume(&client(OPS)?, source, wait)).await?;
+            network::note_missing_ranges(&client(OPS)?, cluster, out).await?;
             callers::retire(&client(ADMIN)?, &out.caller(TEMPORARY_ADMIN)).await?;
             fs::remove_file(marker)?;
         }
@@ -128,15 +138,16 @@ impl Bootstrap {
 }
 
 /// Tells whether an earlier run has completed this restore, and says so.
-pub(super) fn is_finished(
+pub(super) async fn is_finished(
     out: &OutputDir,
     flags: &RestoreFlags,
-    url: &BucketUrl,
+    source: &Access,
 ) -> anyhow::Result<bool> {
     if out.path(OutputDir::RESTORING).exists() || !out.path(OutputDir::RESTORE_OPTIONS).exists() {
         return Ok(false);
     }
-    flags.check_unchanged(out, url)?;
+    flags.check_unchanged(out, &source.url)?;
+    Box::pin(later_writes::check(out, source)).await?;
     eprintln!("an earlier run has completed this restore; the backup is not read again");
     Ok(true)
 }

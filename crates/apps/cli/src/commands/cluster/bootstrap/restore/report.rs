@@ -13,6 +13,9 @@ use super::super::report::Report;
 use crate::context::shell_word;
 use crate::ui::output::{Show, plain, shown};
 
+/// The file with the checklist's items that apply only to this restore, one per line.
+const NOTES: &str = "restore-notes";
+
 const CHECKLIST: [&str; 6] = [
     "Keep the old nodes off permanently. Point DNS and clients at the new addresses.",
     "The audit log is not in the backup. Before you wipe an old node, copy `audit` from its data \
@@ -145,6 +148,15 @@ pub(in super::super) struct Restored {
 }
 
 impl Restored {
+    /// Adds an item to the checklist, which a later run may print.
+    pub(in super::super) fn note(out: &OutputDir, item: &str) -> anyhow::Result<()> {
+        let notes = out.read(NOTES)?.unwrap_or_default();
+        if notes.lines().any(|line| line == item) {
+            return Ok(());
+        }
+        out.write(&out.path(NOTES), &format!("{notes}{item}\n"))
+    }
+
     pub(in super::super) fn read(out: &OutputDir, is_setup: bool) -> anyhow::Result<Self> {
         let text = out.read(OutputDir::RESTORE_REPORT)?.unwrap_or_default();
         let rest = text.lines().find_map(|line| line.strip_prefix("the backup is complete until "));
@@ -157,6 +169,7 @@ impl Restored {
             ),
             format!("Read the warnings and any differences to review in {}.", shown(&report)),
         ];
+        checklist.extend(out.read(NOTES)?.unwrap_or_default().lines().map(plain));
         let options = out.read(OutputDir::RESTORE_OPTIONS)?.unwrap_or_default();
         for (option, item) in CONSEQUENCES {
             if options.lines().any(|line| line.starts_with(option)) {

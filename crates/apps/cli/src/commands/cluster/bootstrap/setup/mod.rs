@@ -12,6 +12,7 @@ mod layout;
 mod new_admin;
 mod recovery;
 mod renewal;
+mod replaced;
 mod restore;
 mod schedule;
 mod summary;
@@ -139,6 +140,7 @@ impl Setup {
         layout.check(is_complete)?;
         first_use::check_context(context, &layout.setup.join(OUTPUT))?;
         let dir = layout.open()?;
+        let is_restore_cancelled = replaced::put_back(&dir)?;
         let (cluster, access) = self.write_cluster_file(&layout, &dir).await?;
         let region = first_use::choose_region(self.aws_region.clone(), &dir, is_complete)?;
 
@@ -159,6 +161,9 @@ impl Setup {
             lifetime: LIFETIME_S,
             wait: WAIT_MAX.as_secs(),
             is_setup: true,
+            file: dir.path(CLUSTER_FILE),
+            // The restore has rewritten the node's configuration too.
+            apply_changes: is_restore_cancelled,
             next_backup: access.as_ref().map(backup::request).map(Box::new),
             ..Bootstrap::default()
         };

@@ -1,10 +1,10 @@
 //! `twinkeep setup --restore`: adapts the saved cluster file to this host, and runs bootstrap's
 //! restore on it. The rest of setup then treats the host like any that it has set up.
 
-use std::fs;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, ensure};
+use ipnet::IpNet;
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 use twinkeep_delivery::{Access, BucketUrl};
 use twinkeep_files::input;
@@ -17,16 +17,13 @@ use super::address::Address;
 use super::layout::Layout;
 use super::{
     CLUSTER_FILE, COMPLETE, NODE, OUTPUT, Setup, WAIT_MAX, backup, endpoints, first_use, own_node,
-    recovery,
+    recovery, replaced,
 };
 use crate::commands::cluster::admission::LIFETIME_S;
 use crate::context::Context;
 use crate::system::work_dir::{WorkDir, signature_files};
 use crate::ui::exit::Usage;
 use crate::ui::output::{show, shown};
-
-/// The files of setup's directory that stay valid on another host.
-const KEPT: [&str; 2] = ["audit.pem", "aws-region"];
 
 impl Setup {
     /// Restores this host from the `saved` recovery files. Returns `None` if it has to wait, and
@@ -68,7 +65,7 @@ impl Setup {
         if layout.has_node() && !is_restoring {
             let out = OutputDir::open(dir.path(OUTPUT))?;
             ensure!(
-                is_finished(&out, &self.restore_flags, &source.url)?,
+                is_finished(&out, &self.restore_flags, &source).await?,
                 "this host already has a node; to replace it with the backup, stop it and move its \
                  data directory away"
             );
@@ -87,6 +84,7 @@ impl Setup {
             lifetime: LIFETIME_S,
             wait: WAIT_MAX.as_secs(),
             is_setup: true,
+            file: path,
             bucket: self.bucket.clone(),
             restore: flags,
             ..Bootstrap::default()
@@ -100,7 +98,7 @@ impl Setup {
         })
     }
 
-    /// Writes the cluster file, and sets the credentials of an earlier node aside.
+    /// Writes the cluster file, and sets the files of an earlier node aside.
     async fn prepare_host(
         &self,
         layout: &Layout,
@@ -138,13 +136,24 @@ impl Setup {
         ClusterFile::parse(&text).context("the saved cluster file does not suit this host")?;
 
         let out = dir.path(OUTPUT);
-        if out.join(OutputDir::CLUSTER_ID).exists() && !out.join(OutputDir::RESTORING).exists() {
-            let mut names = (1..).map(|number| dir.path(&format!("{OUTPUT}.~{number}~")));
-            fs::rename(&out, names.find(|path| !path.exists()).context("no name is free")?)?;
-        }
+        let has_earlier =
+            out.join(OutputDir::CLUSTER_ID).exists() && !out.join(OutputDir::RESTORING).exists();
+        let copy = has_earlier.then(|| replaced::set_aside(dir)).transpose()?;
         let out = OutputDir::open(out)?;
         out.write(&out.path(OutputDir::RESTORING), "")?;
-        for name in KEPT {
+        if let Some((copy, own)) = copy.zip(dir.read(CLUSTER_FILE)?)
+            && own != text
+            && Some(own) != saved.read(CLUSTER_FILE)?
+        {
+            let item = format!(
+                "This host's earlier cluster file, {}, differs from the saved one. Copy the \
+                 settings that you need, such as outbound.allow, to {}, and run setup again.",
+                shown(&copy),
+                shown(&dir.path(CLUSTER_FILE))
+            );
+            Restored::note(&out, &item)?;
+        }
+        for name in replaced::PORTABLE {
             if let Some(text) = saved.read(name)? {
                 dir.write(&dir.path(name), &text)?;
             }
@@ -186,6 +195,12 @@ impl Setup {
         }
         let zone = file["nodes"][NODE]["zone"].as_str().unwrap_or_default().to_owned();
         file["zones"][&zone]["cidr"] = value(address.cidr.to_string());
+        // The restored network has the old name with the old range, and would ignore the new range.
+        let is_apart = |old: IpNet| !old.contains(&address.cidr) && !address.cidr.contains(&old);
+        if old.is_some_and(|old| is_apart(old.cidr(&zone))) {
+            let range = address.cidr.trunc().to_string().replace(['.', ':', '/'], "-");
+            file["zones"][&zone]["vswitch"] = value(format!("vsw-{range}"));
+        }
         let node = &mut file["nodes"][NODE];
         (node["address"], node["local"]) = (value(&address.host), value(true));
         let files = flags.identities.iter().map(absolute).collect::<Result<Vec<_>, _>>()?;
