@@ -124,6 +124,11 @@ impl Model {
         !self.compared().iter().all(|end| end.has_trust_of(&self.state))
     }
 
+    /// Tells whether an earlier restore undid a root key rotation that has not been repeated.
+    pub(super) fn has_replaced_root(&self) -> bool {
+        self.ends.iter().any(|end| end.root > self.state.root)
+    }
+
     /// Checks whether a resource should work after a restore from the bucket.
     pub(super) fn check_use(&self, id: Step, works: bool, review: &Review) -> anyhow::Result<()> {
         let resource = &self.resources[&id];

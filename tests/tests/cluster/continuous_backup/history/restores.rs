@@ -143,14 +143,15 @@ impl History {
     }
 
     /// The restore must refuse to undo the newest incarnation's rotations without the flag, and may
-    /// refuse for those of any compared incarnation.
+    /// refuse for those of any compared incarnation, or for a root key that was ever replaced.
     fn restore_bucket(&self, flags: &str, undoes_trust: bool) -> anyhow::Result<Review> {
         let ran = self.incident.cluster.shell(&self.incident.restore_script(flags))?;
         if ran.code == 0 {
             ensure!(!undoes_trust, "a rotation was undone without {UNDO_TRUST}: {ran:?}");
             return self.incident.review();
         }
-        ensure!(self.model.has_trust_changes() && ran.err.contains(UNDO_TRUST), "{ran:?}");
+        let is_expected = self.model.has_trust_changes() || self.model.has_replaced_root();
+        ensure!(is_expected && ran.err.contains(UNDO_TRUST), "{ran:?}");
         self.incident.restore(&format!("{flags} {UNDO_TRUST}"))
     }
 
