@@ -353,16 +353,19 @@ def test_certificate_is_renewed_although_its_group_cannot_be_kept(pki, monkeypat
     assert Path("app.pem").read_text().endswith("\n\n") and "another owner" in caplog.text
 
 
-def test_renewal_under_a_wrong_clock_is_undone(pki, monkeypatch):
+@pytest.mark.parametrize("days", [1, 40])
+def test_certificate_from_another_clock_is_used_once_it_is_valid(pki, monkeypatch, days):
     path, old = Path(shutil.copy(pki / "node.pem", "app.pem")), (pki / "node.pem").read_text()
-    key, start = pki / "node.key", datetime.now(UTC) + timedelta(days=40)
+    key, start = pki / "node.key", datetime.now(UTC) + timedelta(days=days)
     signer, name = serialization.load_pem_private_key(key.read_bytes(), None), x509.Name([])
     builder = x509.CertificateBuilder(name, name, signer.public_key(), 1, start, start + timedelta(days=30))
     new = builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
     _renewal.Renewal(path, key)._renew(lambda *_: SimpleNamespace(certificate_chain_pem=new, warning=""))
     assert path.read_text() == new
-    _renewal.Renewal(path, key)
+    renewal = _renewal.Renewal(path, key)
     assert path.read_text() == old
+    # A renewal is needed only if the old certificate, of 30 days, expires first.
+    assert renewal._choose() == (days > 30)
     # It was this clock that was wrong.
     monkeypatch.setattr(_renewal, "time", SimpleNamespace(time=lambda: start.timestamp() + 1))
     _renewal.Renewal(path, key)

@@ -495,7 +495,7 @@ impl Builder {
             if let Some(Identity::Files { chain, key }) = &self.identity
                 && self.renew_certificate
             {
-                crate::credentials::revert_if_invalid(chain, key);
+                crate::credentials::choose_certificate(chain, key);
             }
             credentials.certificate = self.read_identity()?.map(Arc::new);
         }

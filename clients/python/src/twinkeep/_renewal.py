@@ -35,14 +35,13 @@ class Renewal:
         if "PRIVATE KEY" in read_text(certificate, f"certificate {certificate}"):
             raise ConfigError(f"renew_certificate replaces {certificate}, so move the key to another file")
         self._certificate, self._private_key = certificate, private_key
-        self._revert_if_invalid()
+        self._choose()
 
     def run(self, send: Send, closed: Closed) -> None:
         share, pause = random.uniform(*DUE), PAUSE_MIN_S
         while not closed.is_set():
-            self._revert_if_invalid()
             try:
-                if self._is_due(share):
+                if self._choose() and self._is_due(share):
                     self._renew(send)
                     pause = min(2 * pause, PAUSE_MAX_S)
                 else:
@@ -54,9 +53,8 @@ class Renewal:
             closed.wait(pause * random.uniform(0.5, 1))
 
     def _is_due(self, share: float) -> bool:
-        certificate = x509.load_pem_x509_certificate(read_text(self._certificate, "certificate").encode())
-        start = certificate.not_valid_before_utc.timestamp() + BACKDATED_S
-        end = certificate.not_valid_after_utc.timestamp()
+        start, end = _validity(read_text(self._certificate, "certificate"))
+        start += BACKDATED_S
         return time.time() >= start + (end - start) * share
 
     def _renew(self, send: Send) -> None:
@@ -72,16 +70,21 @@ class Renewal:
         if response.warning:
             log.warning("the certificate %s was not extended: %s", self._certificate, response.warning)
 
-    def _revert_if_invalid(self) -> None:
-        """Exchanges the certificate with the previous one if only that is valid now.
+    def _choose(self) -> bool:
+        """Puts the newest valid one of the two certificates in use, in case a clock is or was wrong.
 
-        This undoes a renewal under a clock that was ahead, and itself under one that was behind.
+        Returns False if the second one becomes valid before the one in use expires, and so needs no renewal.
         """
         with suppress(*_FAILURES):
-            if not _is_valid(current := self._read("")) and _is_valid(previous := self._read(PREVIOUS)):
-                self._save(previous, "")
+            current, second, now = self._read(""), self._read(PREVIOUS), time.time()
+            (start, end), (other_start, other_end) = _validity(current), _validity(second)
+            if other_start <= now <= other_end and (not start <= now <= end or other_start > start):
+                self._save(second, "")
                 self._save(current, PREVIOUS)
-                log.warning("%s is not valid at this time; using the previous one", self._certificate)
+                log.warning("a clock was wrong; exchanged %s with its %s", self._certificate, PREVIOUS)
+                return not now < start < other_end
+            return not now < other_start < end
+        return True
 
     def _read(self, suffix: str) -> str:
         """Reads only a certificate, because the path could be another user's link to a file of root."""
@@ -138,10 +141,9 @@ class Renewal:
         return request.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def _is_valid(chain: str) -> bool:
+def _validity(chain: str) -> tuple[float, float]:
     certificate = x509.load_pem_x509_certificate(chain.encode())
-    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return start.timestamp() <= time.time() <= end.timestamp()
+    return certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
 
 
 def _give(descriptor: int, old: os.stat_result, path: Path) -> None:

@@ -21,7 +21,7 @@ use twinkeep_pki::credential::CredentialError;
 use zeroize::Zeroizing;
 
 pub use self::login::Login;
-pub(crate) use self::renewal::{Renewal, revert_if_invalid};
+pub(crate) use self::renewal::{Renewal, choose_certificate};
 pub(crate) use self::session::Session;
 pub(crate) use self::token::{Token, TokenSource};
 use crate::builder::now_unix;

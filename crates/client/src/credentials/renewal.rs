@@ -1,10 +1,12 @@
 //! Renews the caller's certificate after 50 to 60% of its lifetime.
 //!
 //! The private key stays, so a renewal replaces one file and a crash cannot leave a mismatched
-//! pair. The replaced certificate is kept as `FILE.previous`, in case the clock was wrong.
+//! pair. A second certificate is kept as `FILE.previous`, in case a clock is wrong: the replaced
+//! one, or a new one that is not valid yet.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -57,13 +59,18 @@ impl Renewal {
     pub(super) async fn renew_if_due(&mut self, client: &Client) {
         let Credentials { label, certificate, renewals, .. } = &client.shared.credentials;
         let Some(facts) = certificate.as_ref().map(|in_use| in_use.facts()) else { return };
-        if !facts.valid_at(now_unix()) && revert_if_invalid(&self.chain, &self.key) {
-            return client.shared.reload();
-        }
         let Facts { not_before_unix, not_after_unix, .. } = facts;
         let lifetime = Duration::from_secs(not_after_unix.saturating_sub(not_before_unix))
             .saturating_sub(Validity::CLOCK_SKEW);
         let due_unix = not_after_unix - lifetime.mul_f64(1.0 - self.share).as_secs();
+        if (not_before_unix..due_unix).contains(&now_unix()) {
+            return;
+        }
+        match choose_certificate(&self.chain, &self.key) {
+            Choice::Exchanged => return client.shared.reload(),
+            Choice::Waiting => return,
+            Choice::Kept => {}
+        }
         if !(due_unix.max(self.next_attempt_unix)..=not_after_unix).contains(&now_unix()) {
             return;
         }
@@ -91,53 +98,72 @@ impl Renewal {
         let cannot_write = |error: io::Error| format!("cannot write {:?}: {error}", self.chain);
         // A certificate that cannot be saved would count against the caller's limit, and would end
         // the warnings about the one in use. So both files are first written with the current one.
-        let (path, current) = (self.chain.clone(), read_chain(&self.chain, &key)?);
+        let (path, current) = (self.chain.clone(), read_chain(&self.chain, &key)?.0);
         let saved = spawn_blocking(move || save_both(&path, &current, &current)).await?;
-        let file = saved.and_then(|()| replacement(&self.chain, "")).map_err(cannot_write)?;
+        saved.map_err(cannot_write)?;
         let csr_pem = pem::certificate_request(&request);
         let request = v1::RenewCertificateRequest { csr_pem, ..Default::default() };
         let response = client.renew_certificate(request).await?;
         let chain = response.certificate_chain_pem;
-        Credential::from_pem(chain.as_bytes(), &key, now_unix())?;
-        let written = spawn_blocking(move || file.commit(chain.as_bytes())).await?;
+        let is_valid = validity(chain.as_bytes(), &key)?.contains(&now_unix());
+        let file = replacement(&self.chain, if is_valid { "" } else { PREVIOUS });
+        let written = spawn_blocking(move || file?.commit(chain.as_bytes())).await?;
         written.map_err(cannot_write)?;
+        if !is_valid {
+            return Err("the new certificate is not valid yet; check this host's clock".into());
+        }
         client.shared.reload();
         // The certificate still expires as planned, for example together with its CA.
         if response.warning.is_empty() { Ok(()) } else { Err(response.warning.into()) }
     }
 }
 
-/// Exchanges a certificate with the previous one if only that is valid now, and tells whether it
-/// did. This undoes a renewal under a clock that was ahead, and itself under one that was behind.
-pub(crate) fn revert_if_invalid(chain: &Path, key: &Path) -> bool {
-    let exchange = || -> Result<bool, Failure> {
-        let key = input::pem(key, input::SECRET_BYTES_MAX)?;
-        let is_valid = |chain: &[u8]| Credential::from_pem(chain, &key, now_unix()).is_ok();
-        let current = read_chain(chain, &key)?;
-        let previous = read_chain(&with_suffix(&chain.canonicalize()?, PREVIOUS), &key)?;
-        if is_valid(&current) || !is_valid(&previous) {
-            return Ok(false);
-        }
-        save_both(chain, &previous, &current)?;
-        tracing::warn!(?chain, "the certificate is not valid at this time; using the previous one");
-        Ok(true)
-    };
-    // The caller goes on to report the invalid certificate.
-    exchange().unwrap_or(false)
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    Kept,
+    Exchanged,
+    /// The second certificate becomes valid before the one in use expires.
+    Waiting,
 }
 
-/// Reads a certificate, whatever its validity. Nothing else may be copied, because the path
-/// could be another user's link to a file of root.
-fn read_chain(path: &Path, key: &[u8]) -> Result<Vec<u8>, Failure> {
+/// Puts the newest valid one of the two certificates in use.
+pub(crate) fn choose_certificate(chain: &Path, key: &Path) -> Choice {
+    let choose = || -> Result<Choice, Failure> {
+        let (key, now) = (input::pem(key, input::SECRET_BYTES_MAX)?, now_unix());
+        let (current, own) = read_chain(chain, &key)?;
+        let (second, other) = read_chain(&with_suffix(&chain.canonicalize()?, PREVIOUS), &key)?;
+        if other.contains(&now) && (!own.contains(&now) || other.start() > own.start()) {
+            save_both(chain, &second, &current)?;
+            tracing::warn!(?chain, "a clock was wrong; exchanged the certificate with {PREVIOUS}");
+            return Ok(Choice::Exchanged);
+        }
+        let is_waiting = now < *other.start() && other.start() < own.end();
+        Ok(if is_waiting { Choice::Waiting } else { Choice::Kept })
+    };
+    // Loading or renewing the certificate reports what is wrong with the files.
+    choose().unwrap_or(Choice::Kept)
+}
+
+/// Reads a certificate of a key, and when it is valid. Nothing else may be copied, because the
+/// path could be another user's link to a file of root.
+fn read_chain(path: &Path, key: &[u8]) -> Result<(Vec<u8>, RangeInclusive<u64>), Failure> {
     let chain = input::pem(path, input::SECRET_BYTES_MAX)?;
-    match Credential::from_pem(&chain, key, now_unix()) {
-        Ok(_) | Err(CredentialError::Validity { .. }) => {}
-        Err(error) => return Err(error.into()),
-    }
     if pem::read_private_key(&chain).is_ok() {
         return Err("the file also holds a private key; use two files".into());
     }
-    Ok(chain.to_vec())
+    Ok((chain.to_vec(), validity(&chain, key)?))
+}
+
+/// Checks that a certificate belongs to a key, and returns the times at which it is valid.
+fn validity(chain: &[u8], key: &[u8]) -> Result<RangeInclusive<u64>, CredentialError> {
+    let checked = match Credential::from_pem(chain, key, now_unix()) {
+        Err(CredentialError::Validity { not_before_unix, .. }) => {
+            Credential::from_pem(chain, key, not_before_unix)
+        }
+        checked => checked,
+    };
+    let Facts { not_before_unix, not_after_unix, .. } = checked?.facts();
+    Ok(not_before_unix..=not_after_unix)
 }
 
 fn save_both(path: &Path, current: &[u8], previous: &[u8]) -> io::Result<()> {
@@ -202,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_is_exchanged_only_with_a_valid_predecessor() {
+    fn newest_valid_certificate_is_used_and_a_later_one_is_awaited() {
         let (dir, day) = (tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
         let [chain, previous, key_file] =
             ["a.pem", "a.pem.previous", "a.key"].map(|name| dir.path().join(name));
@@ -210,21 +236,26 @@ mod tests {
         fs::write(&key_file, pem::danger_private_key(&key).as_bytes()).unwrap();
         let lifetime = Validity::starting(now - 90 * 86_400, day * 365);
         let ca = Authority::<Callers>::create(ClusterId::from_bytes([7; 16]), lifetime).unwrap();
-        let [expired, valid, early] = [now - 40 * 86_400, now, now + 4 * 86_400].map(|start| {
+        let [expired, older, valid, early, far] = [-40, -16, 0, 4, 40].map(|days| {
+            let start = now.saturating_add_signed(days * 86_400);
             let (name, validity) = ("app".parse().unwrap(), Validity::starting(start, day * 30));
             pem::certificates(&[ca.issue_caller(&key.public_key(), name, validity).unwrap()])
         });
-        for (current, older, is_exchanged) in [
-            (&early, &valid, true),
-            (&expired, &valid, true),
-            (&early, &expired, false),
-            (&valid, &early, false),
+        for (current, second, choice) in [
+            (&early, &valid, Choice::Exchanged),
+            (&expired, &valid, Choice::Exchanged),
+            (&older, &valid, Choice::Exchanged),
+            (&valid, &older, Choice::Kept),
+            (&early, &expired, Choice::Kept),
+            (&older, &early, Choice::Waiting),
+            (&older, &far, Choice::Kept),
         ] {
             fs::write(&chain, current).unwrap();
-            fs::write(&previous, older).unwrap();
-            assert_eq!(revert_if_invalid(&chain, &key_file), is_exchanged);
+            fs::write(&previous, second).unwrap();
+            assert_eq!(choose_certificate(&chain, &key_file), choice);
             let found = [&chain, &previous].map(|path| fs::read_to_string(path).unwrap());
-            let expected = if is_exchanged { [older, current] } else { [current, older] };
+            let is_exchanged = choice == Choice::Exchanged;
+            let expected = if is_exchanged { [second, current] } else { [current, second] };
             assert_eq!(found.each_ref(), expected);
         }
     }
