@@ -57,8 +57,11 @@ pub(super) fn added(proposed: &Proposed<'_>, after: &dyn Read) -> Result<Option<
             lines
         }
         Command::Credential(change) => {
-            let CredentialChange::SetIssuer(name, Some(issuer), _) = &**change else {
-                return Ok(None);
+            let CredentialChange::SetIssuer(name, issuer, _) = &**change else { return Ok(None) };
+            // A deletion waits only for this reason.
+            let Some(issuer) = issuer else {
+                let line = "the issuer's JWTs may get the callers of another with the same `iss`";
+                return Ok(Some(vec![line.to_owned()]));
             };
             let callers = issuer.rules.iter().map(|rule| &rule.caller);
             let mut lines: Lines =
@@ -189,8 +192,10 @@ pub(super) fn held(
         let within = scope_name(state, *scope)?;
         all.push((*scope, format!("{count} key or secret policies allow {caller} in {within}")));
     }
-    for (_, line) in all.iter_mut().filter(|(scope, _)| attached.local.contains(scope)) {
-        line.push_str(" (only with that instance's login roles)");
+    for (scope, line) in &mut all {
+        if attached.local.contains(scope) && !is_deny(line) {
+            line.push_str(" (only with that instance's login roles)");
+        }
     }
     let (shown, hidden): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(scope, _)| is_visible(proposed, *scope));
@@ -244,10 +249,13 @@ fn moved_defaults(
 
 /// Returns the new lines that are no Deny, and the Denies that are gone or have changed.
 fn widened(old: &[String], new: &[String]) -> Lines {
-    let is_deny = |line: &String| line.starts_with("deny ") && !line.starts_with("deny has ");
     let given = without(new, old).into_iter().filter(|line| !is_deny(line));
-    let lifted = without(old, new).into_iter().filter(is_deny);
+    let lifted = without(old, new).into_iter().filter(|line| is_deny(line));
     given.chain(lifted.map(|line| format!("no longer {line}"))).collect()
+}
+
+fn is_deny(line: &str) -> bool {
+    line.starts_with("deny ") && !line.starts_with("deny has ")
 }
 
 /// Returns the lines that `other` lacks.

@@ -214,6 +214,7 @@ fn rule_scopes(call: &AdmittedCall, state: &dyn Read) -> Result<Vec<String>, Cal
 fn own_rules(call: &AdmittedCall, state: &dyn Read) -> Result<Vec<InstanceId>, CallError> {
     let mut rules = Rule::list(state, Rule::PREFIX, &[], Rule::MAX)?;
     rules.retain(|rule| rule.approvers.iter().any(|one| one.caller == *call.caller()));
+    rules.retain(|rule| !call.has_namesake_in(rule.scope));
     Ok(rules.iter().map(|rule| rule.scope).collect())
 }
 

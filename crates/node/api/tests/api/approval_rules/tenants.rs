@@ -146,3 +146,14 @@ async fn cluster_wide_namesake_is_not_the_requester_of_a_local_admins_change() {
         node.ok(local, rpc, body).await;
     }
 }
+
+#[tokio::test]
+async fn cluster_wide_namesake_of_a_local_approver_neither_lists_nor_rejects() {
+    let (node, _) = &with_namesakes().await;
+    node.ok("tenant", "GrantRoles", orders_gets("ROLE_AUDITOR", "main")).await;
+    node.ok(OWNER, "PutApprovalRule", rule("main", &["dee", "orders"])).await;
+    let id = gated(node, "tenant", "GrantRoles", &grant("main")).await;
+    assert_eq!([pending(node, "dee").await, pending(node, "orders").await], [1, 0]);
+    let refusal = node.reason("orders", "RejectChange", json!({"approvalId": id})).await;
+    assert_eq!(refusal, "PERMISSION_DENIED");
+}

@@ -133,7 +133,7 @@ fn with_local(
         return Ok((name, revision));
     }
     let (name, callers) = fingerprinted(name, Some(local));
-    Ok((name, format!("{revision}, local callers in {callers}")))
+    Ok((name, format!("{revision}, callers' login roles in {callers}")))
 }
 
 /// As [`target`], for the settings of the cluster and its instances.

@@ -41,6 +41,12 @@ impl AdmittedCall {
         let own = self.authenticated.instance().map(|id| id.to_string());
         described.requester == *self.caller() && signed_in.map(|(_, id)| id) == own.as_ref()
     }
+
+    /// Tells whether an instance has its own caller under this cluster-wide credential's name.
+    #[must_use]
+    pub fn has_namesake_in(&self, instance: InstanceId) -> bool {
+        self.authenticated.instance().is_none() && self.binding().attached.local.contains(&instance)
+    }
 }
 
 impl Gating {

@@ -140,11 +140,13 @@ fn only_removes_keys(state: &dyn Read, name: &IssuerName, new: &JwtIssuer) -> Re
         && old == JwtIssuer { keys: old.keys.clone(), ..new.clone() })
 }
 
-/// Tells whether another issuer's rules could take over an issuer's JWTs.
+/// Tells whether another issuer's rules could take over an issuer's JWTs. Issuers are tried in the
+/// order of their names.
 fn has_successor(state: &dyn Read, name: &IssuerName) -> Result<bool, Fault> {
     let mut all = JwtIssuers::load(state, &())?.map(|all| all.issuers).unwrap_or_default();
     let Some((deleted, _)) = all.remove(name) else { return Ok(false) };
-    Ok(all.values().any(|(other, _)| other.issuer == deleted.issuer && !other.rules.is_empty()))
+    let mut later = all.iter().filter(|(other, _)| *other > name).map(|(_, (other, _))| other);
+    Ok(later.any(|other| other.issuer == deleted.issuer && !other.rules.is_empty()))
 }
 
 fn is_strict_subset<T: PartialEq>(new: &[T], old: &[T]) -> bool {
