@@ -117,11 +117,15 @@ async fn missing(call: &Call<'_>) -> Outcome {
     if is_by_accessor(call) || !call.client.operations().is_fresh() {
         return Err(explain(Error::not_found()));
     }
-    match roles::find(call).await {
+    let found = match roles::find(call).await {
         // A delegate may not read the role.
-        Err(error) if error.is(ErrorReason::PermissionDenied) => Ok(Reply::empty()),
-        found => found.map(|_| Reply::empty()).map_err(explain),
-    }
+        Err(error) if error.is(ErrorReason::PermissionDenied) => {
+            let role = Some(roles::name(call)?);
+            rpc!(call, ListSecretIdsRequest { role, page_size: 1 }).map(drop)
+        }
+        found => found.map(drop),
+    };
+    found.map(|()| Reply::empty()).map_err(explain)
 }
 
 pub(super) async fn lookup(call: &Call<'_>) -> Outcome {

@@ -67,11 +67,12 @@ async fn policy_allows_the_secret_ids_of_one_role_in_both_apis() {
 #[tokio::test]
 async fn delegate_is_not_refused_for_a_secret_id_that_is_gone() {
     let node = three_roles().await;
-    let allowed = ["RevokeSecretId", "ListSecretIds"].map(|action| statement("Allow", action, WEB));
+    let allow = |action| statement("Allow", action, "login-role/approle/w*");
+    let allowed = ["RevokeSecretId", "ListSecretIds"].map(allow);
     node.policy(of_main("ci"), json!(allowed)).await;
     let vault = Vault::sign_in(&node, "ci").await;
     for action in ["lookup", "destroy"] {
-        for (role, is_allowed) in [("web", true), ("db", false)] {
+        for (role, is_allowed) in [("web", true), ("db", false), ("wbe", false)] {
             let path = format!("auth/approle/role/{role}/secret-id/{action}");
             let (status, _) = vault.send("POST", &path, json!({"secret_id": "0".repeat(32)})).await;
             assert_eq!(status < 300, is_allowed, "{path}: {status}");
