@@ -166,7 +166,9 @@ impl Config {
             .chain([root])
             .chain(self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file))
             .chain(self.logins.values().flat_map(logins::Config::files));
-        let mut taken: BTreeSet<_> = files.map(|path| real_path(path)).collect();
+        // A file that is read may be a link.
+        let both = files.flat_map(|path| [Some(real_path(path)), path.canonicalize().ok()]);
+        let mut taken: BTreeSet<_> = both.flatten().collect();
         ensure!(self.sinks.len() <= SINKS_MAX, "sink: list at most {SINKS_MAX}");
         for sink in &self.sinks {
             sink.mode()?;
