@@ -38,7 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
     route!(Write "*mount/role/:role/secret-id/lookup", Read, secret_ids::lookup,
         ["ListSecretIds", "ListLoginRoles"], "secret_id"),
     route!(Write "*mount/role/:role/secret-id/destroy", Write, secret_ids::destroy,
-        ["RevokeSecretId", "ListLoginRoles"], "secret_id"),
+        ["RevokeSecretId", "ListLoginRoles", "ListSecretIds"], "secret_id"),
     route!(Write "*mount/role/:role/secret-id-accessor/lookup", Read, secret_ids::lookup,
         ["ListSecretIds"], "secret_id_accessor"),
     route!(Write "*mount/role/:role/secret-id-accessor/destroy", Write, secret_ids::destroy,
