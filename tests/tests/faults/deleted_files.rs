@@ -1,6 +1,7 @@
 //! Another program deletes files in the data folder of a running node.
 
 use anyhow::ensure;
+use rustix::process::Signal;
 use twinkeep_tests::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,4 +33,27 @@ async fn node_survives_a_cleanup_of_log_files_and_exits_without_other_files() ->
         ensure!(cluster.pid(node).is_none(), "the node still runs");
         Ok(())
     })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_that_loses_a_file_just_before_a_stop_is_replaced() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1", "--snapshot-every", "10"]).await?;
+    let node = cluster.node("a1")?;
+    let key = eventually(|| cluster.create_key())?;
+    // Enough writes that the first entries are purged from the log.
+    for _ in 0..30 {
+        cluster.create_key()?;
+    }
+    eventually(|| {
+        ensure!(cluster.messages(node).contains("a new snapshot was stored"), "no snapshot yet");
+        Ok(())
+    })?;
+    cluster.succeeds("twinkeep backup save saved; rm a1/data/snapshots/[0-9]*/CURRENT")?;
+    cluster.signal("a", Signal::TERM)?;
+    eventually(|| {
+        ensure!(cluster.pid(node).is_none(), "the node still runs");
+        Ok(())
+    })?;
+    cluster.start_all()?;
+    eventually(|| cluster.encrypt_at(node, &key)).map(drop)
 }

@@ -223,7 +223,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let newest = blocking(|| self.snapshots.newest()).map_err(io::Error::other)?;
+        let mut newest = blocking(|| self.snapshots.newest()).map_err(io::Error::other)?;
+        // openraft stops if a follower needs a snapshot before the keeper has replaced a lost one.
+        let index = newest.as_ref().and_then(SnapshotData::last_log_id).map(|id| id.index);
+        if index < self.snapshots.lost_index() {
+            newest = blocking(|| self.snapshots.build()).ok().flatten().or(newest);
+        }
         Ok(newest.map(SnapshotData::into_snapshot))
     }
 }

@@ -141,6 +141,9 @@ pub(crate) async fn serve(
         work.await?;
     }
     let is_removed = is_removed(&assembly);
+    if !is_removed {
+        deleted_files::before_sealing(&assembly).await;
+    }
     assembly.unsealer.seal(if is_removed { SealCause::Removed } else { SealCause::Shutdown });
     if is_removed {
         assembly.unsealer.save_or_report();
@@ -150,7 +153,7 @@ pub(crate) async fn serve(
             "no leader took the freshness lease back; revocations wait until it expires"
         );
     }
-    let files = deleted_files::check(&assembly).await;
+    let files = deleted_files::before_exit(&assembly).await;
     node.shutdown().await;
     ensure!(
         !is_removed,

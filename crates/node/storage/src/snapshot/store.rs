@@ -30,6 +30,8 @@ pub struct SnapshotStore {
     next_work_number: AtomicU64,
     /// The highest last index of a snapshot that [`Self::check_files`] has discarded.
     lost: Mutex<Option<u64>>,
+    /// Discarded snapshots whose folders still exist. Locked after `kept`.
+    incomplete: Mutex<Vec<Arc<Snapshot>>>,
 }
 
 impl SnapshotStore {
@@ -62,6 +64,7 @@ impl SnapshotStore {
             kept: Mutex::new(kept),
             next_work_number: AtomicU64::new(0),
             lost: Mutex::new(None),
+            incomplete: Mutex::default(),
         };
         Ok(store)
     }
@@ -90,7 +93,11 @@ impl SnapshotStore {
 
     /// Discards the snapshots of which another program has deleted a file. An empty file, which a
     /// checkpoint's write-ahead log usually is, is created again instead.
-    pub fn check_files(&self) {
+    ///
+    /// Returns whether the node still has a snapshot for its log, which is purged up to `purged`.
+    /// Until it has, a discarded snapshot keeps its other files, so that the file can be put back.
+    #[must_use]
+    pub fn check_files(&self, purged: Option<u64>) -> bool {
         for snapshot in self.kept() {
             let Some(file) = lost_file(&snapshot) else { continue };
             let mut kept = self.kept.lock();
@@ -99,11 +106,30 @@ impl SnapshotStore {
             };
             kept.remove(at);
             tracing::warn!(file = %file.display(), "discarding a snapshot that has lost a file");
-            // Not left to the last reader, because the replacement may get the same name.
-            snapshot.remove_folder();
             let mut lost = self.lost.lock();
             *lost = (*lost).max(Some(snapshot.manifest().index()));
+            self.incomplete.lock().push(snapshot);
         }
+        if self.lost_index().is_none() {
+            return true;
+        }
+        let mut kept = self.kept.lock();
+        let mut incomplete = self.incomplete.lock();
+        // `adopt` has reused these folders for replacements with the same name.
+        incomplete.retain(|snapshot| kept.iter().all(|kept| kept.folder != snapshot.folder));
+        let covers = |kept: &[Arc<Snapshot>]| kept.last().map(|k| k.manifest().index()) >= purged;
+        if !covers(&kept) {
+            let is_back =
+                |snapshot: &mut Arc<Snapshot>| load(&snapshot.folder, self.cluster).is_ok();
+            kept.extend(incomplete.extract_if(.., is_back));
+            kept.sort_by_key(|snapshot| snapshot.manifest().index());
+        }
+        let is_covered = covers(&kept);
+        if is_covered {
+            // Not left to the last reader, because a replacement may get the same name.
+            incomplete.drain(..).for_each(|snapshot| snapshot.remove_folder());
+        }
+        is_covered
     }
 
     /// Returns the highest last index of a snapshot that [`Self::check_files`] has discarded. The

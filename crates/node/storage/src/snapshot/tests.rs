@@ -453,16 +453,35 @@ fn files_that_the_receiver_holds_need_not_be_sent() {
 }
 
 #[test]
+fn snapshot_that_the_log_needs_keeps_its_other_files_until_it_is_replaced() {
+    let node = Node::filled(1, 1, 5);
+    let file = node.build().folder().join("CURRENT");
+    let contents = fs::read(&file).unwrap();
+    fs::remove_file(&file).unwrap();
+    assert!(!node.snapshots.check_files(Some(5)) && node.snapshots.latest().is_none());
+    fs::write(&file, contents).unwrap();
+    node.reopened().latest().unwrap().verify().unwrap();
+    assert!(node.snapshots.check_files(Some(5)) && node.snapshots.latest().is_some());
+
+    fs::remove_file(&file).unwrap();
+    assert!(!node.snapshots.check_files(Some(5)));
+    node.build();
+    assert!(node.snapshots.check_files(Some(5)));
+    assert_eq!((node.snapshots.kept().len(), node.snapshot_folders().len()), (1, 1));
+    node.reopened().latest().unwrap().verify().unwrap();
+}
+
+#[test]
 fn snapshot_that_loses_a_file_is_repaired_or_discarded() {
     let node = Node::filled(1, 1, 5);
     let snapshot = node.build();
     let wal = snapshot.manifest().empty_files().next().unwrap();
     fs::remove_file(snapshot.folder().join(wal)).unwrap();
-    node.snapshots.check_files();
+    assert!(node.snapshots.check_files(None));
     assert_eq!((node.snapshots.lost_index(), node.reopened().kept().len()), (None, 1));
 
     fs::remove_file(snapshot.folder().join("CURRENT")).unwrap();
-    node.snapshots.check_files();
+    assert!(node.snapshots.check_files(None));
     assert_eq!(node.snapshots.lost_index(), Some(5));
     assert!(node.snapshots.latest().is_none() && node.snapshot_folders().is_empty());
     node.build();
