@@ -197,6 +197,33 @@ async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_promotion_that_makes_elections_need_a_slow_disk_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
+    let learner = cluster.add_node("a2", "a")?;
+    cluster.until_caught_up().await?;
+    let at = cluster.node("a1")?.client_address;
+    let promote = format!("twinkeep --as admin --endpoint {at} cluster promote {learner}");
+    let delay = delay_syncs(&cluster, "a2", 300)?;
+    until_status(&cluster, &["the disk of node 2 is too slow"])?;
+    cluster.fails(&promote, 4, "its disk is too slow")?;
+    drop(delay);
+    eventually(|| cluster.succeeds(&promote)).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_leader_is_not_removed_while_all_disks_are_slow() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.twinkeep(&["zone", "drain", "b"])?;
+    let delays = ["a1", "b1", "w"].map(|node| delay_syncs(&cluster, node, 200));
+    let _delays = delays.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    until_status(&cluster, &["the disk of node 1 is too slow", "the disk of node 2 is too slow"])?;
+    let at = cluster.node("a1")?.client_address;
+    let remove = format!("twinkeep --as admin --endpoint {at} cluster remove 1 --yes");
+    cluster.fails(&remove, 4, "do not stop this leader")?;
+    eventually(|| cluster.create_key()).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_disks_elect_a_leader_once_the_nodes_override_the_timing() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     cluster.kill(cluster.nodes())?;

@@ -97,14 +97,16 @@ pub enum ClusterError {
     },
     /// The remaining voters run, but could not form a majority.
     #[error(
-        "node {node} cannot be removed now, because writes could stop without it: {faults}; fix \
-         that first, or stop node {node} and remove it if writes still work"
+        "node {node} cannot be removed now, because writes could stop without it: {faults}; \
+         {remedy}"
     )]
     NodeNeeded {
         /// The node that was to go.
         node: NodeId,
         /// The broken links and slow disks of the remaining voters.
         faults: String,
+        /// What the operator can safely do.
+        remedy: &'static str,
     },
     /// Another node was promoted and does not vote yet. Only one membership change runs at a time.
     #[error(

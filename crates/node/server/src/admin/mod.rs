@@ -9,4 +9,4 @@ pub(crate) mod root_rotation;
 pub(crate) mod seal_files;
 pub(crate) mod unseal;
 pub(crate) mod version;
-mod voters;
+pub(crate) mod voters;

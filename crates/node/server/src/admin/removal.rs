@@ -51,10 +51,12 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
                 ClusterError::WouldStop { node, left, silent }
             }
             (Ok(()), Some(awaited)) if votes => ClusterError::Awaited { node, awaited },
-            (Ok(()), _) => match Voters::of(raft).faults_after_removing(node) {
-                Some(faults) => ClusterError::NodeNeeded { node, faults },
-                None => return Ok(()),
-            },
+            (Ok(()), _) => {
+                let voters = Voters::of(raft);
+                let remedy = voters.remedy_for_removing(node);
+                let Some(faults) = voters.faults_after_removing(node) else { return Ok(()) };
+                ClusterError::NodeNeeded { node, faults, remedy }
+            }
         };
         if waited > RESPONSE_TIMEOUT {
             return Err(blocker);

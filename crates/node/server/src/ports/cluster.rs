@@ -36,6 +36,7 @@ use super::snapshot_saver::SnapshotSaver;
 use crate::admin::removal;
 use crate::admin::root_rotation::RootRotation;
 use crate::admin::unseal::{SealCause, Unsealer};
+use crate::admin::voters::Voters;
 use crate::identity::{Identity, JoinPass, PinnedPeer};
 use crate::node::possession::PossessionChecker;
 
@@ -261,6 +262,7 @@ impl ClusterControl for Cluster {
         deadline: Instant,
     ) -> Result<Committed, ClusterError> {
         let epoch = self.epoch()?;
+        let mut records = Vec::new();
         for node in nodes {
             let record = self.record(*node)?;
             let reports = self.node().health().reports;
@@ -272,6 +274,13 @@ impl ClusterControl for Cluster {
             if record.role == NodeRole::Data && *node != self.me {
                 self.possession.check(&record).await?;
             }
+            records.push(record);
+        }
+        if let Some(node) = Voters::of(self.node()).too_slow_to_promote(records) {
+            let why = "its disk is too slow, and every election would need its vote; make the disk \
+                       faster, promote a faster node with it, or run `twinkeep cluster set-timing \
+                       wide-area` and restart the nodes";
+            return Err(ClusterError::NotReady { node, why: why.into() });
         }
         self.set_standings(epoch, actor, nodes, Standing::Voter, deadline).await
     }
