@@ -16,7 +16,7 @@ pub enum Disk {
     /// Fast enough for the timing profile.
     #[default]
     Working,
-    /// Too slow for the node to vote within an election timeout.
+    /// So slow that the node's vote may come too late for an election.
     Slow,
     /// A sync does not return.
     Hung,
@@ -169,7 +169,8 @@ impl Survey {
         Self { are_writes_blocked, ..Self::combine(views, voters, warnings) }
     }
 
-    /// As [`Self::of`], but ignores what a witness reports. Refusals depend only on this.
+    /// As [`Self::of`], but ignores what a witness reports. Refusals depend on this, except
+    /// that a removal or promotion believes a witness whose disk hangs.
     #[must_use]
     pub fn trusted(views: &[View], voters: &[Voter]) -> Self {
         Self::combine(views, voters, |_| Report::default())

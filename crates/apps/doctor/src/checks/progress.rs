@@ -13,7 +13,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let is_up = |id: &&u64| facts.nodes.iter().any(|node| node.id == **id && node.counts());
     let lagging = lagging.iter().filter(is_up).map(|node| (node, "does not keep up with writes"));
     let slow = disks.chain(lagging).map(|(node, text)| {
-        let action = "check its disk, CPU and network; if all disks stay slow, `twinkeep cluster \
+        let action = "check its disk, CPU and network; if most disks stay slow, `twinkeep cluster \
                       set-timing wide-area` gives elections more time";
         let remedy = Remedy::from(action).see("runbook.md", "node-slow");
         warning("node-slow", text, remedy).with_subject(*node)

@@ -122,7 +122,8 @@ fn at_risk(
         .iter()
         .map(|node| {
             let place = &node.placement.zone;
-            format!("node {} of zone {place} is unreachable and is not counted", node.id)
+            let id = node.id;
+            format!("node {id} of zone {place} is unreachable or its disk hangs; it is not counted")
         })
         .collect();
     risks.push(match without.slack() {
