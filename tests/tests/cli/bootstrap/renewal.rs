@@ -83,6 +83,20 @@ fn setup_renews_its_certificates_and_reports_a_failure() -> anyhow::Result<()> {
 }
 
 #[test]
+fn root_renews_with_only_the_rights_of_the_user_who_owns_the_volume() -> anyhow::Result<()> {
+    let shell = Workstation::new()?;
+    shell.succeeds("chmod 755 .; mkdir -m 755 kms kms/setup; echo x >kms/setup/cluster.toml")?;
+    if shell.succeeds("chown -R 4201:4202 kms").is_err() {
+        println!("skipped: needs root");
+        return Ok(());
+    }
+    let renew = "twinkeep setup --volume kms --renew";
+    shell.exits(renew, 1, &["cluster.toml is not valid"])?;
+    shell.succeeds("chown 0:0 kms/setup/cluster.toml; chmod 600 kms/setup/cluster.toml")?;
+    shell.exits(renew, 1, &["Permission denied"]).map(drop)
+}
+
+#[test]
 fn container_renews_at_its_start_and_leaves_no_process() -> anyhow::Result<()> {
     let Some(shell) = host()? else { return Ok(()) };
     let _nodes = Nodes(&shell);

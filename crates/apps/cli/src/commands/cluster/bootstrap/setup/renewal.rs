@@ -6,7 +6,9 @@
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -27,6 +29,7 @@ use crate::ui::output::{Show, plain, replace, replace_with, show, shown, time};
 /// The age at which a certificate is renewed, unless half of its lifetime is less.
 const AGE_MAX_S: u64 = 30 * 24 * 3600;
 const CALL_MAX: Duration = Duration::from_secs(10);
+const NO_GROUP: u32 = 65534;
 
 #[derive(Serialize)]
 pub(super) struct Certificate {
@@ -53,6 +56,7 @@ impl Show for Report {
 
 /// Runs `setup --renew`.
 pub(super) async fn run(context: &Context, layout: &Layout) -> anyhow::Result<()> {
+    become_owner(layout)?;
     let path = layout.setup.join(CLUSTER_FILE);
     let text = input::text(&path).with_context(|| {
         format!("cannot read {}; run setup without --renew first", shown(&path))
@@ -63,6 +67,22 @@ pub(super) async fn run(context: &Context, layout: &Layout) -> anyhow::Result<()
     let Some(last) = report.failures.pop() else { return show(context.format(), &report) };
     report.failures.iter().for_each(|error| eprintln!("{}", plain(&format!("{error:#}"))));
     Err(new_admin::explain(last, layout, &cluster))
+}
+
+/// Replaces root's process with one of the user who owns a volume's files. That user controls every
+/// path there, so links could otherwise make root write anywhere.
+fn become_owner(layout: &Layout) -> anyhow::Result<()> {
+    let Ok(owner) = layout.setup.symlink_metadata() else { return Ok(()) };
+    if layout.volume().is_none() || !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    // This path works even if the user cannot enter the program's directory.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("twinkeep").args(std::env::args_os().skip(1)).env_clear().stdin(Stdio::null());
+    let group = if owner.gid() == 0 { NO_GROUP } else { owner.gid() };
+    Err(command.uid(owner.uid()).gid(group).exec()).with_context(|| {
+        format!("run the command as user {}, who owns {}", owner.uid(), shown(&layout.setup))
+    })
 }
 
 /// Renews what is due. A failure is also saved beside the certificate, where `doctor` finds it.
@@ -143,14 +163,11 @@ fn write_like(certificate: &Path, path: &Path, text: &str) -> anyhow::Result<()>
         // The mode comes first, because changing that of another user's file needs CAP_FOWNER.
         new.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
         let Err(error) = fchown(new, Some(old.uid()), Some(old.gid())) else { return Ok(()) };
-        let own = new.metadata()?;
-        if own.uid() != old.uid() {
-            let remedy = "run the command as that user, or as root with CAP_CHOWN";
-            return Err(io::Error::other(format!("cannot keep its owner: {error}; {remedy}")));
-        }
-        // An expired certificate would lock out its owner too.
-        if own.gid() != old.gid() {
-            eprintln!("warning: cannot keep the group of {}: {error}", shown(path));
+        // The file is not secret, and an expired certificate would lock out its owner too.
+        eprintln!("warning: cannot keep the owner and group of {}: {error}", shown(path));
+        let _ = fchown(new, None, Some(old.gid()));
+        if new.metadata()?.uid() != old.uid() {
+            new.set_permissions(Permissions::from_mode((old.mode() & 0o777) | 0o444))?;
         }
         Ok(())
     })
