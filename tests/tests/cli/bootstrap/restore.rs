@@ -154,6 +154,8 @@ fn slow_repeated_move_does_not_keep_the_state_of_its_first_attempt() -> anyhow::
     // A complete restore is checked too, and the operator can give the writes up.
     write_on_old_host("third")?;
     shell.exits(&restore, 1, &refusal)?;
+    let container = restore.replace("twinkeep setup", "timeout 60 twinkeep setup --foreground");
+    shell.exits(&container, 1, &refusal)?;
     let (_, printed) = shell.run(&format!("rm my-new/setup/cluster/backup-ends; {restore}"))?;
     ensure!(printed.contains("not read again"), "{printed}");
     Ok(())
@@ -183,6 +185,39 @@ fn backup_without_its_log_is_refused_and_a_cancel_keeps_the_settings() -> anyhow
     ))?;
     let accepted = format!("{KILL}; rm -r my-old/data; {restore} --accept-loss");
     shell.exits(&accepted, 0, &["cluster.~1~/replaced/cluster.toml, differs"]).map(drop)
+}
+
+#[test]
+fn container_gets_its_settings_back_after_two_cancelled_restores() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds(&format!(
+        "sed -i 's/^outbound.allow = .*/outbound.allow = [\"127.0.1.9:5432\"]/' \
+             my-old/setup/cluster.toml
+         {SETUP} --volume my-old; {KILL}; mkdir copy; cp -a backup/snapshots copy"
+    ))?;
+    for _ in 0..2 {
+        let restore = format!("{SETUP} --volume my-old --restore saved --backup $PWD/copy");
+        shell.exits(&format!("mv my-old/data data; {restore}"), 1, &["its log is missing"])?;
+        shell.succeeds(
+            "cd my-old; rm -r data setup/cluster; mv ../data .; mv setup/cluster{.~1~,}",
+        )?;
+    }
+    shell.succeeds("grep 127.0.1.9:5432 my-old/setup/cluster/replaced/cluster.toml")?;
+
+    // A run that stops early neither loses an edit nor completes the cancel.
+    shell.succeeds("echo '# edited' >>my-old/setup/cluster.toml")?;
+    shell.exits(&format!("{SETUP} --volume my-old --address 127.0.1.3"), 2, &["putting back"])?;
+    shell.succeeds("grep '# edited' my-old/setup/cluster.toml.~2~")?;
+    shell.succeeds(&format!("{SETUP} --volume my-old --foreground >log 2>&1 &"))?;
+    let is_node = "grep -x twinkeepd /proc/$(cat my-old/twinkeepd.pid)/comm";
+    eventually(|| shell.succeeds(&format!("cat log; grep 'is ready at' log; {is_node}")))?;
+    shell.succeeds("grep 127.0.1.9:5432 my-old/twinkeepd.toml")?;
+    shell.succeeds("test ! -e my-old/setup/cluster/replaced").map(drop)
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(super) async fn record(
 }
 
 /// Fails if one of those incarnations has grown, and warns if this machine cannot tell.
-pub(super) async fn check(out: &OutputDir, source: &Access) -> anyhow::Result<()> {
+pub(in super::super) async fn check(out: &OutputDir, source: &Access) -> anyhow::Result<()> {
     let Some(text) = out.read(FILE)? else { return Ok(()) };
     let compare = async {
         let before = serde_json::from_str::<Option<Ends>>(&text)?;
@@ -57,14 +57,19 @@ pub(super) async fn check(out: &OutputDir, source: &Access) -> anyhow::Result<()
             shown(&out.path(FILE))
         ),
         Err(error) => {
-            eprintln!(
-                "warning: cannot check whether an old node has run since the restore: {}. If one \
-                 has, {REMEDY}",
-                plain(&format!("{error:#}"))
-            );
+            warn(&error);
             Ok(())
         }
     }
+}
+
+/// Says why the check was not possible.
+pub(in super::super) fn warn(error: &anyhow::Error) {
+    eprintln!(
+        "warning: cannot check whether an old node has run since the restore: {}. If one has, \
+         {REMEDY}",
+        plain(&format!("{error:#}"))
+    );
 }
 
 async fn list(source: &Access, cluster: ClusterId) -> anyhow::Result<Ends> {

@@ -18,7 +18,7 @@ mod backup;
 mod callers;
 mod first_node;
 mod flags;
-mod later_writes;
+pub(super) mod later_writes;
 mod network;
 mod report;
 mod unseal;
@@ -102,8 +102,8 @@ impl Bootstrap {
         first_node::restore(&mut nodes, out, &self.restore, source, self.first_admin()).await?;
         self.restore.check_unchanged(out, &source.url)?;
         first_node::check_old_nodes(&nodes, out, &self.restore.reused_addresses).await?;
+        Box::pin(later_writes::check(out, source)).await?;
         if was_restored {
-            Box::pin(later_writes::check(out, source)).await?;
             eprintln!("an earlier run has restored the first node; the backup is not read again");
         }
 

@@ -47,7 +47,11 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn new(volume: Option<&Path>, foreground: bool) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        volume: Option<&Path>,
+        foreground: bool,
+        only_renews: bool,
+    ) -> anyhow::Result<Self> {
         let Some(volume) = volume else { return Self::package() };
         let volume = absolute(volume)?;
         ensure!(
@@ -55,9 +59,14 @@ impl Layout {
             Usage("--volume: use a UTF-8 path without `{` and control characters".to_owned())
         );
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|path| !path.is_empty());
+        let user = match only_renews {
+            // The host may have no name for a container's user.
+            true => rustix::process::geteuid().as_raw().to_string(),
+            false => shell("id -un").context("the current user needs an entry in /etc/passwd")?,
+        };
         Ok(Self {
             mode: Mode::Volume { foreground },
-            user: shell("id -un").context("the current user needs an entry in /etc/passwd")?,
+            user,
             data: volume.join("data"),
             credentials: absolute(credentials.unwrap_or_else(|| "/run/secrets".into()))?,
             setup: volume.join("setup"),
@@ -258,8 +267,9 @@ impl Layout {
         let (user, path, as_user) = (quote(&self.user), word(path), self.as_user());
         // A network mount may refuse this. The checks that follow then name the directory.
         let _ = shell(&format!(
-            "cd {path} && ! {as_user}test -w snapshots && chown {user} . && chown -hR {user} \
-             snapshots snapshot-log"
+            "cd {path} && ! {{ {as_user}test -w snapshots && \
+             {{ test ! -e snapshot-log || {as_user}test -w snapshot-log; }}; }} && \
+             chown {user} . && chown -hR {user} snapshots snapshot-log"
         ));
     }
 

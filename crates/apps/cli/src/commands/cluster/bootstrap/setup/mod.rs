@@ -108,7 +108,7 @@ pub(crate) struct Setup {
 
 impl Setup {
     pub(crate) async fn run(mut self, context: &Context) -> anyhow::Result<ExitCode> {
-        let layout = Layout::new(self.volume.as_deref(), self.foreground)?;
+        let layout = Layout::new(self.volume.as_deref(), self.foreground, self.renew)?;
         let mut restored = None;
         if let Some(saved) = &self.restore {
             restored = Box::pin(self.restore(context, &layout, saved)).await?;
@@ -133,14 +133,16 @@ impl Setup {
              cancel the restore as in docs/operations/restore.md"
         );
         let is_complete = layout.setup.join(COMPLETE).exists();
-        if is_complete && self.foreground && layout.has_node() && restored.is_none() {
+        let is_restore_cancelled = replaced::is_cancelled(&layout.setup);
+        let is_unchanged = is_complete && restored.is_none() && !is_restore_cancelled;
+        if is_unchanged && self.foreground && layout.has_node() {
             eprintln!("the node is already set up; starting it with its saved settings");
             return Err(layout.exec_node());
         }
         layout.check(is_complete)?;
         first_use::check_context(context, &layout.setup.join(OUTPUT))?;
         let dir = layout.open()?;
-        let is_restore_cancelled = replaced::put_back(&dir)?;
+        replaced::put_back(&dir)?;
         let (cluster, access) = self.write_cluster_file(&layout, &dir).await?;
         let region = first_use::choose_region(self.aws_region.clone(), &dir, is_complete)?;
 
@@ -173,6 +175,9 @@ impl Setup {
             let file = shown(&dir.path(CLUSTER_FILE));
             eprintln!("finish with `twinkeep cluster bootstrap {file}`, then repeat this command");
             return Ok(EXIT_WAITING.into());
+        }
+        if is_restore_cancelled {
+            replaced::finish_cancel(&dir)?;
         }
 
         for caller in [ADMIN, OPS] {

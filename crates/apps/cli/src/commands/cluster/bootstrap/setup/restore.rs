@@ -11,7 +11,7 @@ use twinkeep_files::input;
 
 use super::super::cluster_file::ClusterFile;
 use super::super::output_dir::OutputDir;
-use super::super::restore::{Keys, Outcome, RestoreFlags, Restored, is_finished};
+use super::super::restore::{Keys, Outcome, RestoreFlags, Restored, is_finished, later_writes};
 use super::super::{Bootstrap, local};
 use super::address::Address;
 use super::layout::Layout;
@@ -55,6 +55,11 @@ impl Setup {
         {
             let used = input::text(layout.setup.join(OUTPUT).join(OutputDir::RESTORE_OPTIONS))?;
             self.restore_flags.check_selection(&used)?;
+            let out = OutputDir::open(layout.setup.join(OUTPUT))?;
+            match backup::choose(self.bucket.clone(), None, self.credential.clone()) {
+                Ok(source) => Box::pin(later_writes::check(&out, &source)).await?,
+                Err(error) => later_writes::warn(&error),
+            }
             eprintln!("the node is already restored; starting it with its saved settings");
             return Err(layout.exec_node());
         }
