@@ -1,7 +1,7 @@
 //! Other key management that can be run side by side on the same core.
 //!
 //! SoftHSM is called in its own process, without a network between: what a node does over TLS
-//! beside it is at a disadvantage. `docs/reference/results.md` says who else was looked at.
+//! beside it is at a disadvantage. `docs/internals/benchmarks.md` says who else was looked at.
 
 use crate::bench::{Bench, Effort};
 use crate::servers::softhsm::{self, Rates};

@@ -1,5 +1,5 @@
 //! During and after a zone loss without other faults, no crypto call fails through the client
-//! library or the agent (docs/reference/results.md, "Zone loss").
+//! library or the agent (docs/internals/benchmarks.md, "Zone loss").
 
 use super::Verdict;
 use crate::history::{Caller, History, Outcome};

@@ -1,5 +1,5 @@
 //! While a zone is lost and nothing else is wrong, each kind of write is acknowledged
-//! (docs/reference/results.md, "Zone loss").
+//! (docs/internals/benchmarks.md, "Zone loss").
 //!
 //! The report shows each kind's time beside its target. A missed target is no violation, because
 //! the testbed shares its cores with the load.

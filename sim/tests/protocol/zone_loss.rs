@@ -1,5 +1,5 @@
 //! A zone is lost and stays lost: writes must resume without it, automatically and in time
-//! (docs/reference/results.md, "Zone loss").
+//! (docs/internals/benchmarks.md, "Zone loss").
 //!
 //! The faults of [`crate::faults`] all end soon, so a cluster that merely waits for them to end
 //! violates no other invariant.

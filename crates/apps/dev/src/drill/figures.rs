@@ -1,4 +1,4 @@
-//! The objectives of docs/reference/results.md, "Zone loss", each with the figure that a drill
+//! The objectives of docs/internals/benchmarks.md, "Zone loss", each with the figure that a drill
 //! measured.
 
 use twinkeep_client::v1::ReplicationMode;
