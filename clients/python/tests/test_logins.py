@@ -371,6 +371,13 @@ def test_certificate_from_another_clock_is_used_once_it_is_valid(pki, monkeypatc
     _renewal.Renewal(path, key)
     assert path.read_text() == new
 
+    # An operator installs another certificate, which stays while it is valid.
+    Path("app.pem.previous").write_text(new)
+    os.utime("app.pem.previous", (0, 0))
+    path.write_text(old)
+    _renewal.Renewal(path, key)
+    assert path.read_text() == (old if days < 30 else new)
+
 
 def test_file_with_certificate_and_key_is_not_renewed(pki):
     Path("both.pem").write_text((pki / "node.pem").read_text() + (pki / "node.key").read_text())

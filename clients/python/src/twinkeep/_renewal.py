@@ -78,6 +78,10 @@ class Renewal:
         with suppress(*_FAILURES):
             current, second, now = self._read(""), self._read(PREVIOUS), time.time()
             (start, end), (other_start, other_end) = _validity(current), _validity(second)
+            path, status = self._target()
+            if start <= now <= end and status.st_mtime_ns > os.stat(f"{path}{PREVIOUS}").st_mtime_ns:
+                # Someone has installed this certificate since, perhaps because the other was revoked.
+                return True
             if other_start <= now <= other_end and (not start <= now <= end or other_start > start):
                 self._save(second, "")
                 self._save(current, PREVIOUS)

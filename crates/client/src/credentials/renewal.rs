@@ -131,7 +131,12 @@ pub(crate) fn choose_certificate(chain: &Path, key: &Path) -> Choice {
     let choose = || -> Result<Choice, Failure> {
         let (key, now) = (input::pem(key, input::SECRET_BYTES_MAX)?, now_unix());
         let (current, own) = read_chain(chain, &key)?;
-        let (second, other) = read_chain(&with_suffix(&chain.canonicalize()?, PREVIOUS), &key)?;
+        let previous = with_suffix(&chain.canonicalize()?, PREVIOUS);
+        let (second, other) = read_chain(&previous, &key)?;
+        // Someone has installed this certificate since, perhaps because the other was revoked.
+        if own.contains(&now) && chain.metadata()?.modified()? > previous.metadata()?.modified()? {
+            return Ok(Choice::Kept);
+        }
         if other.contains(&now) && (!own.contains(&now) || other.start() > own.start()) {
             save_both(chain, &second, &current)?;
             tracing::warn!(?chain, "a clock was wrong; exchanged the certificate with {PREVIOUS}");
@@ -258,5 +263,10 @@ mod tests {
             let expected = if is_exchanged { [second, current] } else { [current, second] };
             assert_eq!(found.each_ref(), expected);
         }
+
+        fs::write(&previous, &valid).unwrap();
+        fs::File::open(&previous).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::write(&chain, &older).unwrap();
+        assert_eq!(choose_certificate(&chain, &key_file), Choice::Kept, "installed by hand");
     }
 }
