@@ -93,6 +93,8 @@ fn root_renews_with_only_the_rights_of_the_user_who_owns_the_volume() -> anyhow:
     let renew = "twinkeep setup --volume kms --renew";
     shell.exits(renew, 1, &["cluster.toml is not valid"])?;
     shell.succeeds("chown 0:0 kms/setup/cluster.toml; chmod 600 kms/setup/cluster.toml")?;
+    shell.exits(renew, 1, &["Permission denied"])?;
+    shell.succeeds("mv kms/setup kms/linked; ln -s linked kms/setup")?;
     shell.exits(renew, 1, &["Permission denied"]).map(drop)
 }
 

@@ -72,10 +72,14 @@ pub(super) async fn run(context: &Context, layout: &Layout) -> anyhow::Result<()
 /// Replaces root's process with one of the user who owns a volume's files. That user controls every
 /// path there, so links could otherwise make root write anywhere.
 fn become_owner(layout: &Layout) -> anyhow::Result<()> {
-    let Ok(owner) = layout.setup.symlink_metadata() else { return Ok(()) };
-    if layout.volume().is_none() || !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+    if layout.volume().is_none() || !rustix::process::geteuid().is_root() {
         return Ok(());
     }
+    let both = layout.setup.symlink_metadata().and_then(|own| Ok([own, layout.setup.metadata()?]));
+    let both = both.with_context(|| {
+        format!("cannot read {}; run setup without --renew first", shown(&layout.setup))
+    })?;
+    let Some(owner) = both.into_iter().find(|entry| entry.uid() != 0) else { return Ok(()) };
     // This path works even if the user cannot enter the program's directory.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("twinkeep").args(std::env::args_os().skip(1)).env_clear().stdin(Stdio::null());
