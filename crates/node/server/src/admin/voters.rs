@@ -81,7 +81,8 @@ impl Voters {
         match (has_slow_disk, self.leader == Some(node.get())) {
             (true, true) => {
                 "do not stop this leader, because no other may be elected: make the disks faster, \
-                 or run `twinkeep cluster set-timing wide-area` and restart the leader last"
+                 promote faster nodes first, or run `twinkeep cluster set-timing wide-area` and \
+                 restart the leader last"
             }
             (true, false) => {
                 "make the disks faster, or run `twinkeep cluster set-timing wide-area` and restart \

@@ -20,7 +20,7 @@ pub(crate) struct Credential {
     pub(crate) access_key_id: Option<String>,
     /// File with the access key's secret on its first line.
     #[arg(long, value_name = "FILE", requires = "access_key_id")]
-    secret_file: Option<PathBuf>,
+    pub(crate) secret_file: Option<PathBuf>,
     /// CA certificates of the bucket's endpoint, in PEM. Default: the system's.
     #[arg(long, value_name = "FILE", requires = "bucket")]
     bucket_ca: Option<PathBuf>,

@@ -39,6 +39,24 @@ pub(super) fn choose(
     credential.read(&url)
 }
 
+/// As [`choose`], for an unattended start, which must not wait at a prompt.
+pub(super) fn without_asking(
+    given: Option<String>,
+    credential: Credential,
+) -> anyhow::Result<Access> {
+    ensure!(is_complete(given.as_deref(), &credential), "--backup or its secret file is not given");
+    choose(given, None, credential)
+}
+
+fn is_complete(location: Option<&str>, credential: &Credential) -> bool {
+    let has_secret = credential.secret_file.as_ref().is_some_and(|file| file.as_os_str() != "-");
+    location.is_some_and(|location| {
+        location.starts_with('/')
+            || location.starts_with("file://")
+            || credential.access_key_id.is_some() && has_secret
+    })
+}
+
 /// Checks the location, and returns the cluster file with that location on the nodes' allow-list.
 pub(super) async fn allow(file: &str, access: &Access, layout: &Layout) -> anyhow::Result<String> {
     let (key, entries) = match &access.url {

@@ -56,7 +56,7 @@ impl Setup {
             let used = input::text(layout.setup.join(OUTPUT).join(OutputDir::RESTORE_OPTIONS))?;
             self.restore_flags.check_selection(&used)?;
             let out = OutputDir::open(layout.setup.join(OUTPUT))?;
-            match backup::choose(self.bucket.clone(), None, self.credential.clone()) {
+            match backup::without_asking(self.bucket.clone(), self.credential.clone()) {
                 Ok(source) => Box::pin(later_writes::check(&out, &source)).await?,
                 Err(error) => later_writes::warn(&error),
             }
