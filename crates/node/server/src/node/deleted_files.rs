@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a shutdown waits for the replacement of a snapshot, and then for its last check.
 const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Checks at intervals, until a file is lost for good.
+/// Checks at intervals, until a file is permanently lost.
 pub(super) async fn detected(assembly: &Assembly) -> anyhow::Error {
     // A simulation has no files.
     if !assembly.host.has_threads() {
@@ -62,7 +62,7 @@ pub(super) async fn before_exit(assembly: &Assembly) -> anyhow::Result<()> {
 }
 
 /// Saves what can be saved from memory, and returns whether the node has the snapshot that its
-/// next start needs. Fails if a file is lost for good.
+/// next start needs. Fails if a file is permanently lost.
 async fn check(assembly: &Assembly) -> anyhow::Result<bool> {
     if !assembly.host.has_threads() {
         return Ok(true);
