@@ -220,7 +220,7 @@ async fn stall(disks: &[TestDisk<'_>]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement: see \"Slow disks\" in docs/internals/benchmarks.md"]
+#[ignore = "prints latencies, and so must run alone: run `make test-full`"]
 async fn no_call_fails_in_a_zone_loss_with_disk_stalls() -> anyhow::Result<()> {
     if !has_fuse() {
         return Ok(());
