@@ -116,6 +116,23 @@ async fn hung_disk_of_an_idle_witness_is_reported() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_drain_fails_while_leadership_cannot_move() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.succeeds("twinkeep zone drain b; twinkeep zone undrain b")?;
+    cluster.until_caught_up().await?;
+    let at = cluster.node("a1")?.client_address;
+    let drain = format!("twinkeep --as admin --endpoint {at} zone drain a");
+    let hang = hang_disk(&cluster, "b1")?;
+    // The drain is refused only if a probe notices the fault first.
+    let early = cluster.shell(&drain)?;
+    ensure!(matches!(early.code, 4 | 7), "{early:?}");
+    drop(hang);
+    let drained = eventually(|| cluster.succeeds(&drain))?;
+    ensure!(drained.contains("zone a is drained: node 2 leads"), "{drained}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_single_node_with_a_hung_disk_is_not_fresh() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
     let address = cluster.node("a1")?.metrics_address;

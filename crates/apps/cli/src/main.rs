@@ -32,7 +32,7 @@
 //! | 4         | state conflict: not found, already exists, disabled, changed concurrently |
 //! | 5         | unavailable, and nothing was changed: retry                               |
 //! | 6         | outcome unknown, the operation may have been applied: check before retrying |
-//! | 7         | bootstrap, a restore or a root key ceremony is waiting: run it again later |
+//! | 7         | bootstrap, a restore, a drain or a root key ceremony is waiting: run it again |
 //! | 126, 127  | the command of `secret exec` cannot be run, or was not found              |
 //! | 128 + n   | terminated by signal n, such as Ctrl-C; no partial file is left           |
 
@@ -239,7 +239,7 @@ async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
         Command::Migrate(command) => return Box::pin(command.run(context)).await,
         Command::Cluster(command) => return command.run(context).await,
         Command::Backup(command) => return command.run(context).await,
-        Command::Zone(command) => command.run(context).await?,
+        Command::Zone(command) => return command.run(context).await,
         Command::Agent(command) => command.run(context.format()).await?,
         Command::Console(command) => command.run(context).await?,
         Command::Doctor(command) => return command.run(context).await,

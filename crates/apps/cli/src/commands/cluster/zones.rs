@@ -1,6 +1,7 @@
 //! `twinkeep zone …`: lists zones and controls leader placement.
 
 use std::io::{self, Write};
+use std::process::ExitCode;
 
 use serde::Serialize;
 use twinkeep_client::v1;
@@ -8,6 +9,7 @@ use twinkeep_client::v1;
 use super::status::{Status, Zone};
 use crate::context::Context;
 use crate::service::idempotent;
+use crate::system::work_dir::EXIT_WAITING;
 use crate::ui::output::{Show, columns, show, time};
 
 /// Shows the zones and says which of them leads.
@@ -18,8 +20,9 @@ pub(crate) enum Zones {
     List,
     /// Move leadership out of a zone before maintenance. The zone's nodes keep serving and voting.
     ///
-    /// Fails if the other zone cannot take over. Nodes in a drained zone become leader only if no
-    /// other node can, and clients prefer the other zone.
+    /// Fails if the other zone cannot take over, and exits with 7 if it has not taken over yet.
+    /// Nodes in a drained zone become leader only if no other node can, and clients prefer the
+    /// other zone.
     Drain {
         /// The zone.
         zone: String,
@@ -42,31 +45,38 @@ pub(crate) enum Zones {
 
 impl Zones {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         let format = context.format();
         let client = context.client()?;
         match self {
             Self::List => {
                 let status = Status::of(&client, context.pinned().is_some()).await?;
-                show(format, &List::of(&status))
+                show(format, &List::of(&status))?;
             }
             Self::Drain { zone } => {
                 let request = v1::DrainZoneRequest { zone: zone.clone(), ..Default::default() };
                 let response = idempotent::send(|| client.drain_zone(request.clone())).await?;
-                show(format, &Drained::of(zone, response))
+                let mut drained = Drained::of(zone, response);
+                // The caller may lack the permission to read the status.
+                if let Ok(status) = Status::of(&client, context.pinned().is_some()).await {
+                    drained.check_audit_logs(&status);
+                }
+                show(format, &drained)?;
+                return Ok(drained.exit_code());
             }
             Self::Undrain { zone } => {
                 let request = v1::UndrainZoneRequest { zone, ..Default::default() };
                 let response = idempotent::send(|| client.undrain_zone(request.clone())).await?;
-                show(format, &Leadership::of(response.leadership))
+                show(format, &Leadership::of(response.leadership))?;
             }
             Self::Prefer { zone } => {
                 let zone = if zone == "none" { String::new() } else { zone };
                 let request = v1::PreferZoneRequest { zone, ..Default::default() };
                 let response = idempotent::send(|| client.prefer_zone(request.clone())).await?;
-                show(format, &Leadership::of(response.leadership))
+                show(format, &Leadership::of(response.leadership))?;
             }
         }
+        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -118,12 +128,26 @@ struct Drained {
     leader_node_id: u64,
     lead_moved: bool,
     at_risk: Vec<String>,
+    /// Whether the other zones' data nodes all refuse calls, because of their audit logs.
+    audit_blocked: bool,
 }
 
 impl Drained {
     fn of(zone: String, response: v1::DrainZoneResponse) -> Self {
         let v1::DrainZoneResponse { leader_node_id, lead_moved, at_risk, .. } = response;
-        Self { zone, leader_node_id, lead_moved, at_risk }
+        Self { zone, leader_node_id, lead_moved, at_risk, audit_blocked: false }
+    }
+
+    /// Nodes do not know the state of each other's audit logs, so the service cannot check this.
+    fn check_audit_logs(&mut self, status: &Status) {
+        let others = status.zones.iter().filter(|other| other.zone != self.zone);
+        let reports = others.flat_map(|zone| &zone.nodes).filter_map(|node| node.own.as_ref());
+        let blocked = reports.filter(|own| own.uses_keys()).map(|own| own.audit_blocked);
+        self.audit_blocked = blocked.reduce(|all, next| all && next).unwrap_or(false);
+    }
+
+    fn exit_code(&self) -> ExitCode {
+        if self.lead_moved && !self.audit_blocked { ExitCode::SUCCESS } else { EXIT_WAITING.into() }
     }
 }
 
@@ -139,8 +163,16 @@ impl Show for Drained {
             false => writeln!(
                 out,
                 "zone {zone} is marked as drained, but leadership has not moved yet; it moves as \
-                 soon as a node in another zone can take over. Check with `twinkeep zone list`"
+                 soon as a node in another zone can take over. Run this command again before you \
+                 stop the zone"
             )?,
+        }
+        if self.audit_blocked {
+            writeln!(
+                out,
+                "do not stop zone {zone} yet: the other nodes refuse calls, because their audit \
+                 logs accept no records. Run `twinkeep doctor`"
+            )?;
         }
         writeln!(out, "\nwhile the zone's hosts are stopped:")?;
         for risk in &self.at_risk {
@@ -258,24 +290,44 @@ w     1 of 1   -       -          -        witness  -
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
-    #[test]
-    fn drain_shows_what_remains_and_how_to_undo_it() {
-        let mut drained = Drained {
-            zone: "a".to_owned(),
+    fn drained(zone: &str) -> Drained {
+        let response = v1::DrainZoneResponse {
             leader_node_id: 3,
             lead_moved: true,
             at_risk: vec!["one more".to_owned()],
+            ..Default::default()
         };
-        let table = |drained: &Drained| {
-            let mut out = Vec::new();
-            drained.table(&mut out).unwrap();
-            String::from_utf8(out).unwrap()
-        };
+        Drained::of(zone.to_owned(), response)
+    }
+
+    fn table(drained: &Drained) -> String {
+        let mut out = Vec::new();
+        drained.table(&mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn drain_waits_while_no_other_node_can_audit_calls() {
+        let (mut status, mut of_a, mut of_b) = (status(), drained("a"), drained("b"));
+        for (node, expected) in [(0, ExitCode::SUCCESS), (1, EXIT_WAITING.into())] {
+            status.zones[0].nodes[node].own.as_mut().unwrap().audit_blocked = true;
+            of_b.check_audit_logs(&status);
+            assert_eq!(of_b.exit_code(), expected);
+        }
+        assert!(table(&of_b).contains("do not stop zone b yet"), "{}", table(&of_b));
+        of_a.check_audit_logs(&status);
+        assert_eq!(of_a.exit_code(), ExitCode::SUCCESS);
+    }
+
+    #[test]
+    fn drain_shows_what_remains_and_how_to_undo_it() {
+        let mut drained = drained("a");
         let text = table(&drained);
         assert!(text.starts_with("zone a is drained: node 3 leads"), "{text}");
         assert!(text.contains("- one more\n") && text.contains("zone undrain a"), "{text}");
         drained.lead_moved = false;
         assert!(table(&drained).contains("leadership has not moved yet"), "{}", table(&drained));
+        assert_eq!(drained.exit_code(), EXIT_WAITING.into());
     }
 
     #[test]
