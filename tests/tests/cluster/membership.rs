@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tokio::time::{MissedTickBehavior, interval};
 use twinkeep_client::{Client, v1};
-use twinkeep_tests::{Cluster, refused_start};
+use twinkeep_tests::{Cluster, refused_start, until};
 
 /// Longest wait for a removed node to exit.
 const LEAVING_MAX: Duration = Duration::from_secs(60);
@@ -164,6 +164,22 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     admin.remove_node(remove(member_of(&admin, &cluster, "w").await?)).await?;
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
     Ok(())
+}
+
+/// The remaining zone and the witness are a majority of the new voters, but not of the old ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn zone_can_be_lost_right_after_a_node_has_removed_itself() -> anyhow::Result<()> {
+    let mut cluster = Cluster::small().await?;
+    let node_id = cluster.add_node("a2", "a")?;
+    cluster.until_caught_up().await?;
+    cluster.succeeds(&format!("twinkeep --as admin cluster promote {node_id}"))?;
+    cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    let (a1, a2) = (cluster.node("a1")?, cluster.node("a2")?);
+    let remove = v1::RemoveNodeRequest { node_id, ..Default::default() };
+    cluster.client_at("admin", a2)?.remove_node(remove).await?;
+    cluster.kill([a1])?;
+    let app = cluster.client_at("app", cluster.node("b1")?)?;
+    until(async || Ok(app.create_key(cluster.new_key()?).await?)).await.map(drop)
 }
 
 /// `dev start-zone` must not treat the exit of a removed node as a failure.

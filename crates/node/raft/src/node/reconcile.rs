@@ -59,7 +59,8 @@ impl Node {
         }
     }
 
-    /// Waits until the membership on this node matches its node records.
+    /// Waits until the membership on this node matches its node records, and is committed. Until
+    /// then, an election can still need a majority of the previous voters.
     ///
     /// The leader makes the changes on its own; this method only waits for them.
     ///
@@ -69,9 +70,9 @@ impl Node {
         &self,
         deadline: Instant,
     ) -> Result<(), MembershipPending> {
-        while let Some(step) = self.shared.next_step() {
+        while let Some(pending) = self.shared.pending_membership() {
             if Instant::now() >= deadline {
-                return Err(MembershipPending(format!("{step:?}")));
+                return Err(pending);
             }
             sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         }
@@ -80,6 +81,16 @@ impl Node {
 }
 
 impl Shared {
+    fn pending_membership(&self) -> Option<MembershipPending> {
+        if let Some(step) = self.next_step() {
+            return Some(MembershipPending(format!("{step:?}")));
+        }
+        let is_committed = observe(&self.raft, |metrics| {
+            *metrics.membership_config.log_id() <= metrics.last_applied
+        });
+        (!is_committed).then(|| MembershipPending("its last entry is not committed".to_owned()))
+    }
+
     fn next_step(&self) -> Option<Step> {
         let records = self.roster.records();
         observe(&self.raft, |metrics| {

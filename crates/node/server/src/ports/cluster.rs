@@ -94,7 +94,7 @@ impl Cluster {
         let (applied, reached) =
             self.control.command(epoch, actor, Command::SetStandings { changes }, deadline).await?;
         if to == Standing::Removed && nodes.contains(&self.me) {
-            // A removed node receives no more log entries, so it cannot see the change complete.
+            // A removed node receives no more log entries. It is no longer a voter by now.
             return Ok(Committed { outcome: Outcome::Applied(applied), reached });
         }
         self.control.wait_applied(reached.index, deadline).await?;
@@ -308,8 +308,9 @@ impl ClusterControl for Cluster {
         self.transfer_leadership_before_removal(node).await?;
         let voters = self.node().status().members.into_iter().filter(|member| member.is_voter);
         let voters: Vec<_> = voters.map(|member| member.node).collect();
-        if voters.len() == 2 && voters.contains(&node.get()) {
-            // The change needs both votes, and a removed node may exit before it is complete.
+        if voters.contains(&node.get()) && (voters.len() == 2 || node == self.me) {
+            // A removed node exits before the change of voters is complete. So it could neither
+            // give the second of two votes, nor tell its caller when quorums no longer count it.
             self.set_standings(epoch, actor, &[node], Standing::Learner, deadline).await?;
         }
         self.set_standings(epoch, actor, &[node], Standing::Removed, deadline).await
