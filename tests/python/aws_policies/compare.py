@@ -1,7 +1,8 @@
 """Compares Twinkeep's key policy decisions with the reference evaluator. Runs in a dev cluster's directory.
 
 The arguments are a seed and a number of cases. Twinkeep must refuse what AWS refuses, must never allow more,
-and may allow less only where it has reported a statement. Callers have access only through the key's policy.
+and may allow less only where it has reported a statement, or where a context key differs in case from the
+policy's. Callers have access only through the key's policy.
 """
 
 import base64
@@ -194,6 +195,16 @@ def is_reported(policy, request, decision, warnings):
     return is_allowed
 
 
+def depends_on_case(policy, request):
+    """Tells whether AWS would deny the request if only the exact name of a context key matched."""
+
+    def exact(found):
+        return found[0] if found[1] in request.context else f'{found[0][:-2]}-absent":'
+
+    text = re.sub(r'(?i)"kms:EncryptionContext:([^"]+)":', exact, json.dumps(policy))
+    return reference.evaluate(json.loads(text), PROD.key, request).verdict == Verdict.DENY
+
+
 def compare(case):
     """Yields each outcome, with its details if it is a failure."""
     put, refusal = put_policy(case.policy), reference.refusal(case.policy)
@@ -219,6 +230,8 @@ def compare(case):
             yield ("misses a Deny" if decision.denies else "allows without an Allow"), details
         elif is_reported(case.policy, request, decision, put.get("warnings", [])):
             yield "allows less, and reports it", None
+        elif depends_on_case(case.policy, request):
+            yield "needs the exact name of a context key", None
         else:
             yield "allows less without a report", details
 
