@@ -232,6 +232,15 @@ fn user_and_role_of_one_name_are_refused_beside_a_pattern() {
 }
 
 #[test]
+fn role_in_not_principal_is_refused_because_aws_denies_its_sessions() {
+    let exempt = json!({"AWS": [iam("root"), iam("role/bob")]});
+    let text = policy_with(&json!({"Effect": "Deny", "NotPrincipal": exempt}));
+    let error = parse(&text).unwrap_err();
+    assert!(error.starts_with("Statement[1].NotPrincipal") && error.contains("ArnNot"), "{error}");
+    parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
+}
+
+#[test]
 fn two_principals_cannot_become_one_caller() {
     for other in ["role/bob", "user/ops/bob", "user/Bob"] {
         let both = [iam("user/bob"), iam(other)];
@@ -243,7 +252,8 @@ fn two_principals_cannot_become_one_caller() {
             let text = policy_with(&members);
             let refused = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap_err();
             assert!(refused.contains("both the caller bob"));
-            assert_eq!(parse(&text).is_ok(), other == "role/bob");
+            let is_supported = other == "role/bob" && members.get("NotPrincipal").is_none();
+            assert_eq!(parse(&text).is_ok(), is_supported);
         }
         let text = policy_with(&json!({"Principal": {"AWS": iam(other)}}));
         let (_, warnings) = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
@@ -299,7 +309,7 @@ async fn principals_and_their_conditions_select_callers() {
         (allow_if(json!({"StringLike": {"kms:ViaService": "*"}})), "ann bob ci-1"),
         (json!({"Effect": "Deny", "Principal": {"AWS": bob}}), "ann ci-1"),
         (json!({"Effect": "Deny", "Principal": {"AWS": root}}), ""),
-        (json!({"Effect": "Deny", "NotPrincipal": {"AWS": [root, bob]}}), "bob"),
+        (json!({"Effect": "Deny", "NotPrincipal": {"AWS": [root, iam("user/bob")]}}), "bob"),
         (
             deny_if(json!({"ArnNotLike": {"aws:PrincipalArn": [root, bob, iam("role/CI-*")]}})),
             "bob ci-1",

@@ -54,6 +54,10 @@ impl<'a> Identity<'a> {
         )?;
         Ok(Self { resource, caller })
     }
+
+    fn is_role(&self) -> bool {
+        self.resource.starts_with("role/")
+    }
 }
 
 impl Translator<'_> {
@@ -95,6 +99,12 @@ impl Translator<'_> {
                 }
             } else {
                 match Identity::parse(name, self.account, false) {
+                    Ok(identity) if is_exception && self.has_arns && identity.is_role() => {
+                        return Err(format!(
+                            "{element}: at AWS, {part} does not exempt the role's sessions; write \
+                             \"Principal\": \"*\" with ArnNotEquals on aws:PrincipalArn"
+                        ));
+                    }
                     Ok(identity) => callers.push(self.caller(element, identity, is_exception)?),
                     Err(why) => self.unsupported(element, &part, &why)?,
                 }
@@ -115,12 +125,12 @@ impl Translator<'_> {
         identity: Identity<'_>,
         is_exception: bool,
     ) -> Result<Glob, String> {
+        let is_role = self.has_arns && identity.is_role();
         let Identity { resource, caller } = identity;
         let (is_pattern, is_favored) =
             (caller.contains('*'), is_exception == (self.effect == Effect::Deny));
         let is_plain = !is_pattern && resource == format!("user/{caller}");
         if is_favored {
-            let is_role = self.has_arns && resource.starts_with("role/");
             match self.seen.insert((caller.clone(), is_role), resource.to_owned()) {
                 Some(other) if other != resource => {
                     return Err(format!(
