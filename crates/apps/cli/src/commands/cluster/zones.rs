@@ -20,9 +20,9 @@ pub(crate) enum Zones {
     List,
     /// Move leadership out of a zone before maintenance. The zone's nodes keep serving and voting.
     ///
-    /// Fails if the other zone cannot take over, and exits with 7 if it has not taken over yet.
-    /// Nodes in a drained zone become leader only if no other node can, and clients prefer the
-    /// other zone.
+    /// Fails if the other zone cannot take over. Exits with 7 if leadership has not moved yet, or
+    /// if that zone's audit logs accept no records. Nodes in a drained zone become leader only if
+    /// no other node can, and clients prefer the other zone.
     Drain {
         /// The zone.
         zone: String,
@@ -128,14 +128,15 @@ struct Drained {
     leader_node_id: u64,
     lead_moved: bool,
     at_risk: Vec<String>,
-    /// Whether the other zones' data nodes all refuse calls, because of their audit logs.
-    audit_blocked: bool,
+    /// Whether the other zones' data nodes all refuse calls, because of their audit logs; `null` if
+    /// none could be asked.
+    audit_blocked: Option<bool>,
 }
 
 impl Drained {
     fn of(zone: String, response: v1::DrainZoneResponse) -> Self {
         let v1::DrainZoneResponse { leader_node_id, lead_moved, at_risk, .. } = response;
-        Self { zone, leader_node_id, lead_moved, at_risk, audit_blocked: false }
+        Self { zone, leader_node_id, lead_moved, at_risk, audit_blocked: None }
     }
 
     /// Nodes do not know the state of each other's audit logs, so the service cannot check this.
@@ -143,11 +144,12 @@ impl Drained {
         let others = status.zones.iter().filter(|other| other.zone != self.zone);
         let reports = others.flat_map(|zone| &zone.nodes).filter_map(|node| node.own.as_ref());
         let blocked = reports.filter(|own| own.uses_keys()).map(|own| own.audit_blocked);
-        self.audit_blocked = blocked.reduce(|all, next| all && next).unwrap_or(false);
+        self.audit_blocked = blocked.reduce(|all, next| all && next);
     }
 
     fn exit_code(&self) -> ExitCode {
-        if self.lead_moved && !self.audit_blocked { ExitCode::SUCCESS } else { EXIT_WAITING.into() }
+        let may_stop = self.lead_moved && self.audit_blocked != Some(true);
+        if may_stop { ExitCode::SUCCESS } else { EXIT_WAITING.into() }
     }
 }
 
@@ -167,12 +169,18 @@ impl Show for Drained {
                  stop the zone"
             )?,
         }
-        if self.audit_blocked {
-            writeln!(
+        match self.audit_blocked {
+            Some(true) => writeln!(
                 out,
                 "do not stop zone {zone} yet: the other nodes refuse calls, because their audit \
                  logs accept no records. Run `twinkeep doctor`"
-            )?;
+            )?,
+            Some(false) => {}
+            None => writeln!(
+                out,
+                "warning: the other zone's audit logs could not be checked; run `twinkeep doctor` \
+                 before you stop zone {zone}"
+            )?,
         }
         writeln!(out, "\nwhile the zone's hosts are stopped:")?;
         for risk in &self.at_risk {
@@ -317,6 +325,7 @@ w     1 of 1   -       -          -        witness  -
         assert!(table(&of_b).contains("do not stop zone b yet"), "{}", table(&of_b));
         of_a.check_audit_logs(&status);
         assert_eq!(of_a.exit_code(), ExitCode::SUCCESS);
+        assert!(table(&of_a).contains("could not be checked"), "{}", table(&of_a));
     }
 
     #[test]
