@@ -303,6 +303,20 @@ async fn recreated_role_needs_its_policy_set_again() {
 }
 
 #[tokio::test]
+async fn stored_exception_for_a_role_stays_and_its_first_warning_has_the_remedy() {
+    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    let role = site.role("main", "sts/web", "").await;
+    let deny = json!({"Effect": "Deny", "NotPrincipal": {"AWS": iam("role/web")}});
+    site.put(&[allow("role/web"), deny]).await;
+    site.raise_version();
+    assert!(site.encrypts(&role).await);
+    site.delete_role("sts/web").await;
+    site.role("main", "sts/web", "").await;
+    let warnings: Vec<String> = serde_json::from_str(&site.warnings().await).unwrap();
+    assert!(warnings.len() > 1 && warnings[0].contains("ArnNotEquals"), "{warnings:?}");
+}
+
+#[tokio::test]
 async fn deleted_role_stays_bound_when_its_policy_is_set_again() {
     let site = Tenants::start().await;
     site.node.bind("deployer", &[on_instance(Role::KeyUser, OTHER)]);

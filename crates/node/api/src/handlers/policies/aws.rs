@@ -74,9 +74,11 @@ impl<'a> PolicyKey<'a> {
                 }
                 warnings.extend(of_text);
             }
-            Err(problem) => warnings.push(format!(
-                "an earlier release accepted this policy, but it cannot be set again: {problem}"
-            )),
+            Err(problem) => {
+                // First, because the other warnings advise to set it again.
+                let text = "an earlier release accepted this policy, but it cannot be set again";
+                warnings.insert(0, format!("{text}: {problem}"));
+            }
         }
         Ok(limit_warnings(warnings))
     }
