@@ -71,6 +71,8 @@ def check_report_names_each_obstacle_and_its_remedy(client):
         expect(report, "transit/locked", "NEEDS_CHANGE", "Vault cannot undo this")
         unsupported = paths(report, "UNSUPPORTED")
         assert unsupported == {"transit/convergent", f"secret/{LONG_NAME}", "secret/large"}
+        # Only a dry run lists static tokens, such as the one that this test uses.
+        assert "policies root" in report.pop("auth/token/")
         assert migrate(vault, client, code=1) == report | {"secret/": "COPIED: "}
         assert client.list("transit/keys") is None and client.list("secret/metadata") is None
         has(vault.read("transit/keys/locked")["data"], exportable=False)
