@@ -5,8 +5,9 @@ use std::fs::{self, File};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use twinkeep_client::v1;
 use twinkeep_tests::network::{Fault, among_clients};
-use twinkeep_tests::{Cluster, eventually, prometheus, until};
+use twinkeep_tests::{Cluster, Node, eventually, prometheus, until};
 
 /// Waits until the status contains all of these texts.
 fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
@@ -15,6 +16,22 @@ fn until_status(cluster: &Cluster, texts: &[&str]) -> anyhow::Result<()> {
         ensure!(texts.iter().all(|text| status.contains(text)), "{texts:?} is not in {status}");
         Ok(())
     })
+}
+
+/// Waits until a node knows a probe's result. Its copy of a peer's results can be a second older
+/// than what the status shows.
+async fn until_known(
+    cluster: &Cluster,
+    node: &Node,
+    is_wanted: impl Fn(&v1::ProbeResults) -> bool,
+) -> anyhow::Result<()> {
+    let client = cluster.client_at("admin", node)?;
+    until(async || {
+        let seen = client.get_status(Default::default()).await?.observations;
+        ensure!(seen.iter().flat_map(|seen| &seen.probes).any(&is_wanted), "{seen:?}");
+        Ok(())
+    })
+    .await
 }
 
 /// Blocks a node's syncs until the result is dropped.
@@ -67,15 +84,8 @@ fn link_that_only_a_failover_needs_is_reported_and_stops_a_drain() -> anyhow::Re
             until_zone_a_is_needed(&cluster, "link-broken", link)?;
             until_status(&cluster, &["DEGRADED", link, "\"to_node_id\": 3"])?;
             for node in cluster.data_nodes() {
-                // The node's copy of b1's results can be a second older than what the status shows.
-                let client = cluster.client_at("admin", node)?;
-                until(async || {
-                    let seen = client.get_status(Default::default()).await?.observations;
-                    let mut probes = seen.iter().flat_map(|seen| &seen.probes);
-                    ensure!(probes.any(|of| of.node_id == 2 && of.down_node_ids == [3]));
-                    Ok(())
-                })
-                .await?;
+                until_known(&cluster, node, |of| of.node_id == 2 && of.down_node_ids == [3])
+                    .await?;
                 let at = node.client_address.to_string();
                 let drain = cluster.try_twinkeep(&[
                     "--as",
@@ -181,14 +191,7 @@ fn slow_removal_that_needs_a_broken_link_is_refused() -> anyhow::Result<()> {
         let cluster = Cluster::small_with(&["--namespaces", network.beginning()]).await?;
         network.inject(Fault::Cut("b", "w"))?;
         let a1 = cluster.node("a1")?;
-        let client = cluster.client_at("admin", a1)?;
-        until(async || {
-            let seen = client.get_status(Default::default()).await?.observations;
-            let mut probes = seen.iter().flat_map(|seen| &seen.probes);
-            ensure!(probes.any(|of| of.node_id == 2 && of.down_node_ids == [3]));
-            Ok(())
-        })
-        .await?;
+        until_known(&cluster, a1, |of| of.node_id == 2 && of.down_node_ids == [3]).await?;
         let at = a1.client_address;
         let remove = format!("twinkeep --as admin --endpoint {at} cluster remove 1 --yes");
         cluster.fails(&remove, 4, "node 2 to node 3")?;
@@ -222,6 +225,7 @@ async fn slow_promotion_that_makes_elections_need_a_slow_disk_is_refused() -> an
     let promote = format!("twinkeep --as admin --endpoint {at} cluster promote {learner}");
     let delay = delay_syncs(&cluster, "a2", 300)?;
     until_status(&cluster, &["the disk of node 2 is too slow"])?;
+    until_known(&cluster, cluster.node("a1")?, |of| of.node_id == 2 && of.disk_slow).await?;
     cluster.fails(&promote, 4, "its disk is too slow")?;
     drop(delay);
     eventually(|| cluster.succeeds(&promote)).map(drop)
