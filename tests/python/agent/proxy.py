@@ -297,12 +297,17 @@ def haproxy_prefers_fresh_nodes():
     def all_are(stale):
         return all(is_stale(connect()) == stale for _ in range(8))
 
-    def is_closed(connection):
+    def probe(connection):
         try:
-            is_stale(connection)
+            return "stale" if is_stale(connection) else "fresh"
         except OSError as error:
             assert not isinstance(error, TimeoutError), "HAProxy kept a connection to a silent node"
-            return True
+            return "closed"
+
+    def none_is_stale(connections):
+        """Keeps only the stale connections in the list, because a closed one cannot be probed again."""
+        connections[:] = [each for each in connections if probe(each) == "stale"]
+        return not connections
 
     # Two servers are missing, as after the loss of a node in each zone.
     with harness.haproxy([A1, B1, "127.0.1.2", "127.0.2.2"], replacements):
@@ -324,13 +329,13 @@ def haproxy_prefers_fresh_nodes():
                 assert all(map(is_stale, kept))
             # No connection may stay on b1, which is still cut off.
             until_readiness(A1, 200, 200)
-            eventually(lambda: all(is_closed(each) or not is_stale(each) for each in kept))
+            eventually(lambda: none_is_stale(kept))
             eventually(lambda: all_are(stale=False))
         until_readiness(B1, 200, 200)
         kept = [connect() for _ in range(4)]
         assert not any(map(is_stale, kept))
         with dropping(f"ip daddr {A1} tcp dport {HTTPS_PORT}"):
-            assert any([is_closed(each) for each in kept])
+            assert "closed" in [probe(each) for each in kept]
             eventually(lambda: all_are(stale=False))
 
 
