@@ -19,7 +19,7 @@ use twinkeep_sim::system;
 use twinkeep_testkit::records::create_key;
 
 use crate::faults::{self, Faults};
-use crate::invariants::Violation;
+use crate::invariants::{Violation, created_index};
 use crate::liveness::{LARGE_WRITE_COMMANDS, remove_second_nodes};
 use crate::partial::PartialFault;
 use crate::world::{SyncTime, WITNESS, World};
@@ -156,7 +156,8 @@ fn said(promise: &Tolerance) -> String {
     format!("without {}, {}", promise.loss, promise.sentence)
 }
 
-/// Sends large writes through these nodes, and returns the index of the first that is acknowledged.
+/// Sends large writes of one key through these nodes until one is acknowledged. Returns the index
+/// of the entry that created the key.
 fn write(
     scenario: &mut Scenario<'_>,
     through: &[u64],
@@ -172,16 +173,18 @@ fn write(
             }
         }
         scenario.step(false)?;
-        let mut index = None;
+        let mut is_acknowledged = false;
         pending.retain_mut(|reply| match reply.try_recv() {
             Ok(result) => {
-                index = index.or(result.ok().map(|done| done.index));
+                is_acknowledged |= result.is_ok();
                 false
             }
             Err(error) => error == TryRecvError::Empty,
         });
-        if index.is_some() {
-            return Ok(index);
+        if is_acknowledged {
+            // The response has the index of the key's marker, which needs only a majority.
+            let index = created_index(scenario.world, AFTER_LOSS);
+            return index.map(Some).ok_or_else(|| "an acknowledged key is missing".to_owned());
         }
     }
     Ok(None)

@@ -13,7 +13,7 @@ use crate::load::{Load, key};
 use crate::world::World;
 
 /// Returns the log entry that created a key, as the nodes that run know it.
-pub(super) fn created_index(world: &World, number: u8) -> Option<u64> {
+pub(crate) fn created_index(world: &World, number: u8) -> Option<u64> {
     world.running.values().find_map(|running| {
         let id = (key(number), KeyVersionNumber::FIRST);
         let version = KeyVersionRecord::load(&running.state.latest(), &id);

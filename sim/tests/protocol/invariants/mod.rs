@@ -16,7 +16,7 @@ use twinkeep_core::record::{KeyRecord, Record};
 use crate::load::{Event, Load, key};
 use crate::world::World;
 
-pub(crate) use durable::check_on_every_node;
+pub(crate) use durable::{check_on_every_node, created_index};
 
 /// All invariants, with their state.
 #[derive(Default)]
