@@ -243,7 +243,6 @@ fn diagnose(world: &World) -> Report {
         majority_zone: None,
         cluster_version: ClusterVersion::NEWEST.0,
         snapshot_schedule: None,
-        has_rate_limits: true,
         timing_profile: Default::default(),
         operators: None,
         approvals_min: 0,
@@ -251,7 +250,6 @@ fn diagnose(world: &World) -> Report {
         certificates: Vec::new(),
         root_key_created_unix: None,
         root: None,
-        access_changes: Ok(Vec::new()),
         key_policy_warnings: Ok(Vec::new()),
         now_unix: 0,
     })

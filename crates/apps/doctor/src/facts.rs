@@ -33,8 +33,6 @@ pub struct Facts {
     pub cluster_version: u32,
     /// `None` if no snapshots are scheduled.
     pub snapshot_schedule: Option<ScheduleView>,
-    /// Whether rate limits were ever set, even to `unlimited`.
-    pub has_rate_limits: bool,
     /// The profile in the replicated state.
     pub timing_profile: TimingProfile,
     /// Operators of the cluster; `None` if no node said.
@@ -49,8 +47,6 @@ pub struct Facts {
     pub root_key_created_unix: Option<u64>,
     /// The root key's ceremony and re-wrap; `None` if no node said.
     pub root: Option<twinkeep_client::v1::DescribeRootResponse>,
-    /// What `raise-version` would change for callers, or why that is unknown.
-    pub access_changes: Result<Vec<twinkeep_client::v1::AccessChange>, String>,
     /// The first AWS key policies with warnings, or why they are unknown.
     pub key_policy_warnings: Result<Vec<twinkeep_client::v1::KeyPolicyWarning>, String>,
     /// The time, unix seconds.
@@ -60,8 +56,8 @@ pub struct Facts {
 /// The replication mode, which determines the durability of writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mode {
-    /// The cluster is at a version without replication modes.
-    None,
+    /// The node reported no mode that this program knows.
+    Unknown,
     /// Every zone holds them.
     Sync,
     /// All but one zone hold them.
@@ -74,7 +70,7 @@ impl Mode {
     /// Returns the zone that may lack changes.
     pub(super) fn missing(&self) -> Option<&str> {
         match self {
-            Self::None | Self::Sync => None,
+            Self::Unknown | Self::Sync => None,
             Self::Degraded(zone) | Self::Recovering(zone) => Some(zone),
         }
     }
@@ -162,7 +158,7 @@ pub struct NodeReport {
     pub peers: Vec<Peer>,
     /// The node's HSM connections.
     pub hsms: Vec<Hsm>,
-    /// Empty from a node before release 0.3.0.
+    /// The settings that are compared between nodes.
     pub settings: Vec<twinkeep_client::v1::NodeSetting>,
     /// The operator key files that may still be on its host.
     pub operator_key_files: Vec<String>,

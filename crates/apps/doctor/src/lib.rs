@@ -9,7 +9,6 @@ mod finding;
 mod report;
 mod tolerance;
 
-pub use checks::access_changes::access_change;
 pub use checks::key_policies::KEY_POLICIES_LISTED_MAX;
 pub use finding::{Finding, Level, Parts, Remedy};
 pub use report::{Report, Service};

@@ -148,7 +148,7 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
         |zone: &&str| !facts.nodes.iter().any(|node| node.zone == **zone && is_lost(node));
     match &facts.mode {
         Mode::Sync => zones.iter().any(is_whole),
-        Mode::None => false,
+        Mode::Unknown => false,
         Mode::Degraded(missing) | Mode::Recovering(missing) => {
             // If the other zone is down too, writes continue without it before the mode says so.
             let is_up = |zone: &&&str| facts.voters().any(|n| n.zone == **zone && n.counts());

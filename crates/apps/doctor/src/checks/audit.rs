@@ -32,7 +32,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
     let unlimited = nodes().any(|(_, own)| own.audit_unlimited).then(|| {
         let remedy = "an admin can set a limit with `twinkeep audit retention --max-size 4GiB \
-                      --yes`, from cluster version 11";
+                      --yes`";
         note(
             "audit-unlimited",
             "audit logs have no size limit, and grow until the disk is full",

@@ -1,7 +1,5 @@
 //! Findings about scheduled snapshots and the continuous backup.
 
-use twinkeep_core::record::ClusterVersion;
-
 use super::super::facts::Facts;
 use super::{Finding, Remedy, note, warning};
 
@@ -14,7 +12,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
             "unless you save them yourself, run `twinkeep backup schedule set --bucket URL`";
         // Without a backup, a single node's disk is the only copy of every key.
         let level = if facts.is_single_zone && facts.nodes.len() == 1 { warning } else { note };
-        return (!facts.dev && facts.cluster_version >= ClusterVersion::BACKUPS.0)
+        return (!facts.dev)
             .then(|| level("backup-unscheduled", "no snapshots are scheduled", remedy));
     };
     let text = format!("scheduled snapshots to {} are {}", schedule.bucket, schedule.summary());
@@ -65,9 +63,7 @@ mod tests {
     fn most_serious_state_of_the_schedule_is_reported() {
         let code = |schedule: Option<&SnapshotSchedule>| {
             let snapshot_schedule = schedule.cloned().map(ScheduleView::of);
-            finding(&Facts { cluster_version: 14, snapshot_schedule, ..facts(two_two_one()) })
-                .unwrap()
-                .code
+            finding(&Facts { snapshot_schedule, ..facts(two_two_one()) }).unwrap().code
         };
         assert_eq!(code(None), "backup-unscheduled");
         let mut schedule = SnapshotSchedule::default();

@@ -1,6 +1,5 @@
 //! Derives findings from the collected [`Facts`]. No I/O.
 
-pub(crate) mod access_changes;
 mod audit;
 mod backups;
 mod callers;
@@ -12,7 +11,6 @@ mod hsms;
 mod jobs;
 pub(crate) mod key_policies;
 mod progress;
-mod rate_limits;
 mod root_age;
 mod root_ceremony;
 mod rotation;
@@ -52,7 +50,6 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::new();
     all.extend(leader(facts));
     all.extend(progress::findings(facts));
-    all.extend(progress::unknown(facts));
     all.extend(facts.nodes.iter().flat_map(|node| node_findings(facts, node)));
     all.extend(hsms::findings(facts));
     all.extend(external::findings(facts));
@@ -71,11 +68,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(secret_keys(facts));
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
-    all.extend(access_changes::findings(facts));
     all.extend(key_policies::findings(facts));
     all.extend(rotation::findings(facts));
     all.extend(jobs::findings(facts));
-    all.extend(rate_limits::finding(facts));
     all.extend(timing::findings(facts));
     all.extend(settings::findings(facts));
     all.extend(versions(facts));
@@ -367,12 +362,7 @@ fn replication(facts: &Facts) -> Option<Finding> {
         since => format!(" since {since}"),
     };
     match &facts.mode {
-        Mode::Sync => None,
-        Mode::None => Some(warning(
-            "no-modes",
-            "the cluster version has no replication modes: a write may be stored in only one zone",
-            "once every node runs this release, run `twinkeep cluster raise-version --yes`",
-        )),
+        Mode::Sync | Mode::Unknown => None,
         Mode::Degraded(zone) => Some(warning(
             "degraded",
             format!(

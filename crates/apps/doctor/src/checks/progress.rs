@@ -2,7 +2,7 @@
 
 use twinkeep_core::health::{Disk, Survey};
 
-use super::{Facts, Finding, Remedy, note, warning};
+use super::{Facts, Finding, Remedy, warning};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Survey { disks, lagging, .. } = &facts.survey;
@@ -19,16 +19,6 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         warning("node-slow", text, remedy).with_subject(*node)
     });
     links(facts).into_iter().chain(slow).collect()
-}
-
-pub(super) fn unknown(facts: &Facts) -> Option<Finding> {
-    let nodes: Vec<_> = facts.survey.unprobed.iter().map(|node| facts.label(*node)).collect();
-    let text = format!(
-        "the state of some links and disks is unknown, and the failure table assumes that they \
-         work: these nodes run no probes: {}",
-        nodes.join(", ")
-    );
-    (!nodes.is_empty()).then(|| note("links-unknown", text, "upgrade these nodes"))
 }
 
 /// Returns one finding for all links, since one firewall rule or switch usually breaks several.

@@ -12,7 +12,7 @@ const VALUES_MAX: usize = 5;
 type Report<'a> = (u64, &'a [String]);
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    // A node that does not report a key, such as an older one, is not compared.
+    // A node that does not report a key is not compared.
     let mut by_key: BTreeMap<&str, Vec<Report<'_>>> = BTreeMap::new();
     for node in &facts.nodes {
         for setting in node.own.iter().flat_map(|own| &own.settings) {

@@ -106,7 +106,6 @@ pub(in super::super) fn two_two_one() -> Vec<Node> {
 
 pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     Facts {
-        access_changes: Ok(Vec::new()),
         key_policy_warnings: Ok(Vec::new()),
         leader: Some(1),
         survey: Default::default(),
@@ -120,7 +119,6 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         majority_zone: None,
         cluster_version: 2,
         snapshot_schedule: None,
-        has_rate_limits: true,
         timing_profile: TimingProfile::Default,
         operators: Some(3),
         approvals_min: 2,
@@ -145,8 +143,8 @@ fn codes(facts: &Facts) -> Vec<String> {
     findings(facts).into_iter().map(code).collect()
 }
 
-/// What 2+2+1 costs, as a note for each zone.
-const INHERENT: [&str; 2] = ["-survivor-no-slack"; 2];
+/// The notes of the test cluster: it has no backup, and 2+2+1 has no slack without either zone.
+const INHERENT: [&str; 3] = ["-backup-unscheduled", "-survivor-no-slack", "-survivor-no-slack"];
 
 /// Changes a healthy cluster, and returns what is found beside the notes that it has anyway.
 fn found(change: impl FnOnce(&mut Facts)) -> Vec<String> {
@@ -312,7 +310,10 @@ fn sealed_node_is_found() {
 fn node_awaiting_peer_confirmation_is_found() {
     let mut facts = healthy();
     report_of(&mut facts, 2).takes_part = false;
-    assert_eq!(codes(&facts), ["takes-no-part", "zone-needed", "-survivor-no-slack"]);
+    assert_eq!(
+        codes(&facts),
+        ["takes-no-part", "zone-needed", "-backup-unscheduled", "-survivor-no-slack"]
+    );
     assert!(!lost(&tolerances(&facts), "zone b").changes, "that would take its vote");
 }
 
@@ -385,7 +386,6 @@ fn zone_that_is_not_required_is_found() {
     degraded(&mut facts);
     assert!(text(&facts, "degraded").contains("without zone b since noon"));
     assert_eq!(found(|facts| facts.mode = Mode::Recovering("b".to_owned())), ["recovering"]);
-    assert_eq!(found(|facts| facts.mode = Mode::None), ["no-modes"]);
 }
 
 #[test]
@@ -568,7 +568,7 @@ fn bundle_that_needs_every_operator_is_noted() {
 /// A cluster that has just been restored was called healthy.
 #[test]
 fn lone_data_node_is_warned_of() {
-    assert_eq!(codes(&facts(vec![data(1, "a")])), ["one-copy"]);
+    assert_eq!(codes(&facts(vec![data(1, "a")])), ["one-copy", "-backup-unscheduled"]);
     let two = facts(vec![data(1, "a"), data(2, "b")]);
     assert!(!codes(&two).contains(&"one-copy".to_owned()), "{:?}", codes(&two));
 }
@@ -577,7 +577,10 @@ fn lone_data_node_is_warned_of() {
 fn two_zones_without_a_third_site_are_labelled() {
     let mut facts = facts(vec![data(1, "a"), data(2, "a"), data(3, "b")]);
     facts.majority_zone = Some("a".to_owned());
-    assert_eq!(codes(&facts), ["-survivor-no-slack", "-two-places", "-lone-voter"]);
+    assert_eq!(
+        codes(&facts),
+        ["-backup-unscheduled", "-survivor-no-slack", "-two-places", "-lone-voter"]
+    );
     let label = text(&facts, "two-places");
     assert!(label.contains("manual failover for the preferred zone. If zone a is lost"), "{label}");
     // The loss of the preferred zone is what the label is about; any other need is a warning.

@@ -11,7 +11,6 @@ use serde::Serialize;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::id::{Incarnation, NodeId};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::recovery::{LastEntry, RecoveryOrder, Survivor};
 use twinkeep_orders::RecoveryOrderFile;
 use twinkeep_pki::PublicKey;
@@ -69,7 +68,6 @@ impl Plan {
             go_on: file.order().survivors.iter().map(|survivor| survivor.former.get()).collect(),
             approvals_min: seen.status.approvals_min,
             expires: time(file.order().expires_ms),
-            warning: unfenced(seen.status.cluster_version),
             order,
         };
         match format {
@@ -91,8 +89,6 @@ struct Planned {
     approvals_min: u32,
     expires: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<String>,
 }
 
@@ -101,9 +97,6 @@ impl Show for Planned {
         let list = |nodes: &[u64]| {
             nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", node ")
         };
-        if let Some(warning) = &self.warning {
-            writeln!(out, "WARNING: {warning}\n")?;
-        }
         writeln!(out, "{}", self.statement.says)?;
         writeln!(
             out,
@@ -242,17 +235,6 @@ impl Survey {
         };
         Ok((RecoveryOrderFile::new(order, keys)?, statement))
     }
-}
-
-/// Warns if the cluster version is too old for nodes to require peer confirmation when they start.
-fn unfenced(version: u32) -> Option<String> {
-    (version < ClusterVersion::RECOVERY.0).then(|| {
-        format!(
-            "this cluster is at version {version}: lost nodes that are restarted where the \
-             recovered cluster cannot reach them WILL run as a second cluster. Destroy their \
-             disks before you approve anything"
-        )
-    })
 }
 
 /// Names the locations of the lost nodes.

@@ -3,7 +3,6 @@
 use ring::digest::{SHA256, digest};
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
-use twinkeep_core::record::ClusterVersion;
 
 use crate::formats::jwt_rules::{Rule, parse_rules};
 use crate::problem::{Problem, Result};
@@ -133,22 +132,13 @@ fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
     Ok(issuer)
 }
 
-/// Refuses a rule without a default instance, once the cluster supports them. A caller template
-/// that had none may stay so, because a default could move its callers' names.
-async fn require_defaults(
-    r: &Request<'_>,
-    new: &v1::JwtIssuer,
-    old: Option<&v1::JwtIssuer>,
-) -> Result<()> {
+/// Refuses a rule without a default instance. A caller template that had none may stay so, because
+/// a default could move its callers' names.
+fn require_defaults(new: &v1::JwtIssuer, old: Option<&v1::JwtIssuer>) -> Result<()> {
     let lacks_default = |rule: &&v1::JwtRule| rule.default_instance_id.is_empty();
     let kept = || old.iter().flat_map(|old| &old.rules).filter(lacks_default);
     let is_new = |rule: &&v1::JwtRule| kept().all(|old| old.caller != rule.caller);
     let Some(rule) = new.rules.iter().filter(lacks_default).find(is_new) else { return Ok(()) };
-    if r.client.get_status(Default::default()).await?.cluster_version
-        < ClusterVersion::ACCESS_RULES.0
-    {
-        return Ok(());
-    }
     Err(Problem::field("rules", t!("operations-rule-needs-default", caller = rule.caller.as_str())))
 }
 
@@ -177,7 +167,7 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
             return Err(Problem::new(http::StatusCode::CONFLICT, t!("operations-issuer-changed")));
         }
         let issuer = submitted(r, name)?;
-        require_defaults(r, &issuer, old.as_ref()).await?;
+        require_defaults(&issuer, old.as_ref())?;
         let request = v1::PutJwtIssuerRequest { issuer: Some(issuer), ..Default::default() };
         let saved = r.client.put_jwt_issuer(request).await?;
         revoked(LIST, t!("operations-issuer-saved"), saved.effective_everywhere, &saved.pending_in)

@@ -155,9 +155,7 @@ fn page(r: &Request<'_>, code: &str) -> Option<Action> {
         "audit-backlog-full" | "audit-delivery-behind" => {
             (t!("findings-delivery"), "audit/delivery")
         }
-        "access-changes" | "key-policy-warnings" | "no-default-instance" => {
-            (t!("access"), "access")
-        }
+        "key-policy-warnings" | "no-default-instance" => (t!("access"), "access"),
         "credential-expires" => (t!("access-credentials"), "access/credentials"),
         _ if code.starts_with("backup-") => (t!("findings-backups"), "operations/backups"),
         _ if code.starts_with("root-") => (t!("findings-trust"), "operations/trust"),

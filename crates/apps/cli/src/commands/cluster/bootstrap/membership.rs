@@ -7,7 +7,6 @@ use anyhow::{Context as _, bail, ensure};
 use ipnet::IpNet;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::name::ZoneName;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_orders::NodeList;
 
 use super::approvals::Approvals;
@@ -103,23 +102,13 @@ pub(super) async fn plan(
     // Unlike the status, this includes the zone that has the majority since a recovery.
     let preferred: Option<ZoneName> =
         ops.diagnose(Default::default()).await?.majority_zone.parse().ok();
-    let is_one_zone = nodes.iter().all(|node| node.host.node.zone == nodes[0].host.node.zone);
-    let needed = ClusterVersion::SIZES.0;
-    ensure!(
-        !is_one_zone
-            || voters.joining.is_empty()
-            || preferred.is_some()
-            || status.cluster_version >= needed,
-        "several voters in one zone need cluster version {needed}; run `twinkeep cluster \
-         raise-version`"
-    );
     Ok([voters.steps(preferred.as_ref())?, learners].concat())
 }
 
 /// Gives the members their names from the cluster file.
 pub(super) async fn name(ops: &Client, nodes: &[Prepared<'_>]) -> anyhow::Result<()> {
     let status = from_leader(ops, false).await?;
-    for node in nodes.iter().filter(|_| status.cluster_version >= ClusterVersion::SIZES.0) {
+    for node in nodes {
         let name = node.host.node.name.clone();
         // A number would be read as a node id.
         if let Some(member) = node.find_in(&status.members)

@@ -7,14 +7,12 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_doctor::Remedy;
 use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
 use twinkeep_files::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
-use super::super::version::access_changes;
 use crate::context::{CallerFiles, shell_word};
 use crate::ui::exit::NEW_CERTIFICATE;
 
@@ -64,27 +62,12 @@ pub(super) async fn facts(
     let responding = seen.iter().zip(&responses).filter(|(_, response)| response.is_some());
     let newest =
         responding.max_by_key(|(_, response)| response.as_ref().map(|one| one.state_index));
-    let root = match newest.and_then(|((_, node), _)| node_client(client, node)) {
-        Some(node) => node.describe_root(v1::DescribeRootRequest::default()).await.ok(),
-        None => None,
-    };
-    // The node with the newest software, and among those the newest state.
-    let responding = seen.iter().zip(&responses).filter_map(|((_, node), response)| {
-        response.as_ref().map(|one| (node, one.cluster_version_max, one.state_index))
-    });
-    let upgraded = responding.max_by_key(|(_, version, index)| (*version, *index));
-    let supporting = |least: u32| {
-        let found = upgraded.filter(|(_, version, _)| *version >= least);
-        found.and_then(|(node, ..)| node_client(client, node))
-    };
-    let next = status.cluster_version.saturating_add(1).max(ClusterVersion::ACCESS_RULES.0);
-    let access_changes = match supporting(next) {
-        Some(node) => access_changes(&node).await.map_err(|error| error.to_string()),
-        None => Ok(Vec::new()),
-    };
-    let key_policy_warnings = match supporting(ClusterVersion::ACCOUNT_NAMES.0) {
-        Some(node) => key_policy_warnings(&node).await.map_err(|error| error.to_string()),
-        None => Ok(Vec::new()),
+    let (root, key_policy_warnings) = match newest.and_then(|((_, n), _)| node_client(client, n)) {
+        Some(node) => (
+            node.describe_root(v1::DescribeRootRequest::default()).await.ok(),
+            key_policy_warnings(&node).await.map_err(|error| error.to_string()),
+        ),
+        None => (None, Ok(Vec::new())),
     };
     let nodes = seen
         .iter()
@@ -104,7 +87,6 @@ pub(super) async fn facts(
         majority_zone: any.map(|any| any.majority_zone.clone()).filter(|zone| !zone.is_empty()),
         cluster_version: status.cluster_version,
         snapshot_schedule: status.snapshot_schedule.clone(),
-        has_rate_limits: status.rate_limits.is_some(),
         timing_profile: status.timing_profile.parse().unwrap_or_default(),
         operators: any.map(|any| any.operators),
         approvals_min: any.map_or(0, |any| any.approvals_min),
@@ -113,7 +95,6 @@ pub(super) async fn facts(
         root_key_created_unix: any
             .map(|any| any.root_key_created_unix_ms / 1000)
             .filter(|unix| *unix != 0),
-        access_changes,
         key_policy_warnings,
         root,
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),
@@ -273,9 +254,9 @@ fn mode(status: &Status) -> Mode {
             "SYNC" => Mode::Sync,
             "DEGRADED" => Mode::Degraded(replication.zone.clone()),
             "RECOVERING" => Mode::Recovering(replication.zone.clone()),
-            _ => Mode::None,
+            _ => Mode::Unknown,
         },
-        None => Mode::None,
+        None => Mode::Unknown,
     }
 }
 
