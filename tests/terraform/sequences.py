@@ -1,6 +1,6 @@
 """Applies random changes to keys and secrets, and reads every version of every secret after each apply.
 
-Usage: sequences.py SEED ROUNDS. tests/tests/cli/terraform.rs starts a cluster at version 14 and runs it.
+Usage: sequences.py SEED ROUNDS. tests/tests/cli/terraform.rs starts a cluster and runs it.
 """
 
 import base64
@@ -94,19 +94,13 @@ class Run:
         print({secret.label: secret.change_randomly(self.random) for secret in secrets}, flush=True)
 
 
-def old_cluster_loses_nothing(run: Run) -> None:
-    dropped, _, moved = run.secrets[:3]
-    dropped.drop_key()
-    moved.use_new_key()
-    # Without ReEncryptSecret, the stored value is copied to a new version.
-    moved.values.append(moved.values[-1])
-    run.apply(f"secret {dropped.name} uses the key", "needs cluster version 15")
-
-
 def secrets_leave_their_keys(run: Run) -> None:
     dropped, replaced, moved, _, only_key_id = run.secrets[:5]
+    moved.use_new_key()
+    run.apply()
+    dropped.drop_key()
     replaced.replace_key()
-    # Only its earlier version is under that key, and must follow the current one.
+    # Its earlier key is no longer in use, and can go.
     moved.drop_other_keys()
     only_key_id.use_new_key()
     run.change([run.secrets[3], *run.secrets[5:]])
@@ -183,8 +177,6 @@ def main(seed: int, rounds: int) -> None:
     prepare()
     run = Run(seed)
     run.apply()
-    old_cluster_loses_nothing(run)
-    shell(f"{ADMIN} cluster raise-version --yes")
     secrets_leave_their_keys(run)
     unsafe_plans_fail(run)
     configuration_is_generated_for_a_secret(run)

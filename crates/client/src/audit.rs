@@ -125,16 +125,8 @@ struct Source {
     records: VecDeque<v1::AuditRecord>,
 }
 
-/// Applies the filters that a node of an older release ignores.
-fn matches_newer_filters(request: &v1::SearchAuditRequest, record: &v1::AuditRecord) -> bool {
-    let v1::SearchAuditRequest { secret_name, request_id, .. } = request;
-    let mut secrets = record.resources.iter().filter_map(|one| one.strip_prefix("secret/"));
-    (request_id.is_empty() || *request_id == record.request_id)
-        && (secret_name.is_empty() || secrets.any(|name| name == secret_name))
-}
-
 impl Source {
-    async fn fill(&mut self, request: &v1::SearchAuditRequest) {
+    async fn fill(&mut self) {
         while self.records.is_empty()
             && let Some(responses) = &mut self.responses
         {
@@ -142,7 +134,6 @@ impl Source {
                 Ok(Some(response)) => {
                     self.searched.retained_since_unix_ms = response.retained_since_unix_ms;
                     self.records = response.records.into();
-                    self.records.retain(|record| matches_newer_filters(request, record));
                 }
                 ended => (self.responses, self.searched.error) = (None, ended.err()),
             }
@@ -153,7 +144,6 @@ impl Source {
 /// A search of all data nodes, in constant memory.
 #[derive(Debug)]
 pub struct Search {
-    request: v1::SearchAuditRequest,
     sources: Vec<Source>,
     grouper: Grouper,
 }
@@ -167,7 +157,7 @@ impl Search {
                 return Some(group);
             }
             for source in &mut self.sources {
-                source.fill(&self.request).await;
+                source.fill().await;
             }
             let waiting = self.sources.iter_mut().filter(|source| !source.records.is_empty());
             match waiting
@@ -242,7 +232,6 @@ impl Client {
             records: VecDeque::new(),
         };
         Ok(Search {
-            request: request.clone(),
             sources: opened.into_iter().map(source).collect(),
             grouper: Grouper::default(),
         })

@@ -74,9 +74,7 @@ class Account:
     def put_role(self, mount, caller, **method):
         name = {"instanceId": self.name, "mount": mount, "name": caller.name.lower()}
         role = {"name": name, "caller": caller.name.lower(), **method}
-        # Release 0.4.0 has no AWS names. With it, this test shows what that release got wrong.
-        if "reason" in rpc(self.token, "PutLoginRole", role=role | {"awsName": caller.path + caller.name}):
-            ok(self.token, "PutLoginRole", role=role)
+        ok(self.token, "PutLoginRole", role=role | {"awsName": caller.path + caller.name})
         return name
 
     def session(self, caller):

@@ -44,6 +44,6 @@ async fn secrets_keep_their_values_through_random_applies() -> anyhow::Result<()
         return Ok(());
     }
     let seed = var("TWINKEEP_SEED").map_or(Ok(1), |text| text.parse::<u64>())?;
-    let cluster = Cluster::small_with(&["--cluster-version", "14"]).await?;
+    let cluster = Cluster::small().await?;
     run(&cluster, "sequences.py", &format!("{seed} {}", sized(0, 40)))
 }

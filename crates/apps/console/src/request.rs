@@ -48,7 +48,7 @@ pub(crate) fn done(next: &str, message: impl Into<String>) -> Result<Reply> {
     Ok(Reply::Done(next.to_owned(), Box::new(Block::note(Tone::Good, message))))
 }
 
-/// Reports a change of a tag, alias or secret. Older nodes report no pending zones for those.
+/// Reports a change of a tag, alias or secret, and the zones that may not have it yet.
 pub(crate) fn changed(next: &str, message: &str, pending: &[v1::PendingZone]) -> Result<Reply> {
     revoked(next, message, pending.is_empty(), pending)
 }

@@ -13,7 +13,7 @@ pub struct Finding {
     pub code: &'static str,
     /// What was found.
     pub text: String,
-    /// What to do. The JSON field keeps its released name.
+    /// What to do.
     #[serde(rename = "way_out")]
     pub hint: String,
     /// The affected node, if the finding is about exactly one.

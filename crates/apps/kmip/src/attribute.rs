@@ -122,7 +122,7 @@ impl Attribute {
     }
 
     /// Tells whether Get Attributes returns this attribute only if the request names it. PyKMIP
-    /// cannot decode a Revocation Reason, and its older releases know no Extractable.
+    /// cannot decode a Revocation Reason, and some of its versions know no Extractable.
     pub(crate) fn needs_request(&self, version: Version) -> bool {
         self.name == REVOCATION_REASON || is_constant(&self.name) || self.is_unlisted(version)
     }

@@ -108,7 +108,7 @@ fn edits_on_a_host_are_shown_and_never_dropped() -> anyhow::Result<()> {
     shell.exits("cat b1/twinkeepd.toml", 0, &["127.0.2.11:7103", "threads = 2"])?;
     ensure!(read("b1/twinkeepd.toml.~1~")? == edited);
 
-    // The second remedy, on a host that release 0.2.0 configured.
+    // The second remedy, on a host that has no copy of the generated file.
     shell.succeeds("rm w/twinkeepd.toml.generated")?;
     append(&shell, "w/twinkeepd.toml", "[metrics]\naddress = '127.0.0.1:9100'\n")?;
     shell.exits(BOOTSTRAP, 1, &["node w", "metrics.address"])?;

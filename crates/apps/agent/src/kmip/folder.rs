@@ -73,13 +73,7 @@ impl Folder {
             ..Default::default()
         };
         let page = retried(|| self.reader.list_secrets(request.clone())).await;
-        let page = page.map_err(|error| failure(&error))?;
-        require!(
-            page.linearizable,
-            GeneralFailure,
-            "KMIP needs release 0.4.0 or later on all nodes"
-        );
-        Ok(page)
+        page.map_err(|error| failure(&error))
     }
 
     pub(super) async fn read(&self, path: &str) -> Result<Entry> {

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use anyhow::ensure;
 use twinkeep_client::v1::{self, ErrorReason};
 use twinkeep_client::{Client, Error};
 
@@ -79,9 +78,7 @@ impl Probe {
             one_per_folder: true,
             ..Default::default()
         };
-        let page = self.client.list_secrets(request).await?;
-        ensure!(page.linearizable, "KMIP needs release 0.4.0 or later on all nodes");
-        Ok(page.secrets)
+        Ok(self.client.list_secrets(request).await?.secrets)
     }
 
     /// Returns whether the node decrypted a value. A secret that is gone is no failure.

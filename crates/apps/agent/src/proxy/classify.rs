@@ -1,6 +1,6 @@
 //! Finds a request's API, and whether it may be sent more than once.
 //!
-//! Anything unknown is a write, so an older agent is safe with newer nodes. Tests compare the lists
+//! Anything unknown is a write, so the agent is safe with newer nodes. Tests compare the lists
 //! with the gateway's tables.
 
 use std::collections::HashMap;

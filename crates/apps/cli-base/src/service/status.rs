@@ -34,10 +34,9 @@ async fn ask(client: &Client, address: &str) -> Option<v1::GetStatusResponse> {
     node.with_deadline(NODE_LIMIT).get_status(v1::GetStatusRequest::default()).await.ok()
 }
 
-/// Nodes before release 0.5.0 do not say whether a majority follows them.
 fn is_confirmed_leader(seen: &v1::GetStatusResponse) -> bool {
     seen.leader_node_id == seen.node_id
-        && seen.observations.as_ref().is_none_or(|observed| observed.leader_confirmed)
+        && seen.observations.as_ref().is_some_and(|observed| observed.leader_confirmed)
 }
 
 /// Queries every data node that `seen` lists, and returns the [`Survey`] and its trusted part.

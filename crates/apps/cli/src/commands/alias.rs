@@ -98,7 +98,11 @@ impl Alias {
         let aliases = vec![View::of(alias.context("the response has no alias")?)];
         show(
             format,
-            &Aliases { aliases, effect, durability: Some(v1::Durability::name(durability)) },
+            &Aliases {
+                aliases,
+                effect: Some(effect),
+                durability: Some(v1::Durability::name(durability)),
+            },
         )
     }
 }
@@ -151,13 +155,13 @@ impl Show for Aliases {
 #[derive(Debug, Serialize)]
 struct Deleted {
     message: String,
-    #[serde(skip_serializing_if = "Option::is_none", flatten)]
-    effect: Option<Effect>,
+    #[serde(flatten)]
+    effect: Effect,
 }
 
 impl Show for Deleted {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{}", self.message)?;
-        self.effect.iter().try_for_each(|effect| effect.table(out))
+        self.effect.table(out)
     }
 }

@@ -61,8 +61,8 @@ pub(crate) struct Init {
     #[arg(long = "ca-ttl", visible_alias = "ca-lifetime-days", value_name = "DURATION")]
     #[arg(default_value = "3650d", value_parser = ca_lifetime_days)]
     ca_lifetime_days: u32,
-    /// The initial cluster version, if nodes with an older release will join. Default: the newest
-    /// version.
+    /// The initial cluster version. Give the previous release's version if nodes of that release
+    /// will join. Default: the newest version.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     cluster_version: u32,
     /// Exit with 5 instead of 1 if nothing listens on the socket. For `cluster bootstrap`.

@@ -37,7 +37,7 @@ impl PendingNodes {
     }
 }
 
-/// Returns the [`Effect`] of a response that names its pending nodes, if the node reports one.
+/// Returns the [`Effect`] of a response that names its pending nodes.
 macro_rules! effect {
     ($response:ident) => {
         $crate::ui::effect::Effect::with_nodes(
@@ -65,15 +65,14 @@ impl Effect {
         Self { effective_everywhere, pending_in, nodes: None }
     }
 
-    /// Returns `None` for the response of an older node, which has none of these fields.
+    /// As [`Self::of`], and names the pending nodes.
     pub(crate) fn with_nodes(
         effective_everywhere: bool,
         pending_in: Vec<v1::PendingZone>,
         pending_node_ids: Vec<u64>,
-    ) -> Option<Self> {
-        let is_reported = effective_everywhere || !pending_in.is_empty();
+    ) -> Self {
         let nodes = Some(PendingNodes::of(pending_node_ids));
-        is_reported.then(|| Self { nodes, ..Self::of(effective_everywhere, pending_in) })
+        Self { nodes, ..Self::of(effective_everywhere, pending_in) }
     }
 
     /// Whether it is used nowhere any more.
@@ -114,13 +113,12 @@ mod tests {
     }
 
     #[test]
-    fn pending_nodes_are_named_unless_the_node_is_too_old_to_report_them() {
+    fn pending_nodes_are_named() {
         let zones = vec![v1::PendingZone { zone: "zone-b".to_owned(), until_unix_ms: 1 }];
-        let effect = Effect::with_nodes(false, zones, vec![3]).unwrap();
+        let effect = Effect::with_nodes(false, zones, vec![3]);
         assert!(table(&effect).ends_with("\npending      node 3 may not have the change\n"));
         let json = serde_json::to_value(&effect).unwrap();
         assert_eq!(json["pending_node_ids"], serde_json::json!([3]));
-        assert!(Effect::with_nodes(false, Vec::new(), Vec::new()).is_none());
     }
 
     #[test]

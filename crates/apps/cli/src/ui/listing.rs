@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use twinkeep_client::v1::{ListOrder, SortedPage};
+use twinkeep_client::v1::ListOrder;
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Sort {
@@ -34,19 +34,10 @@ impl Listing {
         })
     }
 
-    /// Checks the page that was just added to `entries`, and tells whether they have reached the
-    /// limit.
-    pub(crate) fn is_full<T>(
-        self,
-        entries: &mut Vec<T>,
-        sorted: Option<&SortedPage>,
-    ) -> anyhow::Result<bool> {
-        anyhow::ensure!(
-            self.sort.is_none() || sorted.is_some(),
-            "--sort: the node runs an older release; upgrade it, or omit --sort"
-        );
+    /// Cuts `entries` to the limit, and returns whether they have reached it.
+    pub(crate) fn is_full<T>(self, entries: &mut Vec<T>) -> bool {
         let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
         entries.truncate(limit);
-        Ok(entries.len() == limit)
+        entries.len() == limit
     }
 }

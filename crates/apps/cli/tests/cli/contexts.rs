@@ -104,7 +104,8 @@ fn selected_context_takes_precedence_over_the_development_cluster() {
     std::fs::create_dir_all(dev.join("callers")).unwrap();
     std::fs::write(dev.join("callers/app.pem"), "").unwrap();
     let node = "snapshot-every = 1\n[[node]]\nname = \"a1\"\nzone = \"a\"\nwitness = \
-                false\nclient-address = \"127.0.1.1:7100\"\npeer-address = \"127.0.1.1:7101\"\n";
+                false\nclient-address = \"127.0.1.1:7100\"\npeer-address = \"127.0.1.1:7101\"\n\
+                metrics-address = \"127.0.1.1:7102\"\n";
     std::fs::write(dev.join("layout.toml"), node).unwrap();
     let run = |arguments: &[&str]| twinkeep(home.path(), &[], arguments);
     assert!(out(&run(&["context", "show"])).contains("context      dev"));

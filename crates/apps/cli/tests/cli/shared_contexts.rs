@@ -15,9 +15,9 @@ use twinkeep_pki::{Authority, Endpoints, Validity, pem};
 
 const LAYOUT: &str = "snapshot-every = 1\nnode = [
     { name = 'a1', zone = 'a', witness = false, client-address = '127.0.0.1:9', \
-      peer-address = '127.0.0.1:9' },
+      peer-address = '127.0.0.1:9', metrics-address = '127.0.0.1:9' },
     { name = 'w', zone = 'w', witness = true, client-address = '127.0.0.3:9', \
-      peer-address = '127.0.0.3:9' },
+      peer-address = '127.0.0.3:9', metrics-address = '127.0.0.3:9' },
 ]";
 
 fn vectors() -> Value {

@@ -78,7 +78,6 @@ access-accesskey-secret = AccessKey secret
 access-certificate = Certificate
 access-endpoint-ca = Endpoint CA
 access-not-renewable = Not renewable
-access-not-renewable-ignored = This node cannot issue such a certificate. Upgrade all nodes and raise the cluster version.
 access-token = Token
 access-credential-pending = Node { $node } may not accept the credential yet.
 access-credential-defaults = The caller's unqualified names resolve in { $instances }.

@@ -148,7 +148,6 @@ list-unfinished-next = Go to the next page to continue the search.
 list-no-match = No matches
 list-no-match-next = Change the search, or choose another instance.
 list-skipped = Not searched, because access was denied or the instance is gone: { $names }.
-list-unsorted = This list is not sorted, because the node runs an older release.
 list-first = First page
 list-previous = Previous page
 list-next = Next page

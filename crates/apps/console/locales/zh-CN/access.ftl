@@ -80,7 +80,6 @@ access-accesskey-secret = AccessKey Secret
 access-certificate = 证书
 access-endpoint-ca = 服务端 CA 证书
 access-not-renewable = 不可续期
-access-not-renewable-ignored = 此节点无法签发此类证书。请升级所有节点并提升集群版本。
 access-token = 令牌
 access-credential-pending = 节点 { $node } 可能暂不接受该身份凭证。
 access-credential-defaults = 该调用方未指定实例的名称将在 { $instances } 中解析。

@@ -161,7 +161,6 @@ list-unfinished-next = 请转到下一页继续搜索。
 list-no-match = 没有匹配项
 list-no-match-next = 请修改搜索条件，或选择其他实例。
 list-skipped = 以下实例无权访问或已不存在，未被搜索：{ $names }。
-list-unsorted = 节点版本较旧，此列表未排序。
 list-first = 首页
 list-previous = 上一页
 list-next = 下一页

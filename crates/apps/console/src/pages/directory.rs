@@ -37,7 +37,7 @@ impl Directory {
         Ok(Self(all))
     }
 
-    /// Returns the instances that the caller can list. Older nodes report no health.
+    /// Returns the instances that the caller can list, each with its health.
     pub(super) async fn listed(
         client: &Client,
     ) -> Result<Vec<(v1::Instance, Option<v1::InstanceHealth>)>> {

@@ -118,7 +118,7 @@ impl<'a> Listing<'a> {
         // Instances follow each other by name. A token is a name and the token within that
         // instance.
         let (start, inner) = token.split_once(' ').unwrap_or_default();
-        let (mut entries, mut next, mut is_sorted) = (Vec::new(), String::new(), true);
+        let (mut entries, mut next) = (Vec::new(), String::new());
         for v1::Instance { name, instance_id, .. } in &self.directory.0 {
             if name.as_str() < start || !self.r.may(permission, On::Instance(instance_id)) {
                 continue;
@@ -141,18 +141,13 @@ impl<'a> Listing<'a> {
                 found => found?,
             };
             entries.extend(found.entries);
-            is_sorted &= found.sorted.is_some();
             if !found.next.is_empty() {
                 next = format!("{name} {}", found.next);
                 break;
             }
         }
         let total = (token.is_empty() && next.is_empty()).then_some(entries.len() as u64);
-        Ok(Found {
-            entries,
-            next,
-            sorted: is_sorted.then(|| v1::SortedPage { total, ..Default::default() }),
-        })
+        Ok(Found { entries, next, sorted: Some(v1::SortedPage { total, ..Default::default() }) })
     }
 
     /// Joins responses until they have `size` entries: with a filter, each may be short or empty.
@@ -164,12 +159,10 @@ impl<'a> Listing<'a> {
         fetch: &impl Fn(Wanted) -> F,
     ) -> Result<Found<T>> {
         let wanted = |token: &str, page_size, is_first: bool| {
-            // A list that an older node has started stays in its order.
-            let order = if token.is_empty() || token.contains(':') { self.order } else { 0 };
-            let include_total = is_first && order != 0 && self.instance.is_some();
+            let include_total = is_first && self.order != 0 && self.instance.is_some();
             Wanted {
                 instance_id: instance.to_owned(),
-                order,
+                order: self.order,
                 page_size,
                 page_token: token.to_owned(),
                 include_total,
@@ -264,9 +257,6 @@ impl<'a> Listing<'a> {
         let skipped = self.skipped.lock().join(", ");
         if !skipped.is_empty() {
             blocks.insert(0, Block::note(Tone::Warn, t!("list-skipped", names = skipped)));
-        }
-        if found.sorted.is_none() {
-            blocks.insert(0, Block::note(Tone::Info, t!("list-unsorted")));
         }
         let kept = [filters, &["order"]].concat();
         let Some(instance) = &self.instance else {

@@ -50,7 +50,7 @@ pub(crate) struct Layout<'a> {
     pub(crate) base: &'a str,
     pub(crate) here: &'a str,
     pub(crate) section: &'a str,
-    /// Empty if it has no name, or the node does not report it.
+    /// Empty if it has no name.
     pub(crate) region: &'a str,
     pub(crate) context: &'a str,
     pub(crate) contexts: &'a [String],

@@ -113,10 +113,6 @@ pub async fn end_backoff(admin: &Client) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
         match undrain().await {
-            // Such a cluster cannot undrain, so the waits must expire.
-            Err(error) if error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow) => {
-                return Ok(());
-            }
             // The client does not retry this call, and a node may still follow the old leader.
             Err(_) if began.elapsed() < UNDRAIN_MAX => sleep(UNDRAIN_PAUSE).await,
             result => return result.context("cannot undrain a zone after the fault"),

@@ -125,7 +125,7 @@ mod tests {
             witness: false,
             client_address: "127.0.2.2:7100".parse().unwrap(),
             peer_address: "127.0.2.2:7101".parse().unwrap(),
-            metrics_address: None,
+            metrics_address: "127.0.2.2:7102".parse().unwrap(),
             https_address: None,
             dns_address: None,
         };

@@ -97,19 +97,10 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
 /// Attaches a policy for secrets to a caller, because no role allows them.
 pub(super) async fn allow_secrets(admin: &Client, caller: &str) -> anyhow::Result<()> {
     let target = Some(v1::PolicyTarget { caller: caller.to_owned(), ..Default::default() });
-    match admin
-        .put_policy(v1::PutPolicyRequest {
-            target,
-            template: "secret-admin".to_owned(),
-            ..Default::default()
-        })
-        .await
-    {
-        Err(error) if error.reason() != Some(v1::ErrorReason::ClusterVersionTooLow) => {
-            Err(error).with_context(|| format!("cannot attach a policy to caller {caller}"))
-        }
-        _ => Ok(()),
-    }
+    let template = "secret-admin".to_owned();
+    let request = v1::PutPolicyRequest { target, template, ..Default::default() };
+    let attached = admin.put_policy(request).await;
+    attached.map(drop).with_context(|| format!("cannot attach a policy to caller {caller}"))
 }
 
 /// Adds the addresses of local callers to the nodes' VPC, so that they can use an instance that is
@@ -120,12 +111,7 @@ async fn cover_loopback(layout: &Layout, admin: &Client) -> anyhow::Result<()> {
         add_cidrs: vec![layout.vpc_cidr()],
         ..Default::default()
     };
-    match admin.update_vpc(request).await {
-        Err(error) if error.reason() != Some(v1::ErrorReason::ClusterVersionTooLow) => {
-            Err(error).context("cannot add a CIDR to vpc-dev")
-        }
-        _ => Ok(()),
-    }
+    admin.update_vpc(request).await.map(drop).context("cannot add a CIDR to vpc-dev")
 }
 
 /// A cluster whose creation was interrupted holds no data yet, and is recreated.

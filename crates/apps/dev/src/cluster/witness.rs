@@ -18,12 +18,9 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn wait_until_started(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
-        let is_ready = match node.metrics_address {
-            Some(address) => matches!(timeout(PROBE_MAX, is_ready(address)).await, Ok(Ok(true))),
-            None => false,
-        };
+        let is_ready = timeout(PROBE_MAX, is_ready(node.metrics_address)).await;
         process::ensure_running(layout, node)?;
-        if is_ready || began.elapsed() > START_MAX {
+        if matches!(is_ready, Ok(Ok(true))) || began.elapsed() > START_MAX {
             return Ok(());
         }
         sleep(Duration::from_millis(50)).await;

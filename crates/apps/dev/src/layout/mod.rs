@@ -211,12 +211,11 @@ pub struct DevNode {
     pub client_address: SocketAddr,
     /// The address for peers.
     pub(crate) peer_address: SocketAddr,
-    /// The metrics address; absent in clusters that an older version created.
-    pub(crate) metrics_address: Option<SocketAddr>,
-    /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version
-    /// created.
+    /// The metrics address.
+    pub(crate) metrics_address: SocketAddr,
+    /// Where it serves HTTPS; unused by the witness, and absent in layouts that 0.1.0 stored.
     pub(crate) https_address: Option<SocketAddr>,
-    /// The DNS address; absent in clusters that an older version created.
+    /// The DNS address; absent in layouts that 0.1.0 stored.
     pub(crate) dns_address: Option<SocketAddr>,
 }
 
@@ -323,11 +322,8 @@ impl Layout {
         octets[3] = octets[3].checked_add(1).context("the zone has no address left")?;
         client.set_ip(octets.into());
         peer.set_ip(octets.into());
-        metrics
-            .iter_mut()
-            .chain(&mut https)
-            .chain(&mut dns)
-            .for_each(|address| address.set_ip(octets.into()));
+        metrics.set_ip(octets.into());
+        https.iter_mut().chain(&mut dns).for_each(|address| address.set_ip(octets.into()));
         Ok(DevNode {
             name: name.to_owned(),
             zone: zone.to_owned(),
@@ -363,12 +359,11 @@ impl Layout {
 
     /// Returns the nodes as Prometheus targets; see `file_sd_config` in its manual.
     fn targets(&self) -> Vec<serde_json::Value> {
-        let shown = self.nodes.iter().filter_map(|node| Some((node, node.metrics_address?)));
-        let target = |(node, address): (&DevNode, SocketAddr)| {
+        let target = |node: &DevNode| {
             let labels = serde_json::json!({ "node": node.name, "zone": node.zone });
-            serde_json::json!({ "targets": [address.to_string()], "labels": labels })
+            serde_json::json!({ "targets": [node.metrics_address.to_string()], "labels": labels })
         };
-        shown.map(target).collect()
+        self.nodes.iter().map(target).collect()
     }
 
     /// Returns a path in the cluster's folder.
@@ -507,8 +502,7 @@ impl Layout {
         self.path("hsm/ready").exists()
     }
 
-    /// Returns the id of the hardware instance. Earlier versions noted it only as the first
-    /// instance.
+    /// Returns the id of the hardware instance. Release 0.1.0 stored it only as the first instance.
     pub(crate) fn hardware_instance(&self) -> std::io::Result<String> {
         let id = std::fs::read_to_string(self.path("hsm/ready"))?;
         if id.is_empty() { std::fs::read_to_string(self.path("first-instance")) } else { Ok(id) }
@@ -554,9 +548,7 @@ impl Layout {
             peer = node.peer_address,
             pass = quoted(folder.join("pass.toml")),
         );
-        if let Some(address) = node.metrics_address {
-            text += &format!("\n[metrics]\naddress = \"{address}\"\n");
-        }
+        text += &format!("\n[metrics]\naddress = \"{}\"\n", node.metrics_address);
         if let Some(address) = node.https_address.filter(|_| !node.witness) {
             text += &format!("\n[https]\naddress = \"{address}\"\n");
         }
@@ -600,7 +592,7 @@ fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 5]) -> DevNode {
         witness: zone == "w",
         client_address: SocketAddr::from((ip, ports[0])),
         peer_address: SocketAddr::from((ip, ports[1])),
-        metrics_address: Some(SocketAddr::from((ip, ports[2]))),
+        metrics_address: SocketAddr::from((ip, ports[2])),
         https_address: Some(SocketAddr::from((ip, ports[3]))),
         dns_address: Some(SocketAddr::from((ip, ports[4]))),
     }
@@ -660,9 +652,10 @@ mod tests {
         };
         let making: Vec<_> = (0..8).map(make).collect();
         let made: Vec<_> = making.into_iter().map(|thread| thread.join().unwrap()).collect();
-        let addresses = made.iter().flat_map(|(layout, _)| layout.nodes()).flat_map(|node| {
-            [Some(node.client_address), Some(node.peer_address), node.metrics_address]
-        });
+        let addresses = made
+            .iter()
+            .flat_map(|(layout, _)| layout.nodes())
+            .flat_map(|node| [node.client_address, node.peer_address, node.metrics_address]);
         let addresses: Vec<_> = addresses.collect();
         let distinct: HashSet<_> = addresses.iter().collect();
         assert_eq!(distinct.len(), addresses.len());

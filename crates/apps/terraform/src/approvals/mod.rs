@@ -17,7 +17,7 @@ use self::policy::{Line, only_in};
 use crate::Value;
 use crate::connection::Session;
 use crate::model::plan::{Action, Change};
-use crate::resources::{is_old_cluster, key};
+use crate::resources::key;
 
 const BINDING: &str = "twinkeep_role_binding";
 const POLICY: &str = "twinkeep_policy";
@@ -67,10 +67,7 @@ impl<'a> Ruled<'a> {
         }
         let load = || async {
             let request = v1::ListApprovalsRequest { page_size: 1, ..Default::default() };
-            match session.client.list_approvals(request).await {
-                Err(error) if is_old_cluster(&error) => Ok(Default::default()),
-                result => result,
-            }
+            session.client.list_approvals(request).await
         };
         let rules = match RULES.get_or_try_init(load).await {
             Ok(rules) if rules.rule_scopes.is_empty() => return Ok(None),

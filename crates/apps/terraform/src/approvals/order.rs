@@ -74,9 +74,9 @@ fn check(one: &Step, other: &Step) -> Result<()> {
         (Step::WaitingDenyOfSecrets(names), Step::WritesSecret(name)) if names.matches(name) => {
             bail!(
                 "the plan writes secret {name} at once, while a Deny on it waits for approval. \
-                 Apply a policy that only denies kms:GetSecretValue, which needs no approval from \
-                 cluster version 26, and add the rest in the next apply. If the policy does not \
-                 depend on this change, you can instead apply it first with -target."
+                 Apply a policy that only denies kms:GetSecretValue, which needs no approval, and \
+                 add the rest in the next apply. If the policy does not depend on this change, you \
+                 can instead apply it first with -target."
             )
         }
         (Step::DropsDeny(target), Step::Destroys(destroyed)) if target == destroyed => bail!(

@@ -1,10 +1,10 @@
 //! `twinkeep_default_instances`.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use twinkeep_client::v1;
 
 use super::role_binding::binding;
-use super::{Resource, SHARED_RECORDS, already_exists, checks, is_old_cluster};
+use super::{Resource, SHARED_RECORDS, already_exists, checks};
 use crate::connection::Session;
 use crate::model::plan::Change;
 use crate::model::schema::Type::{Set, Text};
@@ -22,7 +22,7 @@ impl Resource for DefaultInstances {
             output("id", Text, "The caller's name."),
         ];
         let description = "Pins the instances in which a caller's unqualified names resolve. It \
-                           gives no access, and needs cluster version 15.";
+                           gives no access.";
         Schema { description, attributes }
     }
 
@@ -60,12 +60,7 @@ async fn set(session: &Session, caller: &str, instance_ids: Vec<String>) -> Resu
         instance_ids,
         ..Default::default()
     };
-    let response = match session.client.set_default_instances(request).await {
-        Err(error) if is_old_cluster(&error) => {
-            return Err(error).context("default instances need cluster version 15");
-        }
-        result => result?,
-    };
+    let response = session.client.set_default_instances(request).await?;
     session.warn_pending(&response.pending_in);
     Ok(())
 }

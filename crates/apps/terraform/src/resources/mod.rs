@@ -18,9 +18,7 @@ mod secret_rotation;
 
 use anyhow::Result;
 use tokio::sync::Mutex;
-use tonic::Code;
 use twinkeep_client::Error;
-use twinkeep_client::v1::ErrorReason;
 
 use crate::Value;
 use crate::connection::Session;
@@ -100,12 +98,6 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
         Err(Error::NotFound(_)) => Ok(None),
         other => other.map(Some),
     }
-}
-
-/// Whether the node or the cluster version is too old for a call.
-pub(crate) fn is_old_cluster(error: &Error) -> bool {
-    matches!(error, Error::Other { code: Code::Unimplemented, .. })
-        || error.reason() == Some(ErrorReason::ClusterVersionTooLow)
 }
 
 fn already_exists(id: &str) -> anyhow::Error {

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::sync::RwLock;
 use twinkeep_client::{Error, v1};
 
-use super::{found, is_old_cluster};
+use super::found;
 use crate::connection::Session;
 
 /// Exclusive while a key is vacated, so that the destinations that were chosen for its secrets stay
@@ -39,7 +39,7 @@ pub(super) fn warn_left_behind(session: &Session, name: &str, error: &Error) {
     );
 }
 
-/// Returns the secrets that use a key. Nodes before release 0.3.0 do not report them.
+/// Returns the secrets that use a key.
 pub(super) async fn users(session: &Session, key: &str) -> Result<Option<v1::KeySecrets>> {
     let request =
         v1::DescribeKeyRequest { key_id: key.into(), include_secrets: true, ..Default::default() };
@@ -57,14 +57,12 @@ pub(super) async fn vacate(session: &Session, key: &v1::Key) -> Result<()> {
         list(session, key).await?.into_iter().partition(|secret| secret.deletion_unix_ms == 0);
     let mut left = deleted.len();
     for secret in active {
-        let result = found(move_off(session, &secret, key).await);
-        let remedy = if result.as_ref().is_err_and(is_old_cluster) {
-            "delete the secret first, or upgrade to cluster version 15"
-        } else {
-            "move or delete the secret first, or replace the key with create_before_destroy"
-        };
-        let has_moved = result.with_context(|| {
-            format!("secret {} uses the key and could not be re-encrypted; {remedy}", secret.name)
+        let has_moved = found(move_off(session, &secret, key).await).with_context(|| {
+            format!(
+                "secret {} uses the key and could not be re-encrypted; move or delete the secret \
+                 first, or replace the key with create_before_destroy",
+                secret.name
+            )
         })?;
         left += usize::from(has_moved == Some(false));
     }
@@ -76,7 +74,7 @@ pub(super) async fn vacate(session: &Session, key: &v1::Key) -> Result<()> {
     Ok(())
 }
 
-/// Lists the key's secrets that the caller may see. Nodes before release 0.3.0 add all others.
+/// Lists the key's secrets that the caller may see.
 async fn list(session: &Session, key: &v1::Key) -> Result<Vec<v1::Secret>> {
     let mut request = v1::ListSecretsRequest {
         instance_id: key.instance_id.clone(),
@@ -86,9 +84,7 @@ async fn list(session: &Session, key: &v1::Key) -> Result<Vec<v1::Secret>> {
     let mut secrets = Vec::new();
     loop {
         let page = match session.client.list_secrets(request.clone()).await {
-            Err(error) if matches!(error, Error::Denied(_)) || is_old_cluster(&error) => {
-                return Ok(secrets);
-            }
+            Err(Error::Denied(_)) => return Ok(secrets),
             result => result?,
         };
         secrets.extend(page.secrets);

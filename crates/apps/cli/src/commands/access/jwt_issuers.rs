@@ -143,27 +143,17 @@ impl Put {
     }
 }
 
-fn has_default(issuer: &v1::JwtIssuer) -> bool {
-    issuer.rules.iter().any(|rule| !rule.default_instance_id.is_empty())
-}
-
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
             Self::PutIssuer(put) => {
                 let issuer = put.wire()?;
-                let sets_default = has_default(&issuer);
                 let response = client
                     .put_jwt_issuer(v1::PutJwtIssuerRequest {
                         issuer: Some(issuer),
                         ..Default::default()
                     })
                     .await?;
-                anyhow::ensure!(
-                    !sets_default || response.issuer.as_ref().is_some_and(has_default),
-                    "an older node saved the issuer without its default instance; upgrade all \
-                     nodes, run `twinkeep cluster raise-version`, and repeat this command"
-                );
                 show(format, outcome!(response, View::of(response.issuer.unwrap_or_default())))
             }
             Self::ListIssuers => {

@@ -5,7 +5,7 @@ mod settings;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{Client, Error, v1};
@@ -132,11 +132,7 @@ impl Put {
                 Err(Error::Denied(_)) => return Ok((None, put_request(role.clone(), None))),
                 found => found?,
             };
-            // A node of release 0.4.0 sends no etag.
-            let etag = match &old {
-                Some(old) => Some(old.etag.clone()).filter(|etag| !etag.is_empty()),
-                None => Some(String::new()),
-            };
+            let etag = Some(old.as_ref().map(|old| old.etag.clone()).unwrap_or_default());
             Ok((old, put_request(role.clone(), etag)))
         };
         store(client, request).await
@@ -155,7 +151,6 @@ impl Update {
         let name = self.which.wire();
         let request = async || {
             let mut role = find(client, &name).await?.context("the response has no role")?;
-            ensure!(!role.etag.is_empty(), "the node cannot update a role; {}", super::UPGRADE);
             self.clear.iter().for_each(|setting| setting.clear(&mut role));
             self.removed_claims.iter().try_for_each(|claim| remove_claim(&mut role, claim))?;
             self.settings.apply(&mut role)?;
@@ -188,17 +183,9 @@ async fn store(
     client: &Client,
     request: impl AsyncFn() -> anyhow::Result<(Option<v1::LoginRole>, v1::PutLoginRoleRequest)>,
 ) -> anyhow::Result<Stored> {
-    let limits_jwts = |role: &Option<v1::LoginRole>| {
-        let jwt = role.as_ref().and_then(|role| role.jwt.as_ref());
-        jwt.is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0)
-    };
-    let has_aws_name =
-        |role: &Option<v1::LoginRole>| role.iter().any(|role| !role.aws_name.is_empty());
     let mut attempts = 0;
     loop {
         let (old, request) = request().await?;
-        let (wants_limits, wants_aws_name) =
-            (limits_jwts(&request.role), has_aws_name(&request.role));
         attempts += 1;
         match client.put_login_role(request).await {
             Err(error)
@@ -207,20 +194,7 @@ async fn store(
             {
                 tokio::time::sleep(RETRY_PAUSE * attempts).await;
             }
-            result => {
-                let response = result?;
-                ensure!(
-                    !wants_limits || limits_jwts(&response.role),
-                    "the role was stored without --expire-with-jwt and --max-jwt-age; {}",
-                    super::UPGRADE
-                );
-                ensure!(
-                    !wants_aws_name || has_aws_name(&response.role),
-                    "the role was stored without --aws-name; {}",
-                    super::UPGRADE
-                );
-                return Ok((old, response));
-            }
+            result => return Ok((old, result?)),
         }
     }
 }

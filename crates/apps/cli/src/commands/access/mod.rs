@@ -69,9 +69,6 @@ pub(crate) enum Access {
     Keys(access_keys::Command),
 }
 
-/// The remedy when a node ignores a field that it does not know.
-pub(super) const UPGRADE: &str = "upgrade all nodes, then run `twinkeep cluster raise-version`";
-
 /// The arguments for issuing a certificate.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Issue {
@@ -359,9 +356,6 @@ impl Issue {
             std::fs::remove_file(&kept).ok();
         }
         let response = response?;
-        if self.not_renewable && !response.not_renewable {
-            bail!("the node ignored --not-renewable, so its certificate was discarded; {UPGRADE}");
-        }
         write_private(&certificate, response.certificate_chain_pem.as_bytes())?;
         std::fs::remove_file(&kept).ok();
         if !root.exists() {

@@ -10,7 +10,6 @@ use serde::Serialize;
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::health::{BrokenLink, LinkFault, Survey};
-use twinkeep_core::timing::TimingProfile;
 
 use super::health::Health;
 use super::rate_limits::RateLimitsView;
@@ -33,14 +32,14 @@ pub(super) struct Status {
     pub(super) health: Health,
     /// Whether all nodes are in one zone by design.
     pub(super) single_zone: bool,
-    /// The replication mode; absent if the cluster version has no replication modes.
+    /// The replication mode; absent if the node reports none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) replication: Option<Replication>,
     /// The preferred and the drained zone.
     pub(super) leadership: Leadership,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) snapshot_schedule: Option<ScheduleView>,
-    /// Absent in an upgraded cluster until they are set.
+    /// Absent if none are stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rate_limits: Option<RateLimitsView>,
     /// The responding node.
@@ -177,11 +176,7 @@ impl Status {
             cluster_id: seen.cluster_id,
             incarnation: seen.incarnation,
             cluster_version: seen.cluster_version,
-            timing_profile: match seen.timing_profile.as_str() {
-                // Older releases have only this one.
-                "" => TimingProfile::Default.to_string(),
-                _ => seen.timing_profile,
-            },
+            timing_profile: seen.timing_profile,
             asked_node_id: seen.node_id,
             leader_node_id: seen.leader_node_id,
             term: seen.term,

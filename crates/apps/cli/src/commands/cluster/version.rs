@@ -14,7 +14,7 @@ pub(crate) struct RaiseVersion {
     /// The target version. Default: the newest version that the nodes support.
     #[arg(default_value_t = 0, hide_default_value = true)]
     to: u32,
-    /// Confirm that older releases can never run in this cluster again.
+    /// Confirm that the cluster can never be rolled back to the previous release.
     #[arg(long)]
     yes: bool,
 }
@@ -23,8 +23,8 @@ impl RaiseVersion {
     /// Runs the command.
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         if !self.yes {
-            let why = "older releases can never run in this cluster again, or restore snapshots \
-                       saved from now on";
+            let why = "the previous release can never run in this cluster again, or restore \
+                       snapshots saved from now on";
             return Err(Usage(format!("{why}: `twinkeep cluster raise-version --yes`")).into());
         }
         let request = v1::RaiseClusterVersionRequest { to: self.to, ..Default::default() };

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use anyhow::bail;
 use twinkeep_client::v1;
 
 use super::input::{self, Input};
@@ -105,10 +104,6 @@ impl Sign {
             })
         };
         let responses = per_file::send(context, inputs, request).await?;
-        let mut signed = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
-        if self.low_s && signed.any(|response| !response.low_s) {
-            bail!("a node of an older release ignored --low-s; upgrade all nodes first");
-        }
         self.out.deliver(context, kind, responses)
     }
 }

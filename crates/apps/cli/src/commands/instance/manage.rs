@@ -175,22 +175,7 @@ impl Manage {
             Self::Mount { instance, path, engine, description, lease, replace } => {
                 let removed = Vec::from_iter(replace.then(|| path.clone()));
                 let mount = v1::Mount { path, engine: engine as i32, description, lease_s: lease };
-                let (described, response) =
-                    update!(instance_id: instance, add_mounts: vec![mount], remove_mounts: removed);
-                // An older node ignores the field.
-                let mounts = response.instance.map(|one| one.mounts).unwrap_or_default();
-                anyhow::ensure!(
-                    matches!(lease, None | Some(0))
-                        || mounts.iter().any(|one| one.lease_s == lease),
-                    "the node ignored --lease; {}",
-                    crate::commands::access::UPGRADE
-                );
-                anyhow::ensure!(
-                    !mounts.is_empty(),
-                    "mounts need cluster version 20; upgrade all nodes, then run `twinkeep \
-                     cluster raise-version`"
-                );
-                described
+                update!(instance_id: instance, add_mounts: vec![mount], remove_mounts: removed).0
             }
             Self::Unmount { instance, path } => {
                 let (described, response) =

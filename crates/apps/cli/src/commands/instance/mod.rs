@@ -7,7 +7,7 @@ mod manage;
 mod terms;
 mod view;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use twinkeep_client::v1;
 use twinkeep_core::arn::{DEFAULT_REGION, Region};
 
@@ -83,19 +83,6 @@ impl Instance {
                 };
                 let response = client.create_instance(request).await?;
                 let instance = response.instance.context(NO_INSTANCE)?;
-                ensure!(
-                    instance.state() != v1::InstanceState::Unspecified
-                        || !(no_enable || terms.is_given()),
-                    "a node with older software created {} without these settings; finish the \
-                     upgrade, then use `instance upgrade`",
-                    instance.instance_id
-                );
-                ensure!(
-                    !instance.aws_region.is_empty() || aws_region == Region::default(),
-                    "a node with older software created {} in {DEFAULT_REGION}; release it, \
-                     finish the upgrade, and create another",
-                    instance.instance_id
-                );
                 show(format, &Instances::of(&[instance], Some(response.durability)))
             }
             Self::Enable(enable) => show(format, &enable.run(context, &client).await?),

@@ -33,7 +33,7 @@ struct View {
     revision: u64,
     when_stale: String,
     state: &'static str,
-    /// The state as a console would name it. A node with older software gives only the status.
+    /// The state as a console would name it.
     #[serde(skip)]
     shown_as: &'static str,
     vpc: Option<String>,
@@ -167,8 +167,8 @@ struct Details {
     #[serde(flatten)]
     view: View,
     endpoint: String,
-    /// Empty if HTTPS is off; `None` from a node with older software.
-    https_endpoint: Option<String>,
+    /// Empty if HTTPS is off.
+    https_endpoint: String,
     region: String,
     zones: Vec<Zone>,
     usage: Quotas<u64>,
@@ -202,7 +202,7 @@ impl Described {
         let details = Details {
             view: View::of(&response.instance.context(NO_INSTANCE)?),
             endpoint: response.endpoint,
-            https_endpoint: response.https_endpoint,
+            https_endpoint: response.https_endpoint.unwrap_or_default(),
             region: response.region,
             zones: response.zones.into_iter().map(zone).collect(),
             usage: Quotas {
@@ -259,10 +259,9 @@ impl Show for Described {
         line("status", &format!("{} ({})", view.shown_as, view.status))?;
         view.release.iter().try_for_each(|at| line("release", at))?;
         line("dns name", endpoint.trim_start_matches("https://"))?;
-        match https_endpoint.as_deref() {
-            Some("") => line("endpoint", "HTTPS is off; set `https.address` on the data nodes")?,
-            Some(url) => line("endpoint", url)?,
-            None => {}
+        match https_endpoint.as_str() {
+            "" => line("endpoint", "HTTPS is off; set `https.address` on the data nodes")?,
+            url => line("endpoint", url)?,
         }
         line("region", region)?;
         line("AWS region", &view.aws_region)?;

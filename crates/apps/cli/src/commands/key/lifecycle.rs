@@ -187,12 +187,6 @@ impl Lifecycle {
                 let request =
                     v1::CancelKeyDeletionRequest { key_id: key, disable, ..Default::default() };
                 let response = client.cancel_key_deletion(request).await?;
-                let is_enabled =
-                    response.key.as_ref().is_some_and(|key| key.state() == v1::KeyState::Enabled);
-                anyhow::ensure!(
-                    !(disable && is_enabled),
-                    "a node with older software ignored --disable; run `twinkeep key disable`"
-                );
                 Described::changed(response.key, response.durability)
             }
             Self::Protect(Which { key }) => change!(
@@ -227,13 +221,13 @@ impl Lifecycle {
                 let request = v1::TagKeyRequest { key_id: key, tags, ..Default::default() };
                 let response = client.tag_key(request).await?;
                 Ok(Described::changed(response.key, response.durability)?
-                    .with_effect(effect!(response)))
+                    .with_effect(Some(effect!(response))))
             }
             Self::Untag { key, tag_keys } => {
                 let request = v1::UntagKeyRequest { key_id: key, tag_keys, ..Default::default() };
                 let response = client.untag_key(request).await?;
                 Ok(Described::changed(response.key, response.durability)?
-                    .with_effect(effect!(response)))
+                    .with_effect(Some(effect!(response))))
             }
         }
     }

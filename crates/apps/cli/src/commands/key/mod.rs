@@ -128,12 +128,12 @@ impl Key {
         let shown = match self {
             Self::Create(Create { spec, external_key_id, alias, transit, derived, properties }) => {
                 let setup = (transit || alias.is_some()).then(|| v1::KeySetup {
-                    alias: alias.clone().unwrap_or_default(),
+                    alias: alias.unwrap_or_default(),
                     transit: transit.then(|| v1::Transit { derived, ..Default::default() }),
                     ..Default::default()
                 });
                 let request = v1::CreateKeyRequest {
-                    external_key_id: external_key_id.clone().unwrap_or_default(),
+                    external_key_id: external_key_id.unwrap_or_default(),
                     setup,
                     ..properties.request(&client, spec).await?
                 };
@@ -144,18 +144,6 @@ impl Key {
                     client.clone()
                 };
                 let response = client.create_key(request).await?;
-                let lacks_an_option = |key: &&v1::Key| {
-                    (external_key_id.is_some() && key.external_key_id.is_empty())
-                        || (alias.is_some() && key.aliases.is_empty())
-                        || (transit && key.transit.is_none())
-                };
-                if let Some(key) = response.key.as_ref().filter(lacks_an_option) {
-                    anyhow::bail!(
-                        "a node with older software created {} as an ordinary key; do not use it, \
-                         and finish the upgrade",
-                        key.key_id
-                    );
-                }
                 Described::changed(response.key, response.durability)?
             }
             Self::Import(import) => {
@@ -255,12 +243,8 @@ impl List {
         let mut keys = Vec::new();
         loop {
             let page = client.list_keys(request.clone()).await?;
-            // A node of an older release ignores the filter. Its keys have no tags.
-            let matches = |key: &&v1::Key| request.tags.is_empty() || !key.tags.is_empty();
-            keys.extend(page.keys.iter().filter(matches).map(KeyView::of));
-            if self.listing.is_full(&mut keys, page.sorted.as_ref())?
-                || page.next_page_token.is_empty()
-            {
+            keys.extend(page.keys.iter().map(KeyView::of));
+            if self.listing.is_full(&mut keys) || page.next_page_token.is_empty() {
                 return Ok(Keys { keys });
             }
             request.page_token = page.next_page_token;

@@ -215,11 +215,8 @@ impl Migration {
 
 /// Turns an error into the outcome of one item, unless every other item would fail too.
 fn failure(error: anyhow::Error) -> anyhow::Result<Outcome> {
-    let is_general = |error: &Error| {
-        error.is_retryable()
-            || matches!(error, Error::Unauthenticated(_))
-            || error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow)
-    };
+    let is_general =
+        |error: &Error| error.is_retryable() || matches!(error, Error::Unauthenticated(_));
     if error.is::<vault::Unavailable>() || error.downcast_ref().is_some_and(is_general) {
         return Err(error.context("the migration stopped; run the same command again to resume"));
     }

@@ -277,29 +277,20 @@ impl Mount {
                 v1::UpdateInstanceRequest { remove_mounts, secret_defaults, ..update(None, None) };
             migration.client.update_instance(request).await?;
         }
-        // The contents of an existing mount need neither ADMIN nor cluster version 24.
+        // The contents of an existing mount do not need ADMIN.
         if description.is_some()
             && let Err(error) = migration.client.update_instance(update(description, None)).await
         {
             notes.push(format!("its description is not copied: {error}"));
         }
         let mut findings = Findings { notes, ..Findings::default() };
-        if lease_s.is_some() {
-            let problem = match migration.client.update_instance(update(None, lease_s)).await {
-                Ok(response) => {
-                    let mounts = response.instance.unwrap_or_default().mounts;
-                    let is_stored =
-                        mounts.iter().any(|one| one.path == path && one.lease_s == lease_s);
-                    (!is_stored).then(|| "that needs cluster version 26".to_owned())
-                }
-                Err(error) => Some(error.to_string()),
-            };
-            findings.losses.extend(problem.map(|problem| {
-                format!(
-                    "its lease is not copied, so clients may keep an old value for 32 days unless \
-                     the secret has a `ttl` field: {problem}"
-                )
-            }));
+        if lease_s.is_some()
+            && let Err(error) = migration.client.update_instance(update(None, lease_s)).await
+        {
+            findings.losses.push(format!(
+                "its lease is not copied, so clients may keep an old value for 32 days unless the \
+                 secret has a `ttl` field: {error}"
+            ));
         }
         Ok(findings.outcome(Status::Copied, migration.options.accept_losses))
     }

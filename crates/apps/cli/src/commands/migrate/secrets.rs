@@ -107,16 +107,7 @@ pub(super) async fn copy(
         return Ok(findings.outcome(Status::WillCopy, migration.options.accept_losses));
     }
     if !exists {
-        match migration.client.create_secret(create.clone()).await {
-            Err(error) if error.reason() == Some(ErrorReason::ClusterVersionTooLow) => {
-                notes.push("keeping created_time needs cluster version 24".to_owned());
-                migration
-                    .client
-                    .create_secret(v1::CreateSecretRequest { created_unix_ms: 0, ..create })
-                    .await?
-            }
-            created => created?,
-        };
+        migration.client.create_secret(create).await?;
     }
     for request in requests {
         match migration.client.put_secret_value(request).await {

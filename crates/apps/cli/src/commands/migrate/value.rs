@@ -17,7 +17,8 @@ pub(super) fn from_vault(json: Box<RawValue>) -> Bytes {
     unescaped(Zeroizing::new(Box::<str>::from(json).into_string()).as_bytes())
 }
 
-/// Removes Vault's escapes, which make XML several times as long. Release 0.3.0 copied them.
+/// Removes Vault's escapes, which make XML several times as long. Secrets that release 0.3.0
+/// stored still have them.
 pub(super) fn unescaped(mut json: &[u8]) -> Bytes {
     let mut text = Zeroizing::new(Vec::with_capacity(json.len()));
     while !json.is_empty() {

@@ -139,9 +139,6 @@ fn refused(status: Status) -> anyhow::Error {
             what: "admin access was not recovered",
             hint: "each operator approves this exact order with `twinkeep operator approve`",
         }),
-        Code::Unimplemented => {
-            anyhow!("this node's software cannot recover admin access; upgrade the node")
-        }
         _ => anyhow!(message),
     }
 }

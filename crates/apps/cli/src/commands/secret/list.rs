@@ -51,7 +51,7 @@ async fn all(
     loop {
         let page = client.list_secrets(request.clone()).await?;
         secrets.extend(page.secrets);
-        if listing.is_full(&mut secrets, page.sorted.as_ref())? || page.next_page_token.is_empty() {
+        if listing.is_full(&mut secrets) || page.next_page_token.is_empty() {
             return Ok(secrets);
         }
         request.page_token = page.next_page_token;

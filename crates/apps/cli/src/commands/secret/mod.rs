@@ -124,7 +124,7 @@ macro_rules! changed_versions {
         let response = $response;
         Changed {
             versions: response.versions.into_iter().map(Version::of).collect(),
-            effect: effect!(response),
+            effect: Some(effect!(response)),
             ..Changed::of(response.secret, response.durability)?
         }
     }};
@@ -170,7 +170,7 @@ impl Secret {
                 let response = client.re_encrypt_secret(request).await?;
                 Changed {
                     lost_version_ids: response.lost_version_ids,
-                    effect: effect!(response),
+                    effect: Some(effect!(response)),
                     ..Changed::of(response.secret, response.durability)?
                 }
             }
@@ -196,7 +196,7 @@ impl Secret {
                     client.restore_secret(about!(which, RestoreSecretRequest {})).await?;
                 response.secret.iter().for_each(warn_of_kmip_names);
                 Changed {
-                    effect: effect!(response),
+                    effect: Some(effect!(response)),
                     ..Changed::of(response.secret, response.durability)?
                 }
             }

@@ -13,15 +13,6 @@ use crate::ui::parse::{duration_ms, not_empty};
 /// The ids of the arguments of [`Settings`].
 pub(super) const ARGS: [&str; 3] = ["max_versions", "cas_required", "delete_versions_after"];
 
-const OLD_NODE: &str = "the node's software ignored the settings and custom metadata; upgrade all \
-                        nodes, run `twinkeep cluster raise-version`, and set them again";
-
-/// Fails if a node that predates settings and custom metadata has accepted a request with them.
-pub(super) fn check_applied(were_sent: bool, secret: Option<&v1::Secret>) -> anyhow::Result<()> {
-    anyhow::ensure!(!were_sent || secret.is_some_and(|secret| secret.settings.is_some()), OLD_NODE);
-    Ok(())
-}
-
 /// How versions are kept.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Settings {
@@ -107,9 +98,7 @@ impl Defaults {
             let secret_defaults = Some(v1::SecretDefaults { mount: self.mount, settings });
             let request =
                 v1::UpdateInstanceRequest { instance_id, secret_defaults, ..Default::default() };
-            let updated = client.update_instance(request).await?.instance;
-            anyhow::ensure!(updated.as_ref().is_some_and(|one| !one.mounts.is_empty()), OLD_NODE);
-            updated
+            client.update_instance(request).await?.instance
         } else {
             let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
             client.describe_instance(request).await?.instance

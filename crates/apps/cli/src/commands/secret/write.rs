@@ -6,7 +6,7 @@ use bytes::Bytes;
 use twinkeep_client::{Client, v1};
 
 use super::Which;
-use super::settings::{Settings, check_applied};
+use super::settings::Settings;
 use super::value::{Source, read_input};
 use super::view::Changed;
 use crate::ui::duration;
@@ -41,7 +41,6 @@ pub(crate) struct Create {
 impl Create {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<Changed> {
         let Self { which, source, key, description, tags, no_value, metadata, settings } = self;
-        let has_metadata = settings.given().is_some() || !metadata.is_empty();
         let (value, binary, version_id) =
             if no_value { Default::default() } else { source.read(client).await? };
         let response = client
@@ -60,7 +59,6 @@ impl Create {
                 }
             ))
             .await?;
-        check_applied(has_metadata, response.secret.as_ref())?;
         Changed::of(response.secret, response.durability)
     }
 }
@@ -99,7 +97,7 @@ impl Put {
             .await?;
         Ok(Changed {
             version_id: Some(response.version_id),
-            effect: effect!(response),
+            effect: Some(effect!(response)),
             ..Changed::of(response.secret, response.durability)?
         })
     }
@@ -130,7 +128,7 @@ impl Patch {
         let response = client.patch_secret_value(request).await?;
         Ok(Changed {
             version_id: response.version.map(|version| version.version_id),
-            effect: effect!(response),
+            effect: Some(effect!(response)),
             ..Changed::of(response.secret, response.durability)?
         })
     }
@@ -163,7 +161,6 @@ pub(crate) struct Update {
 impl Update {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<Changed> {
         let Self { which, description, key, tags, untag, metadata, settings } = self;
-        let has_metadata = settings.given().is_some() || !metadata.is_empty();
         let response = client
             .update_secret(about!(
                 which,
@@ -177,9 +174,8 @@ impl Update {
                 }
             ))
             .await?;
-        check_applied(has_metadata, response.secret.as_ref())?;
         Ok(Changed {
-            effect: effect!(response),
+            effect: Some(effect!(response)),
             ..Changed::of(response.secret, response.durability)?
         })
     }
@@ -218,7 +214,7 @@ impl Stage {
         );
         let response = client.update_secret_version_stage(request).await?;
         Ok(Changed {
-            effect: effect!(response),
+            effect: Some(effect!(response)),
             ..Changed::of(response.secret, response.durability)?
         })
     }

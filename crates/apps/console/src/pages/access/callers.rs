@@ -104,17 +104,9 @@ pub(crate) async fn exists(r: &Request<'_>, caller: &str) -> Result<bool> {
 }
 
 pub(super) async fn binding(r: &Request<'_>, caller: &str) -> Result<Option<v1::RoleBinding>> {
-    let mut request =
-        v1::ListRoleBindingsRequest { caller: caller.to_owned(), ..Default::default() };
-    // Older nodes ignore the filter.
-    loop {
-        let page = r.client.list_role_bindings(request.clone()).await?;
-        let found = page.bindings.into_iter().find(|binding| binding.caller == caller);
-        if found.is_some() || page.next_page_token.is_empty() {
-            return Ok(found);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let request = v1::ListRoleBindingsRequest { caller: caller.to_owned(), ..Default::default() };
+    let page = r.client.list_role_bindings(request).await?;
+    Ok(page.bindings.into_iter().find(|binding| binding.caller == caller))
 }
 
 async fn has_credentials(r: &Request<'_>, caller: &str) -> Result<bool> {

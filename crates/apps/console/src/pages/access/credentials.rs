@@ -135,9 +135,6 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                     ..Default::default()
                 })
                 .await?;
-            if not_renewable && !issued.not_renewable {
-                return Err(Problem::field("not_renewable", t!("access-not-renewable-ignored")));
-            }
             let blocks = vec![
                 Block::Code(t!("access-certificate"), issued.certificate_chain_pem),
                 Block::Code(t!("access-endpoint-ca"), issued.endpoint_trust_pem),

@@ -193,7 +193,7 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
         if stored.as_deref().unwrap_or_default() != r.form.raw("document_before") {
             return Err(Problem::field("document", t!("access-policy-conflict")));
         }
-        // If the draft could not be checked, as on an older node, PutPolicy reports the mistake.
+        // If the draft could not be checked, PutPolicy reports the mistake.
         let checked = checked.ok().flatten().unwrap_or_default();
         if let Some(text) = mistake(&checked) {
             return Err(Problem::field("document", text));

@@ -98,7 +98,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let action = async {
         let proxy = if needs_proxy { Some(external::request(r, instance).await?) } else { None };
         let request = request(r, instance, zones.len()).await?;
-        // A node of 0.4.0 reports no zones until the instance is connected.
+        // An instance that was never enabled has no zones.
         let is_placed = request.vpc == instance.vpc
             && !present.is_empty()
             && present.iter().all(|zone| request.vswitches.contains(&zone.vswitch));

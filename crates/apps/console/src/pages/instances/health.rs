@@ -12,7 +12,6 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// Older nodes report no `health`.
     pub(crate) fn of(instance: &v1::Instance, health: Option<v1::InstanceHealth>) -> Self {
         let idle = |reason| Self { tone: Tone::Info, ..Self::down(reason) };
         match (instance.state(), health) {

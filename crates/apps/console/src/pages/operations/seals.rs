@@ -39,15 +39,14 @@ impl Seals {
         Ok(Self(r.client.any_state().at_every_node(identity).await?))
     }
 
-    /// Tells for each node that responded whether it is sealed; `None` for an older release.
-    pub(crate) fn states(&self) -> impl Iterator<Item = Option<bool>> {
-        self.0.iter().filter_map(|(_, seen)| Some(seen.as_ref().ok()?.sealed))
+    /// Tells for each node that responded whether it is sealed.
+    pub(crate) fn states(&self) -> impl Iterator<Item = bool> {
+        self.0.iter().filter_map(|(_, seen)| Some(seen.as_ref().ok()?.sealed()))
     }
 
     fn table(&self) -> Block {
         let rows = self.0.iter().map(|(node, seen)| {
             let state = match seen {
-                Ok(seen) if seen.sealed.is_none() => Cell::badge(Tone::Info, t!("unknown")),
                 Ok(seen) => progress(seen.sealed(), seen.shares_given, seen.shares_needed),
                 Err(_) => Cell::badge(Tone::Bad, t!("operations-unreachable")),
             };
@@ -59,7 +58,7 @@ impl Seals {
     /// Returns the progress, after the unseal form if a node may need it.
     pub(crate) fn cards(&self, r: &Request<'_>) -> Vec<Card> {
         let nodes = Card::new(t!("operations-data-nodes"), [self.table()]);
-        if self.states().all(|sealed| sealed == Some(false)) {
+        if self.states().all(|sealed| !sealed) {
             return vec![nodes];
         }
         vec![Card::new(t!("operations-unseal"), [form(r).into()]).half(), nodes.half()]

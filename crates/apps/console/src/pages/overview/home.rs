@@ -35,7 +35,7 @@ async fn seal_page(r: &Request<'_>, has_other_work: bool) -> Result<Option<Page>
         return Ok(None);
     }
     let seals = Seals::load(r).await?;
-    let all = |sealed| seals.states().all(|state| state == Some(sealed));
+    let all = |sealed| seals.states().all(|state| state == sealed);
     let mut cards = if all(true) {
         vec![banner(Tone::Bad, t!("overview-sealed"), t!("overview-sealed-text"))]
     } else if !unseals || (all(false) && has_other_work) {

@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use twinkeep_client::{Error, v1};
 use twinkeep_core::secret::SecretName;
 
-use super::{Resource, checks, created, fields, found, is_old_cluster, secret_keys};
+use super::{Resource, checks, created, fields, found, secret_keys};
 use crate::connection::Session;
 use crate::model::plan::{Action, Change};
 use crate::model::schema::Type::{Number, Text};
@@ -222,7 +222,7 @@ async fn re_encrypt(session: &Session, wanted: &Value, has_new_value: bool) -> R
     // Writing a known value needs neither the old key nor the permission to read.
     let can_write = (has_new_value || is_in_state(wanted))
         && (secret_keys::is_key_unusable(&error) || matches!(error, Error::Denied(_)));
-    if !can_write && !is_old_cluster(&error) {
+    if !can_write {
         return Err(error).context("cannot re-encrypt it");
     }
     secret_keys::warn_left_behind(session, wanted["name"].as_str(), &error);

@@ -45,14 +45,6 @@ pub(super) async fn check(
         return Ok(());
     }
     let report = retry("the checks of the JWT issuers", wait, async || diagnose(ops).await).await?;
-    let version = &report.software_version;
-    if ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|old| version.starts_with(old)) {
-        eprintln!(
-            "warning: a node of release {} does not report its JWT issuers, databases and key \
-             proxies; check yourself that [outbound] allows them",
-            plain(version)
-        );
-    }
     let uses = uses(&report, status)?;
     for (node, change) in shrinking {
         let (host, [old, new]) = (node.host, change.allow_lists());
@@ -89,8 +81,7 @@ async fn diagnose(ops: &Client) -> anyhow::Result<v1::DiagnoseResponse> {
 }
 
 fn uses(report: &v1::DiagnoseResponse, status: &v1::GetStatusResponse) -> anyhow::Result<Vec<Use>> {
-    // Buckets are not taken from the dependencies, which lack a paused backup, and which nodes
-    // before release 0.5.0 do not report.
+    // Buckets are not taken from the dependencies, which lack a paused backup.
     let enabled = report.audit_destinations.iter().filter(|one| one.disabled_unix_ms == 0);
     let audit = enabled.map(|one| (&one.bucket, "deliver audit records", true));
     // A node that cannot back up may join, but is not promoted.

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::bail;
-use tonic::Code;
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::{Client, v1};
 
 use super::OPS;
 use super::cluster_file::ClusterFile;
@@ -22,13 +21,7 @@ pub(super) async fn check(
     file: &Path,
     out: &OutputDir,
 ) -> anyhow::Result<bool> {
-    let root = match ops.describe_root(v1::DescribeRootRequest::default()).await {
-        // A release without DescribeRoot cannot change these settings.
-        Err(Error::Other { code: Code::Unimplemented, .. }) => {
-            return check_unchanged(&cluster.init_options(), out, &[]).map(|()| false);
-        }
-        described => described?,
-    };
+    let root = ops.describe_root(v1::DescribeRootRequest::default()).await?;
     let options = change_options(cluster, &root);
     if !options.is_empty() {
         let config = shell_word(&out.caller(OPS).path("toml").to_string_lossy());

@@ -180,7 +180,7 @@ fn check_replaceable(found: &Results, config: &str, path: &str) -> anyhow::Resul
     );
     let on_host = settings::parse(old)
         .with_context(|| format!("{path} is not valid; correct it, or move it away"))?;
-    // Release 0.2.0 kept no copy of what it generated, so every setting then counts as an edit.
+    // Without a copy of the generated file, every setting counts as an edit.
     let original = settings::parse(found.get("generated").unwrap_or_default()).unwrap_or_default();
     let edits = settings::edits(&on_host, &original, &settings::parse(config)?);
     ensure!(

@@ -33,7 +33,6 @@ struct Entry {
     name: String,
     detail: String,
     aliases: Vec<String>,
-    /// Empty from a node of 0.3.0, as is the remedy.
     reason: String,
     remedy: String,
     /// Whether the recovery revokes it.

@@ -112,14 +112,7 @@ impl Set {
         {
             check_history(&current, &request)?;
         }
-        let set = test_and_set(client, request, patient).await?;
-        // An older node ignores the field.
-        anyhow::ensure!(
-            !self.continuous || set.schedule.as_ref().is_some_and(|set| set.continuous),
-            "the schedule was set, but without continuous backup: upgrade the nodes and raise the \
-             cluster version to 18"
-        );
-        Ok(set.schedule)
+        Ok(test_and_set(client, request, patient).await?.schedule)
     }
 }
 
