@@ -6,7 +6,7 @@ if [ ! -s xks/key ]; then
     manager=$(twinkeep instance create key-manager | grep -o 'kst-[0-9a-f]*')
     twinkeep instance create external --type EXTERNAL >&2
     twinkeep access grant xks --role KEY_USER --instance key-manager >&2
-    id=$(twinkeep access create-access-key xks --secret-file xks/secret | grep -o 'TK[A-Z2-7]*')
+    id=$(twinkeep access create-access-key xks --out xks/secret | grep -o 'TK[A-Z2-7]*')
     twinkeep network endpoint-service create proxy --via "a=$a" --via "b=$b" --allow external >&2
     key=$(twinkeep key create --instance key-manager --spec AES_256_GCM | grep -o 'key-[0-9a-f]\{32\}')
     twinkeep instance xks-proxy enable key-manager >&2

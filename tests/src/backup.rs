@@ -13,7 +13,7 @@ pub const FIRST_BUNDLE: &str = "--bundle callers/recovery-bundle";
 /// The folder of [`Backup::local`], relative to the cluster's.
 pub const LOCAL_FOLDER: &str = "buckets/backup";
 /// The command on a machine that knows no cluster.
-const OFFLINE: &str = "TWINKEEP_HOME=$PWD/empty twinkeep cluster snapshot";
+const OFFLINE: &str = "TWINKEEP_HOME=$PWD/empty twinkeep backup";
 /// Half of the time between two uploads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -61,7 +61,7 @@ impl<'a> Backup<'a> {
     /// follows.
     pub fn enable(&self) -> anyhow::Result<Verified> {
         let set = format!("schedule set {} --interval 30d --continuous", self.bucket);
-        eventually(|| self.cluster.succeeds(&format!("twinkeep cluster snapshot {set}")))?;
+        eventually(|| self.cluster.succeeds(&format!("twinkeep backup {set}")))?;
         self.pin_keys()?;
         self.until_complete()
     }
@@ -83,7 +83,7 @@ impl<'a> Backup<'a> {
             Ok(verified)
         });
         verified.with_context(|| {
-            let schedule = self.cluster.shell("twinkeep cluster snapshot schedule show");
+            let schedule = self.cluster.shell("twinkeep backup schedule show");
             format!("the backup lags: {schedule:?}\n{}", self.cluster.last_messages())
         })
     }

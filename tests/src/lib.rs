@@ -138,7 +138,7 @@ impl Cluster {
 
     /// Starts a small cluster with further arguments for `twinkeep dev up`.
     pub async fn small_with(arguments: &[&str]) -> anyhow::Result<Self> {
-        let small = ["--topology", "1+1+1", "--freshness-lease-ms", "1000"];
+        let small = ["--topology", "1+1+1", "--freshness-lease", "1000ms"];
         Self::start_with(&[&small, arguments].concat()).await
     }
 

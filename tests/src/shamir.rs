@@ -14,12 +14,12 @@ impl Cluster {
     ///
     /// `twinkeep dev` cannot start these nodes. Use [`Cluster::restart_after`].
     pub async fn with_shares(self) -> anyhow::Result<Self> {
-        eventually(|| self.succeeds("twinkeep cluster snapshot save dev.snapshot"))?;
+        eventually(|| self.succeeds("twinkeep backup save dev.snapshot"))?;
         self.kill(self.nodes())?;
         self.succeeds(
             "rm -r */data passphrase
              sed -i '/^passphrase-file/d' */twinkeepd.toml
-             twinkeep cluster snapshot restore dev.snapshot --bundle callers/recovery-bundle \
+             twinkeep backup restore dev.snapshot --bundle callers/recovery-bundle \
              --identity operator-1.age --identity operator-2.age --config a1/twinkeepd.toml \
              --new-shares 2/3 --out shares",
         )?;

@@ -145,7 +145,7 @@ def drift_is_found_and_reverted(workspace):
         f"{ADMIN} access delete-policy --caller billing --name default",
         f"{ADMIN} access put-policy --key alias/orders/eu --template decrypt-only --principal billing",
         "twinkeep key disable alias/orders/eu",
-        f"twinkeep key schedule-deletion {before['key.spare']} --days 7",
+        f"twinkeep key schedule-deletion {before['key.spare']} --after 7d",
         "twinkeep alias delete alias/orders/eu",
         "printf other | twinkeep secret put api/token --instance shop",
     ]:
@@ -229,7 +229,7 @@ def secrets_stay_hidden(workspace):
 def released_instance_and_parallel_aliases_are_destroyed():
     workspace = Workspace("released", DEPLOYER + (HERE / "released.tf").read_text())
     workspace.run("apply", "-auto-approve", "-parallelism=30")
-    shell(f"{ADMIN} instance release abandoned --days 7 --yes")
+    shell(f"{ADMIN} instance release abandoned --after 7d --yes")
     workspace.run("destroy", "-auto-approve", "-parallelism=30")
     assert workspace.state() == {}
 

@@ -56,7 +56,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     ["a", "b"].into_iter().try_for_each(|zone| cluster.signal(zone, Signal::HUP))?;
     let connect = format!(
         "echo {0}{0} | twinkeep --as admin instance external connect ext --domain {address} \
-         --fingerprint {fingerprint} --access-key-id {0} --proxy-timeout-ms 5000",
+         --fingerprint {fingerprint} --access-key-id {0} --proxy-timeout 5000ms",
         "A".repeat(24)
     );
     eventually(|| {

@@ -116,7 +116,7 @@ async fn create_key_rates(
     }
     let (mut without, mut with) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        nodes.cluster().succeeds("twinkeep cluster snapshot schedule set --no-continuous")?;
+        nodes.cluster().succeeds("twinkeep backup schedule set --no-continuous")?;
         // Each measured round follows another, so that the one with backup includes a full upload.
         rate(&mut writers).await?;
         without.push(rate(&mut writers).await?);

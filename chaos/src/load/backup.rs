@@ -27,8 +27,7 @@ const UPLOAD_MAX: Duration = Duration::from_secs(150);
 /// Turns continuous backup on. Only root rotations and gaps cause further snapshots, so that a
 /// restore has to replay the log.
 pub(crate) fn enable(experiment: &Experiment) -> anyhow::Result<()> {
-    let set =
-        format!("twinkeep cluster snapshot schedule set {} --interval 30d --continuous", bucket());
+    let set = format!("twinkeep backup schedule set {} --interval 30d --continuous", bucket());
     until(HEALTHY_MAX, || shell(&set))?;
     experiment.history.add(&Event::Started(Workload::Backup));
     Ok(())
@@ -63,7 +62,7 @@ fn bucket() -> String {
 /// Returns the report of `verify --bucket`, which exits with 1 if it has findings.
 fn verify() -> anyhow::Result<Chain> {
     let report = shell(&format!(
-        "twinkeep --output json cluster snapshot verify {} --all --public-key backup.pem \
+        "twinkeep --output json backup verify {} --all --public-key backup.pem \
          >backup.json || test -s backup.json
          cat backup.json",
         bucket()
@@ -77,7 +76,7 @@ fn restore(experiment: &Experiment, runtime: &Handle) -> anyhow::Result<Restored
     }
     let script = format!(
         "rm -rf {DATA}/* {PASS}
-         twinkeep cluster snapshot restore {} --bundle {BUNDLE} --identity ann.age --identity \
+         twinkeep backup restore {} --bundle {BUNDLE} --identity ann.age --identity \
          bob.age",
         bucket()
     );

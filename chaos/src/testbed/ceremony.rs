@@ -33,8 +33,8 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
         Node::A1,
         &format!(
             "twinkeep init --socket {DATA}/admin.sock --out callers --operator ann=$(cat \
-             ann.public) --operator bob=$(cat bob.public) --shares 2/3 --freshness-lease-ms \
-             {FRESHNESS_LEASE_MS}"
+             ann.public) --operator bob=$(cat bob.public) --shares 2/3 --freshness-lease \
+             {FRESHNESS_LEASE_MS}ms"
         ),
     )?;
     until(STEP_MAX, || shell("twinkeep --config admin.toml cluster status"))?;

@@ -146,13 +146,13 @@ def test_first_call_after_a_restore_signs_in_again(tmp_path):
     try:
         cluster.cli("dev up --topology 1")
         with cluster.client(login=approle(cluster, "restored"), timeout=60) as kms:
-            cluster.cli("--as admin cluster snapshot save saved")
+            cluster.cli("--as admin backup save saved")
             cluster.cli("key create --spec aes-256")  # The client sees state that the restore loses.
             first = token_id(kms)
             cluster.cli("dev down")
             shutil.rmtree(cluster.home / "a1/data")
             keys = "--bundle callers/recovery-bundle --identity operator-1.age --identity operator-2.age"
-            cluster.cli(f"cluster snapshot restore saved --config a1/twinkeepd.toml {keys}")
+            cluster.cli(f"backup restore saved --config a1/twinkeepd.toml {keys}")
             cluster.cli("dev up")
             assert token_id(kms) != first
     finally:

@@ -101,7 +101,7 @@ def create_application(admin, app):
     run(f"{admin} access grant shop --role KEY_ADMIN --role KEY_USER --instance main")
     run(f"{admin} access put-policy --caller shop --instance main --template secret-admin")
     run(f"{admin} access create-token shop --ttl 1h -o shop.token")
-    access_key = run(f"{admin} access create-access-key shop --secret-file shop.secret")
+    access_key = run(f"{admin} access create-access-key shop --out shop.secret")
     key = re.search(r"key-[0-9a-f]{32}", run(f"{app} key create --instance main"))[0]
     run(f"{app} alias create alias/shop --key {key}")
     run(

@@ -69,7 +69,7 @@ class Sdk:
 
     @classmethod
     def of(cls, caller):
-        created = json.loads(admin(f"access create-access-key {caller} --secret-file {caller}.secret"))
+        created = json.loads(admin(f"access create-access-key {caller} --out {caller}.secret"))
         credential = (created["access_key"]["access_key_id"], Path(f"{caller}.secret").read_text().strip())
         for endpoint in ENDPOINTS:
             eventually(cls(*credential, endpoints=[endpoint]).DescribeRegions)

@@ -83,7 +83,7 @@ class Kms:
     def of(cls, caller, roles=(), instance="main", **config):
         for role in roles:
             admin(f"access grant {caller} --role {role} --instance {instance}")
-        created = json.loads(admin(f"access create-access-key {caller} --secret-file {caller}.secret"))
+        created = json.loads(admin(f"access create-access-key {caller} --out {caller}.secret"))
         secret = Path(f"{caller}.secret").read_text().strip()
         kms = cls(created["access_key"]["access_key_id"], secret, **config)
         for endpoint in ENDPOINTS:

@@ -59,7 +59,7 @@ def granted_key():
 def use(key):
     """Writes the configurations, and returns the agent's command."""
     if not Path("state").exists():
-        admin("access issue-certificate kubernetes --out state --days 90")
+        admin("access issue-certificate kubernetes --out state --ttl 90d")
         Path("socket").mkdir()
     Path("config").write_text(localized(example("guides/kubernetes.md", "toml")).replace("key-…", key))
     Path("encryption.yaml").write_text(localized((EXAMPLES / "encryption-configuration.yaml").read_text()))
@@ -72,7 +72,7 @@ def restore(snapshot):
         run(f"twinkeep dev kill-zone {zone}")
     shutil.rmtree("a1/data")
     run(
-        f"twinkeep cluster snapshot restore {snapshot} --bundle callers/recovery-bundle"
+        f"twinkeep backup restore {snapshot} --bundle callers/recovery-bundle"
         " --identity operator-1.age --identity operator-2.age --config a1/twinkeepd.toml"
     )
     return background("restored", "twinkeepd run --config a1/twinkeepd.toml")
@@ -93,7 +93,7 @@ def undo_a_key_change_and_a_rotation():
         with apiserver(OPTION):
             read_all()
             assert store() == f"{first}/1/1"
-            run("twinkeep cluster snapshot save saved")
+            run("twinkeep backup save saved")
             run(f"twinkeep key rotate {first}")
             until_stored_with(f"{first}/2")
             stack.enter_context(restore("saved"))

@@ -56,7 +56,7 @@ def check_files_follow_the_secret_with_one_signal_per_change():
     os.utime(files[0], (0, 0))
     with agent() as process:
         eventually(lambda: metric("secret_age_seconds") < 1000 and is_ready())
-        run("twinkeep secret delete db/billing --days 7")
+        run("twinkeep secret delete db/billing --after 7d")
         process.send_signal(signal.SIGHUP)
         eventually(lambda: metric("secret_failures_total"))
         assert not is_ready()

@@ -224,7 +224,7 @@ def check_second_run_reports_removals_expiry_and_key_settings(_):
             expect(report, "secret/destroyed", "FAILED", "destroy-versions")
             expect(report, "secret/extended", "FAILED", "expires at another time")
             expect(report, "transit/orders", "FAILED", "key protect")
-            expect(report, "transit/orders", "FAILED", "--days 30")
+            expect(report, "transit/orders", "FAILED", "--interval 30d")
             expect(report, "gone/db", "ONLY_IN_TWINKEEP")
         for arguments, status in [("--dry-run", 200), ("", 404)]:
             migrate(vault, client, f"secret/leaked --destroy-removed-versions {arguments}")

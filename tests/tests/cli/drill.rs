@@ -29,7 +29,7 @@ const PROMISES: [(&str, bool); 6] = [
 /// Runs a drill, and checks the table, the report, the chart and the cluster's state afterwards.
 async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> anyhow::Result<Value> {
     until_healthy(cluster).await?;
-    let words = ["drill", "zone-loss", "--seconds", "2", "--rate", "400", "--out", "loss.svg"];
+    let words = ["drill", "zone-loss", "--duration", "2s", "--rate", "400", "--out", "loss.svg"];
     let output = cluster.try_twinkeep(&[&words[..], arguments].concat())?;
     let (table, printed) = (text(&output.stdout), text(&output.stderr));
     let report: Value = serde_json::from_slice(&std::fs::read(cluster.path("reports/drill.json"))?)
@@ -130,7 +130,7 @@ async fn slow_zone_comes_back_when_the_drill_is_interrupted() -> anyhow::Result<
     for (how, signal, number) in [("kill", Signal::INT, 2), ("silent", Signal::TERM, 15)] {
         until_healthy(&cluster).await?;
         let mut drill = Command::new(program("twinkeep")?)
-            .args(["drill", "zone-loss", "--seconds", "60", "--rate", "100", "--how", how])
+            .args(["drill", "zone-loss", "--duration", "60s", "--rate", "100", "--how", how])
             .env("TWINKEEP_HOME", cluster.path(""))
             .current_dir(cluster.path(""))
             .stderr(Stdio::piped())

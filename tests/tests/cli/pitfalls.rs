@@ -164,7 +164,7 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
 
     let verify = |bundle: &str| {
         format!(
-            "twinkeep recovery verify {bundle} --identity edited-operator-1.age --identity \
+            "twinkeep recover verify-bundle {bundle} --identity edited-operator-1.age --identity \
              operator-2.age"
         )
     };

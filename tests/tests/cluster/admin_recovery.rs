@@ -75,7 +75,7 @@ async fn restored_cluster_without_any_caller_certificate_decrypts_an_old_ciphert
 -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     cluster.succeeds(
-        "echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep cluster snapshot save \
+        "echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep backup save \
          saved",
     )?;
     cluster.kill(cluster.nodes())?;
@@ -83,7 +83,7 @@ async fn restored_cluster_without_any_caller_certificate_decrypts_an_old_ciphert
         "mv callers/recovery-bundle bundle
          rm -r callers passphrase */data
          sed -i '/^passphrase-file/d' a1/twinkeepd.toml
-         twinkeep cluster snapshot restore saved --bundle bundle --identity operator-1.age \
+         twinkeep backup restore saved --bundle bundle --identity operator-1.age \
          --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 --out shares",
     )?;
     cluster.restart_after(cluster.node("a1")?, "")?;

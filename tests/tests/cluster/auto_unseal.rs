@@ -286,11 +286,11 @@ async fn slow_restore_with_new_shares_needs_their_threshold_to_enroll_again() ->
 {
     let cluster = start("1+1+1", CREDENTIAL).await?;
     let a1 = cluster.node("a1")?;
-    eventually(|| cluster.succeeds("twinkeep cluster snapshot save saved"))?;
+    eventually(|| cluster.succeeds("twinkeep backup save saved"))?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "mv a1/data old
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         twinkeep backup restore saved --bundle callers/recovery-bundle --identity \
          operator-1.age --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 \
          --out shares
          cp old/unseal-root-key a1/data/",

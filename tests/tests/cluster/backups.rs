@@ -12,9 +12,9 @@ use twinkeep_tests::{Cluster, eventually, in_private_network};
 
 use crate::minio::{self, CREDENTIAL, Minio, SECRET};
 
-const SCHEDULE: &str = "twinkeep cluster snapshot schedule";
+const SCHEDULE: &str = "twinkeep backup schedule";
 /// The command on a machine that knows no cluster.
-const OFFLINE: &str = "TWINKEEP_HOME=$PWD/empty twinkeep cluster snapshot";
+const OFFLINE: &str = "TWINKEEP_HOME=$PWD/empty twinkeep backup";
 
 #[derive(Debug, Deserialize, PartialEq)]
 struct Listed {

@@ -5,7 +5,7 @@ use twinkeep_pki::{Credential, Facts};
 use twinkeep_tests::clocks::{DAY_S, restart_with_clocks, set_clocks};
 use twinkeep_tests::{Cluster, eventually, faketime};
 
-const RESTORE: &str = "twinkeep cluster snapshot restore saved --config a1/twinkeepd.toml \
+const RESTORE: &str = "twinkeep backup restore saved --config a1/twinkeepd.toml \
                        --bundle callers/recovery-bundle --identity operator-1.age --identity \
                        operator-2.age";
 const ROTATE: &str = "twinkeep --as admin cluster rotate-ca";
@@ -16,11 +16,11 @@ async fn lost_after(script: &str) -> anyhow::Result<Option<Cluster>> {
         println!("skipped: wrong clocks need libfaketime");
         return Ok(None);
     }
-    let cluster = Cluster::small_with(&["--ca-lifetime-days", "400"]).await?;
+    let cluster = Cluster::small_with(&["--ca-ttl", "400d"]).await?;
     let a1 = cluster.node("a1")?.client_address;
     cluster.succeeds(script)?;
     cluster.until_caught_up().await?;
-    cluster.succeeds(&format!("twinkeep --endpoint {a1} cluster snapshot save saved"))?;
+    cluster.succeeds(&format!("twinkeep --endpoint {a1} backup save saved"))?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds("rm -r */data")?;
     Ok(Some(cluster))
@@ -65,7 +65,7 @@ async fn operators_without_an_admin_certificate_rotate_the_cas_in_their_last_wee
                    --approval new/2
         cp new/admin.{pem,key} callers/
         twinkeep --as admin access revoke-certificate rescue/admin/admin.pem
-        twinkeep --as admin access issue-certificate app --days 5 --out issued
+        twinkeep --as admin access issue-certificate app --ttl 5d --out issued
         cp issued/app.{pem,key} callers/";
     cluster.succeeds(&on(393, recover))?;
     ensure!(facts(&cluster, "admin")?.not_after_unix == end);

@@ -126,7 +126,7 @@ async fn slow_cluster_outlives_its_first_cas() -> anyhow::Result<()> {
         println!("skipped: wrong clocks need libfaketime");
         return Ok(());
     };
-    let cluster = Cluster::small_with(&["--ca-lifetime-days", "400"]).await?;
+    let cluster = Cluster::small_with(&["--ca-ttl", "400d"]).await?;
     cluster.succeeds("echo kept | twinkeep crypto encrypt --key $KEY -o sample")?;
     let (late, later) = (200, 410);
     let is_valid_later =

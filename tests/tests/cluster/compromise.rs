@@ -283,7 +283,7 @@ async fn start() -> anyhow::Result<Cluster> {
          twinkeep --as admin access login-role put approle/old --role-id old --caller admin \
          --cluster-wide
          twinkeep --as admin access secret-id create approle/old --cluster-wide -o old.secret-id
-         twinkeep --as admin access create-access-key app --secret-file old.secret --output json \
+         twinkeep --as admin access create-access-key app --out old.secret --output json \
          >old.json",
     )?;
     cluster.until_caught_up().await?;
@@ -417,17 +417,16 @@ async fn slow_old_root_and_a_stolen_disk_gain_nothing() -> anyhow::Result<()> {
          printf new | {NEW_APP} secret create later
          printf new | {NEW_APP} secret create under-old-key --key $KEY
          {NEW_APP} key create
-         {ALICE} access create-access-key app --secret-file new.secret --output json >new.json"
+         {ALICE} access create-access-key app --out new.secret --output json >new.json"
     ))?;
     eventually(|| encrypt_signed(&cluster, a1, "new", "CiphertextBlob"))?;
     // Saving also leaves a snapshot on the node's disk.
     for node in remaining.iter().filter(|node| !node.witness) {
         let at = format!("--endpoint {}", node.client_address);
-        let save =
-            format!("rm -f later.snapshot; {NEW_APP} {at} cluster snapshot save later.snapshot");
+        let save = format!("rm -f later.snapshot; {NEW_APP} {at} backup save later.snapshot");
         eventually(|| cluster.succeeds(&save))?;
     }
-    let verify = "twinkeep cluster snapshot verify later.snapshot --identity operator-1.age \
+    let verify = "twinkeep backup verify later.snapshot --identity operator-1.age \
                   --identity operator-2.age --bundle";
     cluster.succeeds(&format!("{verify} recovery-operator-1/recovery-bundle-*"))?;
     ensure!(cluster.shell(&format!("{verify} callers/recovery-bundle"))?.code != 0);

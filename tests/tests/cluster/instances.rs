@@ -119,7 +119,7 @@ async fn walk(
     admin(&format!("protect {name}")).await?;
     cluster.fails(&format!("{ADMIN} instance release {name} --yes"), 4, "DELETION_PROTECTED")?;
     admin(&format!("unprotect {name}")).await?;
-    admin(&format!("release {name} --days 7 --yes")).await?;
+    admin(&format!("release {name} --after 7d --yes")).await?;
     cluster.fails(&decrypt, 4, "cancel-release")?;
     admin(&format!("cancel-release {name}")).await?;
     ensure!(cluster.succeeds(&decrypt)? == "kept\n" && field(cluster, name, ".usage.keys")? == "2");
@@ -147,8 +147,8 @@ async fn software_and_hardware_instances_go_through_their_whole_lifecycle() -> a
 
     cluster.succeeds(&format!(
         "{ADMIN} instance upgrade hardware --expires 10d --auto-renew 12
-         {ADMIN} instance release soft --days 7 --yes
-         {ADMIN} instance release hard --days 7 --yes"
+         {ADMIN} instance release soft --after 7d --yes
+         {ADMIN} instance release hard --after 7d --yes"
     ))?;
     let end = field(&cluster, "hardware", ".expires")?;
     set_clocks(&cluster, cluster.nodes(), 8 * DAY_S)?;
@@ -284,7 +284,7 @@ async fn enabled_instance_serves_after_a_restore_into_another_vpc() -> anyhow::R
         "echo kept | twinkeep crypto encrypt --key $KEY -o old
          {ADMIN} instance enable main {PLACE}
          {ADMIN} network vpc remove-cidr vpc-dev --cidr 127.0.0.0/16
-         twinkeep cluster snapshot save saved"
+         twinkeep backup save saved"
     ))?;
     cluster.kill(cluster.nodes())?;
     // The new site has the callers' address in its vSwitch, and another name for everything.
@@ -293,7 +293,7 @@ async fn enabled_instance_serves_after_a_restore_into_another_vpc() -> anyhow::R
         r#"rm -r */data
            sed -i 's/vpc-dev/vpc-dr/; s/vsw-a/vsw-dr/; s/^zone = .*/zone = "dr"/
                s/127.0.1.0/127.0.0.0/; s/127.0.1.1:/127.0.0.9:/' a1/twinkeepd.toml
-           twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle \
+           twinkeep backup restore saved --bundle callers/recovery-bundle \
                --identity operator-1.age --identity operator-2.age --config a1/twinkeepd.toml"#,
     )?;
     cluster.restart_after(cluster.node("a1")?, "")?;

@@ -258,7 +258,7 @@ async fn drain_accepts_a_successor_that_was_just_unsealed() -> anyhow::Result<()
 async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write()
 -> anyhow::Result<()> {
     let cluster =
-        Cluster::start_with(&["--fail-back-after-ms", "2000"]).await?.without_rate_limits()?;
+        Cluster::start_with(&["--fail-back-after", "2000ms"]).await?.without_rate_limits()?;
     let admin = cluster.client("admin")?;
     until_in_sync(&admin).await?;
     let leads = leader(&admin, &cluster).await?.context("nobody leads")?.zone;

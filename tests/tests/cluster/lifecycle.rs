@@ -50,7 +50,8 @@ fn doomed_key(cluster: &Cluster) -> Result<String> {
     cluster.fails("twinkeep key schedule-deletion alias/doomed", 4, "DELETION_PROTECTED")?;
     until_field(cluster, "alias/doomed", ".last_used != null", "true")?;
     let scheduled = cluster.shell(
-        "twinkeep key unprotect alias/doomed; twinkeep key schedule-deletion alias/doomed --days 7",
+        "twinkeep key unprotect alias/doomed; twinkeep key schedule-deletion alias/doomed \
+         --after 7d",
     )?;
     ensure!(scheduled.code == 0 && scheduled.err.contains("last use of key-"), "{scheduled:?}");
     cluster.fails("twinkeep crypto decrypt old", 4, "KEY_PENDING_DELETION")?;
@@ -175,7 +176,7 @@ async fn slow_hardware_key_is_rotated_on_schedule_and_destroyed_in_the_hsm_with_
     let before = secret_keys()?;
     let doomed = doomed_key(&cluster)?;
     ensure!(secret_keys()? == before + 2);
-    cluster.succeeds("twinkeep key set-rotation $KEY --days 7")?;
+    cluster.succeeds("twinkeep key set-rotation $KEY --interval 7d")?;
     cluster.kill(cluster.nodes())?;
     restart_with_clocks(&cluster, cluster.nodes())?;
     eventually(|| cluster.succeeds("twinkeep doctor"))?;
@@ -196,7 +197,7 @@ async fn slow_hardware_key_is_rotated_on_schedule_and_destroyed_in_the_hsm_with_
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_idle_cluster_rotates_once_for_each_period_across_leader_changes() -> Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
-    cluster.succeeds("twinkeep key set-rotation $KEY --days 1")?;
+    cluster.succeeds("twinkeep key set-rotation $KEY --interval 1d")?;
     for period in 1..=3_u64 {
         let leader = cluster.until_mode(ReplicationMode::Sync).await?;
         set_clocks(&cluster, cluster.nodes(), period * (DAY_S + 600))?;
@@ -237,13 +238,11 @@ async fn slow_clock_jump_of_a_year_destroys_no_key() -> Result<()> {
 async fn restoring_a_snapshot_from_before_a_cancellation_destroys_no_key() -> Result<()> {
     let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     doomed_key(&cluster)?;
-    cluster.succeeds(
-        "twinkeep cluster snapshot save saved; twinkeep key cancel-deletion alias/doomed",
-    )?;
+    cluster.succeeds("twinkeep backup save saved; twinkeep key cancel-deletion alias/doomed")?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "rm -r */data
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         twinkeep backup restore saved --bundle callers/recovery-bundle --identity \
          operator-1.age --identity operator-2.age --config a1/twinkeepd.toml",
     )?;
     restart_with_clocks(&cluster, [cluster.node("a1")?])?;

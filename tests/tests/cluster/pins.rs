@@ -17,12 +17,12 @@ async fn share_is_not_sent_to_an_unpinned_endpoint() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let (a1, own, other) = (cluster.node("a1")?, key_of("a1"), key_of("b1"));
     // A restore is the shortest way from a development cluster to a node with shares.
-    eventually(|| cluster.succeeds("twinkeep cluster snapshot save saved"))?;
+    eventually(|| cluster.succeeds("twinkeep backup save saved"))?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(
         "rm -r a1/data passphrase
          sed -i '/^passphrase-file/d' a1/twinkeepd.toml
-         twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity \
+         twinkeep backup restore saved --bundle callers/recovery-bundle --identity \
          operator-1.age --identity operator-2.age --config a1/twinkeepd.toml --new-shares 2/3 \
          --out shares",
     )?;

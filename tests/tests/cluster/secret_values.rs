@@ -191,7 +191,7 @@ async fn secret_is_deleted_after_its_window_once_the_clock_step_is_confirmed() -
     let Some(cluster) = start_with_clocks(&["--topology", "1+1+1"]).await? else { return Ok(()) };
     cluster.succeeds(
         "for name in doomed kept; do twinkeep secret create $name --random; done; twinkeep secret \
-         delete doomed --days 7; twinkeep secret delete kept",
+         delete doomed --after 7d; twinkeep secret delete kept",
     )?;
     set_clocks(&cluster, cluster.nodes(), 8 * DAY_S)?;
     let filter = r#".hold | select(.keys[0].secret_name == "doomed" and .keys[0].overdue) | .id"#;

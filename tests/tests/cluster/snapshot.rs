@@ -35,10 +35,10 @@ impl<'a> Files<'a> {
         self.cluster.path(&node.name).join("twinkeepd.toml")
     }
 
-    /// Runs `twinkeep cluster snapshot …` on the saved file and returns what it printed, or why it
+    /// Runs `twinkeep backup …` on the saved file and returns what it printed, or why it
     /// refused.
     fn run(&self, command: &str, operators: usize, more: &[&str]) -> anyhow::Result<String> {
-        let mut arguments = vec!["cluster", "snapshot", command, &self.saved];
+        let mut arguments = vec!["backup", command, &self.saved];
         arguments.extend(["--bundle", &self.bundle]);
         for operator in &self.operators[..operators] {
             arguments.extend(["--identity", operator]);
@@ -170,9 +170,9 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
     let sealed = app.encrypt(encrypt).await?.ciphertext;
     cluster.succeeds("printf kept | twinkeep secret create db")?;
     let files = Files::of(&cluster);
-    let printed = cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved])?;
+    let printed = cluster.twinkeep(&["backup", "save", &files.saved])?;
     ensure!(printed.contains("incarnation 1"), "{printed}");
-    let again = files.refusal(cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved]))?;
+    let again = files.refusal(cluster.twinkeep(&["backup", "save", &files.saved]))?;
     ensure!(again.contains("already exists"), "{again}");
     let late = app.create_key(cluster.new_key()?).await?;
     let late = late.key.context("the response has no key")?.key_id;

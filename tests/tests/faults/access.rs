@@ -55,8 +55,8 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         let cluster = Cluster::start_with(&[
             "--topology",
             "1+1+1",
-            "--freshness-lease-ms",
-            "1000",
+            "--freshness-lease",
+            "1s",
             "--namespaces",
             network.beginning(),
         ])

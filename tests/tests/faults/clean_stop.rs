@@ -12,7 +12,7 @@ use twinkeep_tests::{Cluster, create_fail_closed, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_after_a_clean_stop_does_not_wait_out_the_lease() -> anyhow::Result<()> {
     let cluster =
-        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease-ms", "50000"]).await?;
+        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease", "50000ms"]).await?;
     let key_id = create_fail_closed(&cluster.client("app")?, cluster.new_key()?).await?;
     // A leader can return its lease only to its successor.
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;

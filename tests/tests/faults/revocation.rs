@@ -454,7 +454,8 @@ async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Res
 
 /// Starts a cluster with freshness leases of the given length.
 async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Result<Site<'a>> {
-    let mut arguments = vec!["--freshness-lease-ms", lease_ms];
+    let lease = format!("{lease_ms}ms");
+    let mut arguments = vec!["--freshness-lease", &lease];
     let filter = std::env::var("TWINKEEP_TEST_LOG").unwrap_or_default();
     if !filter.is_empty() {
         arguments.extend(["--log-filter", &filter]);

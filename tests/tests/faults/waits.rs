@@ -38,7 +38,7 @@ async fn read_back(nodes: &[(u64, Client)], pending: &[u64], value: &str) -> any
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_put_is_read_from_every_node_that_is_not_pending() -> anyhow::Result<()> {
     let mut cluster =
-        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease-ms", "50000"]).await?;
+        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease", "50000ms"]).await?;
     // A learner gets entries late unless a write waits for it.
     cluster.add_node("a2", "a")?;
     cluster.succeeds("twinkeep secret create db --random")?;
@@ -71,7 +71,7 @@ async fn acknowledged_put_is_read_from_every_node_that_is_not_pending() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 async fn tag_that_a_deny_depends_on_is_enforced_by_a_node_that_was_paused() -> anyhow::Result<()> {
     let cluster =
-        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease-ms", "3000"]).await?;
+        Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease", "3000ms"]).await?;
     let key_id = create_fail_closed(&cluster.client("app")?, cluster.new_key()?).await?;
     cluster.succeeds(
         r#"echo '{"Statement": [{"Effect": "Deny", "Action": "Encrypt", "Resource": "*",

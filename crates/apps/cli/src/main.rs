@@ -167,9 +167,6 @@ enum Command {
     Setup(cluster::Setup),
     /// Initialize a cluster on a fresh node.
     Init(init::Init),
-    /// An older name for `recover verify-bundle`.
-    #[command(subcommand)]
-    Recovery(offline::Recovery),
     /// Recover from permanent quorum loss, or from the loss of every admin certificate.
     #[command(subcommand)]
     Recover(recover::Recover),
@@ -250,7 +247,6 @@ async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
         Command::Context(command) => command.run(context)?,
         Command::Setup(command) => return Box::pin(command.run(context)).await,
         Command::Init(command) => command.run(context.format()).await?,
-        Command::Recovery(command) => return command.run(context.format()),
         Command::Recover(command) => return command.run(context).await,
         Command::Operator(command) => return command.run(context).await,
         Command::Dev(command) => Box::pin(command.run(context.format())).await?,
@@ -333,7 +329,7 @@ mod tests {
             "twinkeep zone drain zone-a",
             "twinkeep zone undrain zone-a",
             "twinkeep zone prefer none",
-            "twinkeep recovery verify bundle --identity one --identity two",
+            "twinkeep recover verify-bundle bundle --identity one --identity two",
             "twinkeep recover plan --zone zone-b -o order.toml",
             "twinkeep recover apply --config FILE ORDER --approval FILE --approval FILE",
             "twinkeep recover override --socket data/admin.sock --yes",
@@ -350,14 +346,14 @@ mod tests {
             "twinkeep cluster rotate-root ceremony --cancel --approval ann.cancellation",
             "twinkeep cluster root-key",
             "twinkeep cluster order --csr node.csr --zone zone-b -o order.toml",
-            "twinkeep cluster order --csr node.csr --role WITNESS --zone zone-w --lifetime 60",
+            "twinkeep cluster order --csr node.csr --role WITNESS --zone zone-w --ttl 60s",
             "twinkeep cluster admit order.toml --approval ann.approval --approval bob.approval",
             "twinkeep audit verify audit",
             "twinkeep dev up",
             "twinkeep dev start-node b1",
             "twinkeep drill zone-loss",
             "twinkeep --context dev drill zone-loss",
-            "twinkeep drill zone-loss --zone other --how silent --seconds 10 --rate 500 --out \
+            "twinkeep drill zone-loss --zone other --how silent --duration 10s --rate 500 --out \
              loss.svg",
             "twinkeep --context prod key list",
             "twinkeep key list --context prod --output yaml",

@@ -58,8 +58,6 @@ fn list_item(argument: &Arg) -> String {
             note("Default", defaults.map(|value| value.display().to_string()).collect());
         }
     }
-    let aliases = argument.get_visible_aliases().unwrap_or_default();
-    note("Also", aliases.iter().map(|name| format!("--{name}")).collect());
     note("Environment", argument.get_env().iter().map(|name| name.display().to_string()).collect());
     text + "\n"
 }
@@ -78,10 +76,6 @@ fn append_sections(page: &mut String, path: &str, command: &Command, built: &mut
     }
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         *page += &format!("\n```text\n{text}\n```\n");
-    }
-    // These subcommands are listed under `twinkeep backup`.
-    if path == "twinkeep cluster snapshot" {
-        return;
     }
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         let name = subcommand.get_name();

@@ -48,7 +48,7 @@ fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
     old_host(&shell)?;
     // Neither the revoked certificate nor the role of `ops` may come back.
     shell.succeeds(
-        "twinkeep access issue-certificate admin --days 30 --out other
+        "twinkeep access issue-certificate admin --ttl 30d --out other
          twinkeep access revoke ops --role OPERATOR
          twinkeep --config other/admin.toml access revoke-certificate \
          saved/cluster/admin/admin.pem",

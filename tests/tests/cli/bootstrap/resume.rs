@@ -121,7 +121,7 @@ fn slow_bootstrap_continues_after_being_killed_at_every_step() -> anyhow::Result
     shell.succeeds("mkdir interrupt")?;
     hosts.rerun_until(7)?;
     shell.succeeds(
-        "twinkeep recovery verify prod/recovery-bundle --identity bob.age --identity cai.age",
+        "twinkeep recover verify-bundle prod/recovery-bundle --identity bob.age --identity cai.age",
     )?;
     shell.succeeds("approve ann; approve cai")?;
     hosts.rerun_until(0)?;
@@ -199,7 +199,7 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     shell.succeeds("sed -i 's/^expires = ..../expires = 2020/' prod/nodes.order")?;
     shell.exits("approve bob", 1, &["has expired"])?;
     shell.exits(
-        &format!("{BOOTSTRAP} --lifetime 3600"),
+        &format!("{BOOTSTRAP} --ttl 3600s"),
         7,
         &["has expired", "another order", "0 of 2"],
     )?;

@@ -57,7 +57,7 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.succeeds("echo value | twinkeep secret create first")?;
     shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
     shell.succeeds(
-        "twinkeep access issue-certificate ops --days 1 --out short; cp short/ops.{pem,key} \
+        "twinkeep access issue-certificate ops --ttl 1d --out short; cp short/ops.{pem,key} \
          my*/setup/cluster/ops",
     )?;
     shell.exits("twinkeep doctor", 1, &["ops/ops.pem", "ops/ops.toml"])?;
@@ -106,7 +106,7 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
 
     // Setup checks the certificate that the context names, which need not be its own.
     shell.succeeds(
-        "twinkeep access issue-certificate admin --days 30 --out new
+        "twinkeep access issue-certificate admin --ttl 30d --out new
          twinkeep --config new/admin.toml access revoke-certificate \
          my*/setup/cluster/admin/admin.pem",
     )?;

@@ -92,10 +92,14 @@ pub(crate) const CASES: &[Case] = &[
     one("crypto random", "100000 -o {folder}/random --force").refuses("0", 2, "--help"),
     one("key rotate", "{key}").refuses("{no-key}", 4, KEYS),
     one("key versions", "{key}").refuses("{no-key}", 4, KEYS),
-    one("key set-rotation", "{key} --days 90").refuses("{key} --days 2561", 2, "2560"),
+    one("key set-rotation", "{key} --interval 90d").refuses("{key} --interval 2561d", 2, "2560"),
     one("key protect", "{spare-key}").refuses("{no-key}", 4, KEYS),
     one("key unprotect", "{spare-key}").refuses("{no-key}", 4, KEYS),
-    one("key schedule-deletion", "{spare-key} --days 7").refuses("{spare-key} --days 6", 2, "366"),
+    one("key schedule-deletion", "{spare-key} --after 7d").refuses(
+        "{spare-key} --after 6d",
+        2,
+        "366",
+    ),
     one("key cancel-deletion", "{spare-key}").refuses("{key}", 4, "INVALID_KEY_STATE"),
     one("key tag", "{key} team=billing").refuses("{no-key} a=b", 4, KEYS),
     one("key untag", "{key} team").refuses("{key}", 2, "TAG_KEY"),
@@ -233,7 +237,7 @@ pub(crate) const CASES: &[Case] = &[
         2,
         "256",
     ),
-    one("secret delete", "db/{n} --days 7").refuses("none --as admin", 3, "secret-admin"),
+    one("secret delete", "db/{n} --after 7d").refuses("none --as admin", 3, "secret-admin"),
     one("secret restore", "db/{n}").refuses("none", 4, "twinkeep secret list"),
     one("secret random-password", "--length 12 --no-punctuation").refuses("--length 7", 2, "128"),
     other("secret exec").refuses("--env 1=x -- true", 2, "VAR=NAME"),
@@ -340,7 +344,7 @@ pub(crate) const CASES: &[Case] = &[
     one("access whoami", "").refuses("--token-file {folder}/none", 1, "No such file"),
     one("access list-certificates", "app").refuses("App", 2, "a-z"),
     one("access renew-certificate", "--out {folder}/renewed-{n}").refuses(
-        "--days 397 --out {folder}/x",
+        "--ttl 397d --out {folder}/x",
         2,
         "longer than",
     ),
@@ -365,7 +369,7 @@ pub(crate) const CASES: &[Case] = &[
     one("access list-jwt-issuers", "").refuses(AWAY, 5, LOOK),
     other("access delete-jwt-issuer").refuses("none --as admin", 4, "list-jwt-issuers"),
     one("access create-access-key", "caller-{n} --as admin").refuses(
-        "x --secret-file {message} --as admin",
+        "x --out {message} --as admin",
         2,
         "choose another file",
     ),
@@ -595,13 +599,11 @@ pub(crate) const CASES: &[Case] = &[
         2,
         "--reason",
     ),
-    one("recovery verify", "{bundle} --identity {operator-key} --identity {other-operator-key}")
-        .refuses("{message} --identity {operator-key}", 1, "not a recovery bundle"),
-    other("recover verify-bundle").refuses(
-        "{message} --identity {operator-key}",
-        1,
-        "not a recovery bundle",
-    ),
+    one(
+        "recover verify-bundle",
+        "{bundle} --identity {operator-key} --identity {other-operator-key}",
+    )
+    .refuses("{message} --identity {operator-key}", 1, "not a recovery bundle"),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
     // The fixture's profile, which nodes must keep when the `dev` commands restart them.
@@ -629,7 +631,7 @@ pub(crate) const CASES: &[Case] = &[
         "root.handout",
     ),
     one("cluster rotate-ca start", "--as admin --out {folder}/cas.pem").refuses(
-        "--out {folder}/cas.pem --lifetime-days 30",
+        "--out {folder}/cas.pem --ttl 30d",
         2,
         "400",
     ),

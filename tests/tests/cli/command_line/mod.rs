@@ -21,9 +21,7 @@ const ERROR_LINES_MAX: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<()> {
-    // Both groups have the same commands.
-    let walked: Vec<_> =
-        walk(&[])?.iter().map(|path| path.replace("cluster snapshot", "backup")).collect();
+    let walked = walk(&[])?;
     let listed: Vec<_> = CASES.iter().map(|case| case.path).collect();
     let missing: Vec<_> = walked.iter().filter(|path| !listed.contains(&path.as_str())).collect();
     ensure!(missing.is_empty(), "cases.rs has no line for {missing:?}");

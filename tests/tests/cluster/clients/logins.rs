@@ -128,7 +128,7 @@ async fn logins_sign_in_again_after_a_restore() -> anyhow::Result<()> {
     let (agent, key) = (agent_with_login(&cluster)?, cluster.first_key()?);
     let mut kmip = Connection::open(&cluster, &agent, "ann")?;
     let id = kmip.create("disk")?;
-    cluster.succeeds("twinkeep --as admin cluster snapshot save saved")?;
+    cluster.succeeds("twinkeep --as admin backup save saved")?;
     // The client sees state that the restore loses.
     client.create_key(cluster.new_key()?).await?;
     client.encrypt(encrypt_request(&key)).await?;
@@ -136,7 +136,7 @@ async fn logins_sign_in_again_after_a_restore() -> anyhow::Result<()> {
 
     cluster.succeeds(
         "twinkeep dev down; rm -r a1/data
-         twinkeep cluster snapshot restore saved --config a1/twinkeepd.toml --bundle \
+         twinkeep backup restore saved --config a1/twinkeepd.toml --bundle \
              callers/recovery-bundle --identity operator-1.age --identity operator-2.age
          twinkeep dev up",
     )?;

@@ -19,9 +19,7 @@ impl Abandoned {
     /// Also saves `early.snapshot`, and stops the cluster.
     fn write(incident: &Incident) -> anyhow::Result<Self> {
         let revoked = incident.create_token("revoked.token")?;
-        incident.run(
-            "printf same | a1 secret create untouched; a1 cluster snapshot save early.snapshot",
-        )?;
+        incident.run("printf same | a1 secret create untouched; a1 backup save early.snapshot")?;
         let too_early = incident.until_now()?;
         let disabled_key = incident.create_key()?;
         incident.create_token("valid.token")?;

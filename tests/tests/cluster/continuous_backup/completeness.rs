@@ -12,7 +12,7 @@ use twinkeep_tests::{Cluster, eventually};
 use super::start_restored;
 
 /// After a restore, the file `restored` has the command that calls only the restored node.
-const SCHEDULE: &str = "$(cat restored 2>/dev/null || echo twinkeep) cluster snapshot schedule";
+const SCHEDULE: &str = "$(cat restored 2>/dev/null || echo twinkeep) backup schedule";
 
 /// Returns the bucket's files whose names match a pattern, in order.
 fn files(cluster: &Cluster, pattern: &str) -> anyhow::Result<Vec<PathBuf>> {
@@ -188,7 +188,7 @@ async fn slow_every_snapshot_is_needed_after_two_restores_of_one_file() -> anyho
     let backup = Backup::local(&cluster);
     backup.pin_keys()?;
     enable_again(&cluster, "")?;
-    cluster.succeeds("twinkeep cluster snapshot save saved")?;
+    cluster.succeeds("twinkeep backup save saved")?;
     // Retention must not declare a snapshot expired because it is missing.
     let first = newest(&cluster, "*.snapshot")?.remove(0);
     fs::rename(&first, cluster.path("away"))?;
@@ -206,7 +206,7 @@ async fn slow_every_snapshot_is_needed_after_two_restores_of_one_file() -> anyho
     let restore = |flags: &str| {
         cluster.kill(cluster.nodes())?;
         cluster.succeeds(&format!(
-            "rm -rf a1/data; twinkeep cluster snapshot restore saved --config a1/twinkeepd.toml \
+            "rm -rf a1/data; twinkeep backup restore saved --config a1/twinkeepd.toml \
              {FIRST_BUNDLE} --identity operator-1.age --identity operator-2.age"
         ))?;
         resume(&cluster, flags)

@@ -108,7 +108,7 @@ async fn slow_damaged_log_is_named_and_not_replayed() -> anyhow::Result<()> {
     check_secret(&cluster, &twinkeep, SECRET, VALUES[0])?;
 
     // The restored cluster resumes its backup beside the intact log, which only --name reaches now.
-    eventually(|| cluster.succeeds(&format!("{twinkeep} cluster snapshot schedule set")))?;
+    eventually(|| cluster.succeeds(&format!("{twinkeep} backup schedule set")))?;
     eventually(|| {
         let resumed = backup.verify("")?;
         ensure!(resumed.snapshot.contains("incarnation-2"), "{resumed:?}");

@@ -36,7 +36,7 @@ impl Incident {
     /// As [`Incident::on_one_node`], with the state of a running cluster.
     pub(super) fn shrink(cluster: Cluster) -> anyhow::Result<Self> {
         let mut incident = Self::without_backup(cluster)?;
-        eventually(|| incident.run("a1 key describe $KEY; a1 cluster snapshot save dev.snapshot"))?;
+        eventually(|| incident.run("a1 key describe $KEY; a1 backup save dev.snapshot"))?;
         incident.cluster.kill(incident.cluster.nodes())?;
         incident.restore_file("dev.snapshot")?;
         start_restored(&incident.cluster)?;
@@ -191,7 +191,7 @@ impl Incident {
     pub(super) fn restore_file(&self, file: &str) -> anyhow::Result<Ran> {
         let ran = self.cluster.shell(&format!(
             "rm -rf a1/data
-             twinkeep cluster snapshot restore {file} --config a1/twinkeepd.toml {} --identity \
+             twinkeep backup restore {file} --config a1/twinkeepd.toml {} --identity \
              operator-1.age --identity operator-2.age",
             self.restore_flags()
         ))?;
@@ -215,7 +215,7 @@ impl Incident {
     pub(super) fn resume(&mut self) -> anyhow::Result<()> {
         start_restored(&self.cluster)?;
         self.incarnation += 1;
-        eventually(|| self.run("a1 cluster snapshot schedule set"))?;
+        eventually(|| self.run("a1 backup schedule set"))?;
         self.backup().pin_keys()?;
         self.flush().map(drop)
     }

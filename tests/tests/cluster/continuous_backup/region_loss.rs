@@ -193,7 +193,7 @@ async fn slow_region_loss_keeps_every_write_before_the_reported_point() -> anyho
         restored.with_context(|| format!("complete until {complete_ms}, but lost {write:?}"))?;
     }
 
-    cluster.succeeds(&format!("{OPS} cluster snapshot schedule set"))?;
+    cluster.succeeds(&format!("{OPS} backup schedule set"))?;
     eventually(|| {
         let resumed = backup.verify("")?;
         ensure!(resumed.snapshot.contains("incarnation-2"), "{resumed:?}");

@@ -29,7 +29,7 @@ async fn slow_until_lists_withdrawn_access_and_removes_a_replaced_issuer() -> an
         "a1 key untag {key} share
          a1 alias update alias/sign --key {later}
          a1 key protect {key}
-         a1 key set-rotation {key} --days 30
+         a1 key set-rotation {key} --interval 30d
          admin instance dissociate-vpc main partner
          admin instance unmount main payments
          admin access delete-jwt-issuer corp"

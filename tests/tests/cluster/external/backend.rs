@@ -150,7 +150,7 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     let connect = format!("{ADMIN} instance external connect ext");
     let first = format!(
         "{connect} --path {PATH} --fingerprint {} --access-key-id {ID} --secret-file secret \
-         --proxy-timeout-ms 10000 --endpoint-service",
+         --proxy-timeout 10000ms --endpoint-service",
         fingerprint(&cluster, "server")?
     );
     cluster.fails(
@@ -426,7 +426,7 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
     // Connecting takes longer than a request may.
     std::fs::write(cluster.path("proxy/fault"), "slow-handshake")?;
     let shown = cluster.succeeds(&format!(
-        "{ADMIN} instance external connect ext --proxy-timeout-ms 500 --proxy-ca proxy/ca.pem \
+        "{ADMIN} instance external connect ext --proxy-timeout 500ms --proxy-ca proxy/ca.pem \
          --secret-file secret"
     ))?;
     ensure!(shown.contains("raise --proxy-timeout") && shown.contains("\nfingerprint"), "{shown}");

@@ -56,7 +56,7 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
         "{ADMIN} instance create soft --output json | jq -j '.instances[0].instance_id'"
     ))?;
     let id = cluster.succeeds(&format!(
-        "{ADMIN} access create-access-key aws --secret-file aws.secret --output json | jq -j \
+        "{ADMIN} access create-access-key aws --out aws.secret --output json | jq -j \
          .access_key.access_key_id"
     ))?;
     let user = format!(

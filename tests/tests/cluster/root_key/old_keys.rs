@@ -11,7 +11,7 @@ const OLD_BUNDLE: &str = "callers/recovery-bundle";
 
 fn snapshot(action: &str, file: &str, bundle: &str) -> String {
     format!(
-        "twinkeep cluster snapshot {action} {file} --bundle {bundle} --identity operator-1.age \
+        "twinkeep backup {action} {file} --bundle {bundle} --identity operator-1.age \
          --identity operator-2.age"
     )
 }
@@ -37,7 +37,7 @@ async fn old_shares_and_bundle_open_nothing_after_a_rotation() -> anyhow::Result
     let ceremony = Ceremony::rotate_root(&cluster, "root").with(&lose(&cluster, b1).await?);
     ceremony.complete()?;
 
-    cluster.succeeds("twinkeep cluster snapshot save later")?;
+    cluster.succeeds("twinkeep backup save later")?;
     cluster.succeeds(&snapshot("verify", "later", &ceremony.bundle()))?;
     cluster.fails(&snapshot("verify", "later", OLD_BUNDLE), 1, &ceremony.label()?)?;
 
@@ -74,10 +74,10 @@ async fn earlier_snapshot_restores_with_the_old_bundle() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let a1 = cluster.node("a1")?;
     encrypt_sample(&cluster)?;
-    cluster.succeeds("twinkeep cluster snapshot save earlier")?;
+    cluster.succeeds("twinkeep backup save earlier")?;
     let ceremony = Ceremony::rotate_root(&cluster, "root");
     ceremony.complete()?;
-    cluster.succeeds("twinkeep cluster snapshot save later")?;
+    cluster.succeeds("twinkeep backup save later")?;
     cluster.kill(cluster.nodes())?;
 
     let restore = |file: &str, bundle: &str| {

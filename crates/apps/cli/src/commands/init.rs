@@ -49,7 +49,7 @@ pub(crate) struct Init {
     preferred_zone: String,
     /// How long a node may use keys after its last leader contact, 1s to 60s. A
     /// disable waits this long for an unreachable node.
-    #[arg(long = "freshness-lease", visible_alias = "freshness-lease-ms", value_name = "DURATION")]
+    #[arg(long = "freshness-lease", value_name = "DURATION")]
     #[arg(default_value = "5s", value_parser = duration::millis(0..=u32::MAX))]
     freshness_lease_ms: u32,
     /// `default` for round trips of up to 30 ms between nodes, or `wide-area` for a witness up to
@@ -58,7 +58,7 @@ pub(crate) struct Init {
     timing_profile: TimingProfile,
     /// The lifetime of the cluster's CAs, 400 to 7300 days. `twinkeep cluster rotate-ca` replaces
     /// them.
-    #[arg(long = "ca-ttl", visible_alias = "ca-lifetime-days", value_name = "DURATION")]
+    #[arg(long = "ca-ttl", value_name = "DURATION")]
     #[arg(default_value = "3650d", value_parser = ca_lifetime_days)]
     ca_lifetime_days: u32,
     /// The initial cluster version. Give the previous release's version if nodes of that release

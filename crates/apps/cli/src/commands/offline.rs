@@ -1,5 +1,5 @@
-//! `twinkeep recovery` and `twinkeep operator`: all but `operator change` need no cluster, and run
-//! subcommands of `twinkeepd`.
+//! `twinkeep recover verify-bundle` and `twinkeep operator`: all but `operator change` need no
+//! cluster, and run subcommands of `twinkeepd`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -9,13 +9,6 @@ use crate::commands::cluster::ChangeOperators;
 use crate::context::Context;
 use crate::system::programs::twinkeepd;
 use crate::ui::output::Format;
-
-/// Works on recovery bundles.
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum Recovery {
-    /// Decrypt a recovery bundle in a separate process and check that it can recover the cluster.
-    Verify(VerifyBundle),
-}
 
 /// A recovery bundle and the keys that decrypt it.
 #[derive(Debug, clap::Args)]
@@ -27,10 +20,10 @@ pub(crate) struct VerifyBundle {
     identities: Vec<PathBuf>,
 }
 
-impl Recovery {
+impl VerifyBundle {
     /// Runs the command.
     pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let Self::Verify(VerifyBundle { bundle, identities }) = self;
+        let Self { bundle, identities } = self;
         let mut arguments = vec!["recovery-verify".into(), bundle.into_os_string()];
         for identity in identities {
             arguments.extend(["--identity".into(), identity.into_os_string()]);

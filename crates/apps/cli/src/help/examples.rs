@@ -36,9 +36,8 @@ fn commands(text: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the help section of the command `path`, if it has examples.
 pub(super) fn section(examples: &[Example], path: &str) -> Option<String> {
-    let path = path.replace("cluster snapshot", "backup");
     let is_shown = |example: &&Example| {
-        let rest = example.command.strip_prefix(&path);
+        let rest = example.command.strip_prefix(path);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
     let indent = |example: &Example| format!("  {}", example.text.replace('\n', "\n  "));

@@ -1,6 +1,6 @@
 //! Parses the command line, and applies the rules that all commands share.
 //!
-//! The rules find their arguments by value name: `KEY`, `ALIAS`, `INSTANCE` and `DURATION`. A new
+//! The rules find their arguments by value name: `KEY`, `ALIAS`, `INSTANCE` and `WHEN`. A new
 //! command follows them by using those names.
 
 mod hints;
@@ -8,7 +8,6 @@ mod resolve;
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
 
@@ -49,13 +48,7 @@ impl Invocation {
         let context = Context::from_arg_matches(&matches)?.with_environment();
         let mut invocation = Self { context, words, matches, path, arguments };
         invocation.context.wait_for_approval |= invocation.differs_on_each_run();
-        match invocation.duration_without_unit() {
-            Some(flag) => {
-                let text = format!("--{flag} needs a unit, as in 30s, 15m, 12h or 90d");
-                Err(command.error(ErrorKind::ValueValidation, text))
-            }
-            None => Ok(invocation),
-        }
+        Ok(invocation)
     }
 
     /// Returns the first subcommand, such as `key`.
@@ -91,16 +84,6 @@ impl Invocation {
     fn values(&self, name: &'static str) -> impl Iterator<Item = (&Arg, &str)> {
         let named = self.arguments.iter().filter(move |(one, _)| has_value_name(one, name));
         named.flat_map(|(one, values)| values.iter().map(move |value| (one, value.as_str())))
-    }
-
-    /// A renamed flag takes a plain number only under its released name: `--days 60` is clear, but
-    /// `--ttl 60` is not. A value parser cannot tell which name was typed.
-    fn duration_without_unit(&self) -> Option<&str> {
-        self.values("DURATION")
-            .filter(|(one, _)| one.get_all_aliases().is_some())
-            .filter(|(_, value)| value.trim().parse::<u64>().is_ok_and(|number| number != 0))
-            .filter_map(|(one, _)| one.get_long())
-            .find(|flag| flag_value(&self.words, flag).is_some())
     }
 }
 

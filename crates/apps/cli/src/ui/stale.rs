@@ -12,8 +12,8 @@ pub(crate) struct WhenStale {
     fail_closed: bool,
     /// Allow key use for this long on a node without leader contact, at most one day.
     /// Default: one hour, if neither the key nor its instance sets a policy.
-    #[arg(long = "grace", visible_alias = "grace-s", value_name = "DURATION")]
-    #[arg(value_parser = super::duration::seconds(0..=u32::MAX))]
+    #[arg(long = "grace", value_name = "DURATION")]
+    #[arg(value_parser = super::duration::seconds_with_unit(0..=u32::MAX))]
     grace_s: Option<u32>,
 }
 
@@ -70,7 +70,7 @@ mod tests {
     fn stale_policy_is_shown_as_typed_and_flags_are_exclusive() {
         assert_eq!(said(&[]).as_deref(), Some("as ever"));
         assert_eq!(said(&["--fail-closed"]).as_deref(), Some("not used"));
-        assert_eq!(said(&["--grace-s", "90"]).as_deref(), Some("used for 90 s"));
-        assert_eq!(said(&["--grace-s", "90", "--fail-closed"]), None);
+        assert_eq!(said(&["--grace", "90s"]).as_deref(), Some("used for 90 s"));
+        assert_eq!(said(&["--grace", "90s", "--fail-closed"]), None);
     }
 }

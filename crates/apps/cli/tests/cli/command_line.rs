@@ -67,13 +67,12 @@ fn common_guesses_lead_to_the_command_that_was_meant() {
 }
 
 #[test]
-fn plain_number_needs_the_flag_that_names_its_unit() {
+fn lifetime_needs_a_unit() {
     let folder = tempfile::tempdir().unwrap();
     for (flag, words) in [
-        ("--days 60", "no cluster is configured"),
         ("--ttl 12h", "no cluster is configured"),
-        ("--ttl 60", "needs a unit"),
-        ("--ttl=60", "needs a unit"),
+        ("--ttl 60", "with a unit"),
+        ("--ttl=60", "with a unit"),
         ("--ttl 398d", "397d"),
     ] {
         let line = format!("access issue-certificate ann --out ann {flag}");

@@ -58,8 +58,8 @@ pub struct ZoneLoss {
     #[arg(long, value_enum, default_value_t = LossMode::Kill)]
     how: LossMode,
     /// Outage duration, 2 to 600 seconds.
-    #[arg(long = "duration", visible_alias = "seconds", value_name = "DURATION")]
-    #[arg(default_value = "5s", value_parser = duration::seconds(2..=600_u64))]
+    #[arg(long = "duration", value_name = "DURATION")]
+    #[arg(default_value = "5s", value_parser = duration::seconds_with_unit(2..=600_u64))]
     seconds: u64,
     /// Total calls per second from both applications, 10 to 20000.
     #[arg(

@@ -77,7 +77,7 @@ pub(crate) struct Settings {
     #[arg(long)]
     otlp_endpoint: Option<String>,
     /// Freshness lease, as in `init`. New clusters only.
-    #[arg(long = "freshness-lease", visible_alias = "freshness-lease-ms", value_name = "DURATION")]
+    #[arg(long = "freshness-lease", value_name = "DURATION")]
     #[arg(default_value = "5s", value_parser = duration::millis(0..=u32::MAX))]
     #[serde(default)]
     freshness_lease_ms: u32,
@@ -86,7 +86,7 @@ pub(crate) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timing_profile: Option<String>,
     /// Lifetime of the CAs, as in `init`. New clusters only.
-    #[arg(long = "ca-ttl", visible_alias = "ca-lifetime-days", value_name = "DURATION")]
+    #[arg(long = "ca-ttl", value_name = "DURATION")]
     #[arg(value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_lifetime_days: Option<u32>,
@@ -106,7 +106,7 @@ pub(crate) struct Settings {
     cluster_version: u32,
     /// How long a preferred zone must be stable before leadership moves back, as in
     /// `leadership.fail-back-after`. New clusters only.
-    #[arg(long = "fail-back-after", visible_alias = "fail-back-after-ms", value_name = "DURATION")]
+    #[arg(long = "fail-back-after", value_name = "DURATION")]
     #[arg(default_value = "30s", value_parser = duration::millis(0..=u32::MAX))]
     #[serde(default = "fail_back_after_ms")]
     fail_back_after_ms: u32,

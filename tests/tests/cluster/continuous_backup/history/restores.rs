@@ -50,7 +50,7 @@ impl History {
 
     pub(super) fn save_file(&mut self) -> anyhow::Result<()> {
         let file = format!("{}.snapshot", self.model.step);
-        self.incident.run(&format!("a1 cluster snapshot save {file}"))?;
+        self.incident.run(&format!("a1 backup save {file}"))?;
         self.files.push(self.point(file));
         Ok(())
     }

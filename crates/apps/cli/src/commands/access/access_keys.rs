@@ -24,7 +24,7 @@ pub(crate) enum Command {
         /// The caller's name. The AccessKey has this caller's roles.
         caller: String,
         /// Write the secret to this new file, with mode 0600, instead of showing it.
-        #[arg(short = 'o', long = "out", visible_alias = "secret-file", value_name = "FILE")]
+        #[arg(short = 'o', long = "out", value_name = "FILE")]
         secret_file: Option<PathBuf>,
     },
     /// List AccessKeys, without their secrets.

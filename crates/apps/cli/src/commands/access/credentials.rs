@@ -46,7 +46,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FOLDER")]
         out: Option<PathBuf>,
         /// How long it is valid. Default and maximum: that of the current certificate.
-        #[arg(long = "ttl", visible_alias = "days", value_name = "DURATION")]
+        #[arg(long = "ttl", value_name = "DURATION")]
         #[arg(value_parser = certificate_ttl_s)]
         ttl_s: Option<u64>,
     },
@@ -83,12 +83,9 @@ pub(crate) struct Filter {
     all: bool,
 }
 
-/// Reads a certificate's validity in seconds. A plain number, from `--days`, counts days.
+/// Reads a certificate's validity in seconds.
 pub(super) fn certificate_ttl_s(text: &str) -> Result<u64, &'static str> {
-    let seconds = match text.trim().parse::<u64>() {
-        Ok(days) => days.saturating_mul(86_400),
-        Err(_) => duration::parse(text)?.as_secs(),
-    };
+    let seconds = duration::parse(text)?.as_secs();
     (1..=397 * 86_400).contains(&seconds).then_some(seconds).ok_or("must be 1s to 397d")
 }
 

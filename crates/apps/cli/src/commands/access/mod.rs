@@ -83,7 +83,7 @@ pub(crate) struct Issue {
     #[arg(long, value_name = "FILE")]
     csr: Option<PathBuf>,
     /// How long it is valid, such as 12h or 90d; at most 397 days.
-    #[arg(long = "ttl", visible_alias = "days", value_name = "DURATION")]
+    #[arg(long = "ttl", value_name = "DURATION")]
     #[arg(default_value = "30d", value_parser = credentials::certificate_ttl_s)]
     ttl_s: u64,
     /// Make the expiry final. Otherwise the holder can renew the certificate again and again.

@@ -47,8 +47,8 @@ pub(crate) struct Order {
     #[arg(long)]
     zone: ZoneName,
     /// Time allowed for operator approval. Once admitted, the node has ten minutes to join.
-    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
-    #[arg(default_value = "8h", value_parser = duration::seconds(1..=LIFETIME_S_MAX))]
+    #[arg(long = "ttl", value_name = "DURATION")]
+    #[arg(default_value = "8h", value_parser = duration::seconds_with_unit(1..=LIFETIME_S_MAX))]
     lifetime: u64,
     #[command(flatten)]
     sink: Sink,

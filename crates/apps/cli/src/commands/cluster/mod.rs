@@ -47,9 +47,6 @@ pub(crate) enum Cluster {
     Online(Online),
     Bootstrap(bootstrap::Bootstrap),
     RotateRoot(Box<root::RotateRoot>),
-    /// Another name for `twinkeep backup`.
-    #[command(subcommand)]
-    Snapshot(Snapshot),
 }
 
 /// The commands that make a few calls to a running cluster.
@@ -122,7 +119,6 @@ impl Cluster {
             Self::Online(online) => online.run(context).await.map(|()| ExitCode::SUCCESS),
             Self::Bootstrap(bootstrap) => bootstrap.run(context).await,
             Self::RotateRoot(rotate) => rotate.run(context).await,
-            Self::Snapshot(snapshot) => snapshot.run(context).await,
         }
     }
 }

@@ -98,7 +98,7 @@ pub(crate) enum Manage {
         /// The instance's id or name.
         instance: String,
         /// The waiting period, 7d to 366d.
-        #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+        #[arg(long = "after", value_name = "DURATION")]
         #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
         /// Confirm that its applications stop now, and that data encrypted under its keys may be

@@ -25,7 +25,7 @@ pub(crate) enum Lifecycle {
         /// The key's id, alias or ARN.
         key: String,
         /// Time between rotations, 1d to 2560d, counted from the creation of the primary version.
-        #[arg(long = "interval", visible_alias = "days", value_name = "DURATION")]
+        #[arg(long = "interval", value_name = "DURATION")]
         #[arg(group = "policy", value_parser = duration::days(1..=2560))]
         days: Option<u32>,
         /// Turn automatic rotation off.
@@ -53,7 +53,7 @@ pub(crate) enum Lifecycle {
         /// The key's id, alias or ARN.
         key: String,
         /// The waiting period, 7d to 366d.
-        #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+        #[arg(long = "after", value_name = "DURATION")]
         #[arg(default_value = "30d", value_parser = duration::days(7..=366))]
         days: u32,
         /// Destroy the key even if secrets use it, which loses their versions under it. Also ends

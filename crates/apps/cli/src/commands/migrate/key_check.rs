@@ -99,7 +99,7 @@ fn compare_settings(source: &VaultKey, key: &v1::Key, findings: &mut Findings) {
             findings.notes.push(format!("auto_rotate_period is 0 in Vault, and {own}d in Twinkeep"))
         }
         (days, _) => findings.differences.push(format!(
-            "auto_rotate_period differs; run `twinkeep key set-rotation {id} --days {days}`"
+            "auto_rotate_period differs; run `twinkeep key set-rotation {id} --interval {days}d`"
         )),
     }
 }

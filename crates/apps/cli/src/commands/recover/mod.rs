@@ -17,7 +17,7 @@ use twinkeep_files::input;
 use twinkeep_proto::local::v1::GoAloneRequest;
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 
-use crate::commands::offline::{Recovery, VerifyBundle};
+use crate::commands::offline::VerifyBundle;
 use crate::context::Context;
 use crate::system::admin_socket;
 use crate::system::programs::twinkeepd;
@@ -121,7 +121,7 @@ impl Recover {
                 order.run(context.format()).await.map(|()| ExitCode::SUCCESS)
             }
             Self::Admin(apply) => apply.run(context.format()).await.map(|()| ExitCode::SUCCESS),
-            Self::VerifyBundle(verify) => Recovery::Verify(verify).run(context.format()),
+            Self::VerifyBundle(verify) => verify.run(context.format()),
             Self::Apply(apply) => apply.run(context),
             Self::Undo(undo) => {
                 let mut arguments: Vec<OsString> = vec!["recover-undo".into()];

@@ -37,10 +37,10 @@ pub(crate) struct Plan {
     #[arg(long = "zone", value_name = "ZONE", required = true)]
     zones: Vec<String>,
     /// Time allowed for operator approval.
-    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
+    #[arg(long = "ttl", value_name = "DURATION")]
     #[arg(
         default_value = "4h",
-        value_parser = duration::seconds(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60)
+        value_parser = duration::seconds_with_unit(60..=RecoveryOrder::TTL_MAX_MS / 1000 - 60)
     )]
     lifetime: u64,
     #[command(flatten)]

@@ -225,7 +225,7 @@ pub(crate) struct Delete {
     #[command(flatten)]
     which: Which,
     /// The recovery window, 7d to 30d. Default: 30d.
-    #[arg(long = "after", visible_alias = "days", value_name = "DURATION")]
+    #[arg(long = "after", value_name = "DURATION")]
     #[arg(conflicts_with = "force", value_parser = duration::days(7..=30))]
     days: Option<u32>,
     /// Delete it at once. It cannot be restored.

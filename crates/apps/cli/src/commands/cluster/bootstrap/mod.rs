@@ -78,8 +78,8 @@ pub(crate) struct Bootstrap {
     #[arg(long, conflicts_with_all = ["check", "configure_only"])]
     apply_changes: bool,
     /// Time allowed for operator approval of a new order.
-    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
-    #[arg(default_value = "8h", value_parser = duration::seconds(60..=LIFETIME_S_MAX))]
+    #[arg(long = "ttl", value_name = "DURATION")]
+    #[arg(default_value = "8h", value_parser = duration::seconds_with_unit(60..=LIFETIME_S_MAX))]
     lifetime: u64,
     /// How long to wait for a node to start, join or catch up.
     #[arg(long, value_name = "DURATION", default_value = "60s")]

@@ -86,8 +86,8 @@ struct CeremonyOptions {
     #[arg(long)]
     drop_hsm_seal: bool,
     /// Time allowed for the whole ceremony, from writing the order to the switch.
-    #[arg(long = "ttl", visible_alias = "lifetime", value_name = "DURATION")]
-    #[arg(default_value = "24h", value_parser = duration::seconds(60..=LIFETIME_S_MAX))]
+    #[arg(long = "ttl", value_name = "DURATION")]
+    #[arg(default_value = "24h", value_parser = duration::seconds_with_unit(60..=LIFETIME_S_MAX))]
     lifetime: u64,
     /// The new passphrase of a development cluster. Default: the nodes' `unseal.passphrase-file`.
     #[arg(long, value_name = "FILE")]

@@ -28,7 +28,7 @@ pub(crate) enum RotateCa {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         /// The lifetime of the new CAs, 400 to 7300 days.
-        #[arg(long = "ttl", visible_alias = "lifetime-days", value_name = "DURATION")]
+        #[arg(long = "ttl", value_name = "DURATION")]
         #[arg(default_value = "3650d", value_parser = ca_lifetime_days)]
         lifetime_days: u32,
     },

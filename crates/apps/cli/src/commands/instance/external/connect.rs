@@ -63,7 +63,7 @@ pub(crate) struct Connect {
     #[arg(long, conflicts_with_all = ["client_certificate", "client_key"])]
     no_client_certificate: bool,
     /// Longest wait for one endpoint, from 10ms to 10s. Default: 250ms.
-    #[arg(long = "proxy-timeout", visible_alias = "proxy-timeout-ms", value_name = "DURATION")]
+    #[arg(long = "proxy-timeout", value_name = "DURATION")]
     #[arg(value_parser = duration::millis(10..=10_000))]
     proxy_timeout_ms: Option<u32>,
 }
