@@ -1,4 +1,4 @@
-# `promtool test rules alerts_test.yml`: the shipped waiting periods, older nodes, and faults that are impractical to cause.
+# `promtool test rules alerts_test.yml`: the shipped waiting periods, and faults that are impractical to cause.
 # tests/tests/cluster/alerts tests the same rules on real nodes.
 rule_files:
   - rules.yml
@@ -44,13 +44,10 @@ tests:
             exp_annotations: { summary: "Replication is degraded: new writes are stored in only one zone", runbook_url: docs/runbook.md#zone-not-counted-on }
       - { eval_time: 10m, alertname: TwinkeepZoneNotCountedOn }
 
-  - name: a node is cut off, and a 0.4.0 witness reports its uptime as its state's age
+  - name: a node is cut off
     interval: 15s
     input_series:
       - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="b", node="b1"}', values: '0x4 5+15x20' }
-      - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="w", node="w"}', values: '5+15x24' }
-      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="b", node="b1", role="data"}', values: '1x24' }
-      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="w", node="w", role="witness"}', values: '1x24' }
     alert_rule_test:
       - { eval_time: 1m, alertname: TwinkeepStateOld }
       - eval_time: 3m
@@ -439,19 +436,6 @@ tests:
         exp_alerts:
           - exp_labels: { job: twinkeep, node: a1, severity: critical }
             exp_annotations: { summary: 'An audit backlog of a1 is over 70 % of its limit', runbook_url: docs/runbook.md#audit-backlog-high }
-
-  - name: a 0.4.0 leader loses its majority
-    interval: 15s
-    input_series:
-      - { series: 'twinkeep_raft_is_leader{job="twinkeep", zone="a", node="a1"}', values: '1x12' }
-      - { series: 'twinkeep_raft_state_age_seconds{job="twinkeep", zone="a", node="a1"}', values: '0x4 5+15x8' }
-    alert_rule_test:
-      - { eval_time: 1m, alertname: TwinkeepNoLeader }
-      - eval_time: 2m
-        alertname: TwinkeepNoLeader
-        exp_alerts:
-          - exp_labels: { severity: critical }
-            exp_annotations: { summary: 'The cluster has no leader: writes fail, cryptographic operations continue', runbook_url: docs/runbook.md#no-leader }
 
   - name: a healthy node is scraped 4 s before a busy leader
     interval: 5s

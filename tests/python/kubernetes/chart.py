@@ -79,11 +79,10 @@ def check_image_can_be_a_digest():
 
 
 def check_liveness_probes_avoid_the_callers_ports():
-    for tag, port in [("", "metrics"), ("0.3.0", "peer")]:
-        text = run(f"helm template kms -f prod.yaml --set image.tag={tag}", CHART)
-        for owner in (o for o in yaml.safe_load_all(text) if o["kind"] == "StatefulSet"):
-            assert port in str(owner["spec"]["template"]["spec"]["containers"][0]["livenessProbe"])
-        assert ("check-config" in text) == (not tag)
+    text = run("helm template kms -f prod.yaml", CHART)
+    for owner in (o for o in yaml.safe_load_all(text) if o["kind"] == "StatefulSet"):
+        assert "metrics" in str(owner["spec"]["template"]["spec"]["containers"][0]["livenessProbe"])
+    assert "check-config" in text
 
 
 def define(kind):

@@ -32,12 +32,7 @@ groups:
           summary: 'All nodes in zone {{ $labels.zone }} are down'
           runbook_url: docs/runbook.md#zone-down
       - alert: TwinkeepNoLeader
-        # A 0.4.0 leader still reports 1 without a majority, but its state gets old. A witness has no state age.
-        expr: >-
-          sum(
-            twinkeep_raft_is_leader{job="twinkeep"} * (twinkeep_raft_state_age_seconds{job="twinkeep"} == bool 0)
-            or twinkeep_raft_is_leader{job="twinkeep"}
-          ) == 0
+        expr: sum(twinkeep_raft_is_leader{job="twinkeep"}) == 0
         for: 10s
         labels:
           severity: critical
@@ -79,12 +74,7 @@ groups:
           summary: 'Node {{ $labels.node }} is up, but its disk or link does not keep up with writes'
           runbook_url: docs/runbook.md#node-slow
       - alert: TwinkeepStateOld
-        # A 0.4.0 witness reports its uptime as the age.
-        expr: >-
-          (
-            twinkeep_raft_state_age_seconds{job="twinkeep"}
-            and on (zone, node) twinkeep_server_node_info{job="twinkeep", role="data"}
-          ) > 0
+        expr: twinkeep_raft_state_age_seconds{job="twinkeep"} > 0
         for: 30s
         labels:
           severity: critical

@@ -45,11 +45,6 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{/* Release 0.3 has no `check-config`, and no health checks on the metrics port. */}}
-{{- define "twinkeep.isImage03" -}}
-{{- regexFind "^v?0[.]3[.]" (.Values.image.tag | default "") }}
-{{- end }}
-
 {{- define "twinkeep.container" -}}
 {{- $repository := required "image.repository: name the repository that you pushed the image to" .Values.image.repository -}}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion }}

@@ -1,4 +1,4 @@
-{{- if and (include "twinkeep.checksConfig" .) (not (include "twinkeep.isImage03" .)) }}
+{{- if include "twinkeep.checksConfig" . }}
 {{- $files := include "twinkeep.configFiles" (list . "a" "b" "w") | fromYaml }}
 # Stops an upgrade, before any object changes, if the new image refuses the new configuration.
 apiVersion: v1

@@ -12,10 +12,6 @@ metadata:
   labels: {{- include "twinkeep.labels" . | nindent 4 }}
 data:
   size: {{ include "twinkeep.size" . }}
-  {{- /* Pods that the chart of 0.3.0 created read these files. */}}
-  {{- range $nodes }}
-  {{ .pod }}.toml: | {{- include "twinkeep.config" (list $ .) | trim | nindent 4 }}
-  {{- end }}
   cluster.toml: |
     # For `twinkeep cluster bootstrap`. Add [operators]. Node configuration belongs in the chart's values, not here.
     vpc = {{ toJson .Values.vpc }}

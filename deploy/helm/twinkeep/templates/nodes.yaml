@@ -8,10 +8,6 @@
 {{- /* The metrics port shares no connections or threads with callers. */}}
 {{- $alive := "httpGet: { scheme: HTTP, port: metrics, path: /healthz }" }}
 {{- $ready := replace "/healthz" "/readyz" $alive }}
-{{- if include "twinkeep.isImage03" $ }}
-{{- $alive = "tcpSocket: { port: peer }" }}
-{{- $ready = ternary "httpGet: { scheme: HTTPS, port: https, path: /readyz }" $alive $isData }}
-{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

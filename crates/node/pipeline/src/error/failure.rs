@@ -212,7 +212,10 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
             }
         }
         _ => {
-            tracing::debug!(%request, operation, error = error as &dyn Error, "call refused");
+            tracing::debug!(
+                target: "twinkeep_api::calls",
+                %request, operation, error = error as &dyn Error, "call refused"
+            );
             error.to_string()
         }
     }
@@ -231,6 +234,9 @@ fn log_not_served(error: &(dyn Error + 'static), request: RequestId, operation: 
     static WARNINGS: LogLimit = LogLimit::new();
     match WARNINGS.admit(Instant::now()) {
         Some(left_out) => tracing::warn!(%request, operation, error, left_out, "call not served"),
-        None => tracing::debug!(%request, operation, error, "call not served"),
+        None => tracing::debug!(
+            target: "twinkeep_api::calls",
+            %request, operation, error, "call not served"
+        ),
     }
 }

@@ -550,7 +550,9 @@ impl PendingRecord {
         let elapsed = at.saturating_sub(self.began);
         self.meter.ended(self.method, code, instance_type, elapsed, calls);
         self.meter.add_traffic(self.method, code, at, elapsed, calls);
+        // The manual gives `twinkeep_api=debug` as the filter that logs every call.
         tracing::debug!(
+            target: "twinkeep_api::calls",
             request = %self.request, operation = self.method.name, outcome = failure::name(code),
             latency_us = elapsed.as_micros(), calls, "a call has ended"
         );

@@ -31,7 +31,7 @@ pub(super) fn start(config: &LogConfig, traces: Option<&SdkTracerProvider>) -> a
 
 /// Parses `log.filter`.
 pub(crate) fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
-    EnvFilter::try_new(with_split_crates(&config.filter))
+    EnvFilter::try_new(&config.filter)
         .with_context(|| format!("log.filter `{}` is not a valid filter", config.filter))
 }
 
@@ -60,29 +60,8 @@ fn log_layer(config: &LogConfig) -> Box<dyn Layer<Registry> + Send + Sync> {
     }
 }
 
-/// Log targets of earlier releases, each with the crates that now have some of its events.
-const SPLIT_TARGETS: [(&str, &[&str]); 2] = [
-    ("twinkeep_api", &["twinkeep_pipeline", "twinkeep_grpc", "twinkeep_jobs"]),
-    ("twinkeep_pki", &["twinkeep_net"]),
-];
-
-/// Applies the level of a crate to the crates that were split from it. The additions come first, so
-/// that a directive for one of them wins.
-fn with_split_crates(filter: &str) -> String {
-    let mut added = String::new();
-    for (former, crates) in SPLIT_TARGETS {
-        let levels = filter.split(',').filter_map(|directive| directive.strip_prefix(former));
-        for level in levels.filter(|level| level.is_empty() || level.starts_with('=')) {
-            added.extend(crates.iter().map(|name| format!("{name}{level},")));
-        }
-    }
-    added + filter
-}
-
 #[cfg(test)]
 mod tests {
-    use tracing::enabled;
-
     use super::*;
 
     #[test]
@@ -103,26 +82,5 @@ mod tests {
             let text = std::fs::read_to_string(file.path()).unwrap();
             assert_eq!(["hidden", "shown"].map(|word| text.matches(word).count()), [0, 3]);
         }
-    }
-
-    #[test]
-    fn level_of_the_api_also_selects_calls_and_jobs() {
-        let filter = with_split_crates("info,twinkeep_api=debug,twinkeep_jobs=warn");
-        let subscriber = tracing_subscriber::registry().with(EnvFilter::new(filter));
-        tracing::subscriber::with_default(subscriber, || {
-            assert!(enabled!(target: "twinkeep_pipeline::steps::audit", Level::DEBUG));
-            assert!(!enabled!(target: "twinkeep_jobs::scheduler", Level::INFO));
-            assert!(!enabled!(target: "twinkeep_raft", Level::DEBUG));
-        });
-    }
-
-    #[test]
-    fn level_of_pki_also_selects_failed_handshakes() {
-        let filter = with_split_crates("info,twinkeep_pki=debug");
-        let subscriber = tracing_subscriber::registry().with(EnvFilter::new(filter));
-        tracing::subscriber::with_default(subscriber, || {
-            assert!(enabled!(target: "twinkeep_net::acceptor", Level::DEBUG));
-            assert!(!enabled!(target: "twinkeep_pipeline", Level::DEBUG));
-        });
     }
 }
