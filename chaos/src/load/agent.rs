@@ -143,11 +143,11 @@ impl Application {
 
     async fn bytes_of(&self, name: &str, request: Value, field: &str) -> Result<Vec<u8>, Error> {
         let response = self.call(name, request).await;
-        let response = response.map_err(|error| Error::Aborted(error.to_string()))?;
+        let response = response.map_err(|error| Error::Aborted(error.to_string().into()))?;
         let bytes = response[field].as_str().and_then(|text| STANDARD.decode(text).ok());
         bytes.ok_or_else(|| match response["code"].as_str() {
-            Some("INVALID_ARGUMENT" | "NOT_FOUND") => Error::Invalid(response.to_string()),
-            _ => Error::Aborted(response["message"].to_string()),
+            Some("INVALID_ARGUMENT" | "NOT_FOUND") => Error::Invalid(response.to_string().into()),
+            _ => Error::Aborted(response["message"].to_string().into()),
         })
     }
 }

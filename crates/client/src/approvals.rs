@@ -18,7 +18,7 @@ impl Error {
     #[must_use]
     pub fn approval_id(&self) -> Option<&str> {
         let message =
-            self.message().filter(|_| self.reason() == Some(v1::ErrorReason::ApprovalRequired))?;
+            self.detail().filter(|_| self.reason() == Some(v1::ErrorReason::ApprovalRequired))?;
         let mut words = message.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());
         words.find(|word| word.parse::<ApprovalId>().is_ok())
     }
@@ -39,7 +39,9 @@ impl Client {
         let request = v1::ListApprovalsRequest { approval_id: id.to_owned(), ..Default::default() };
         let mut listed = self.list_approvals(request).await?.approvals.into_iter();
         let found = listed.find(|one| one.approval_id == id);
-        found.ok_or_else(|| Error::NotFound(format!("approval request `{id}` is not pending")))
+        found.ok_or_else(|| {
+            Error::NotFound(format!("approval request `{id}` is not pending").into())
+        })
     }
 
     /// Adds the client's reason to the request that a failed call has opened, unless it has one.
@@ -58,8 +60,9 @@ impl Client {
             Ok(())
         };
         stored.await.map_err(|error: Error| {
-            let message = failure.message().unwrap_or_default();
-            Error::Precondition(format!("the reason was not stored ({error}); {message}"))
+            let message = failure.detail().cloned().unwrap_or_default();
+            let text = format!("the reason was not stored ({error}); {message}");
+            Error::Precondition(message.reworded(text))
         })
     }
 
@@ -77,7 +80,7 @@ impl Client {
                         "approval request {id} was rejected, has expired, or was used or replaced \
                          by another call; a restore, a root key rotation or a change of any rule \
                          also voids it"
-                    )));
+                    ).into()));
                 }
                 Err(error) if !error.is_retryable() => return Err(error),
                 Ok(_) | Err(_) => {}
@@ -88,19 +91,24 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
+    use v1::ErrorReason::{ApprovalRequired, KeyDisabled};
+
     use super::*;
+    use crate::Detail;
 
     #[test]
     fn only_a_gated_call_has_an_approval_id() {
         let id = format!("apr-{}", "1a".repeat(16));
-        let error = |reason| Error::Precondition(format!("run `approve {id}`, then [{reason}]"));
-        assert_eq!(error("APPROVAL_REQUIRED").approval_id(), Some(id.as_str()));
-        assert_eq!(error("KEY_DISABLED").approval_id(), None);
+        let text = Detail::from(format!("run `approve {id}`, then"));
+        let error = |reason| Error::Precondition(text.clone().with_reason(reason));
+        assert_eq!(error(ApprovalRequired).approval_id(), Some(id.as_str()));
+        assert_eq!(error(KeyDisabled).approval_id(), None);
     }
 
     #[test]
     fn call_that_may_have_been_applied_does_not_wait() {
-        let message = format!("apr-{} [APPROVAL_REQUIRED]", "1a".repeat(16));
+        let message =
+            Detail::from(format!("apr-{}", "1a".repeat(16))).with_reason(ApprovalRequired);
         assert!(Error::Precondition(message.clone()).approval_to_wait_for().is_some());
         let code = tonic::Code::FailedPrecondition;
         let retried = Error::Other { code, message, outcome: Outcome::Unknown };

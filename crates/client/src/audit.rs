@@ -192,9 +192,9 @@ impl Client {
             async move {
                 let result = match response {
                     Some(response) => response.await,
-                    None => {
-                        Err(Error::Invalid(format!("`{}` is not a valid address", node.address)))
-                    }
+                    None => Err(Error::Invalid(
+                        format!("`{}` is not a valid address", node.address).into(),
+                    )),
                 };
                 (node, result)
             }

@@ -36,6 +36,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// Why a client cannot be built.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum BuildError {
     /// No endpoint was configured.
     #[error("no endpoint was given; give at least one `address:port`")]
@@ -46,10 +47,19 @@ pub enum BuildError {
     /// No root certificate was configured, so endpoints cannot be verified.
     #[error("no root certificate was given; give the cluster's endpoint root")]
     NoRoot,
-    /// The root certificates, the token, the login or another setting cannot be read.
+    /// A setting is invalid, or does not suit another setting.
+    #[error("cannot use {setting}: {problem}")]
+    #[non_exhaustive]
+    Invalid {
+        /// The setting, such as `the instance`.
+        setting: &'static str,
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
+    /// A file cannot be read, or a token file holds no token.
     #[error("cannot read {path}")]
     Read {
-        /// The file, or the name of the setting.
+        /// The file.
         path: PathBuf,
         /// The cause.
         #[source]
@@ -535,10 +545,8 @@ impl Builder {
     }
 }
 
-/// Reports an invalid setting. [`BuildError`] was released as exhaustive, and cannot grow.
-fn invalid(setting: &str, problem: &str) -> BuildError {
-    let source = io::Error::new(io::ErrorKind::InvalidInput, problem.to_owned());
-    BuildError::Read { path: setting.into(), source }
+pub(crate) fn invalid(setting: &'static str, problem: &str) -> BuildError {
+    BuildError::Invalid { setting, problem: problem.to_owned() }
 }
 
 fn dial(dialer: Dialer, keep_alive: Duration, token: Arc<Token>) -> Dial {
@@ -611,5 +619,7 @@ mod tests {
         assert!(error.to_string().contains("/nowhere"), "{error}");
         let error = Client::builder().node_keys(vec![[7; 32]]).build().unwrap_err();
         assert!(matches!(error, BuildError::NoEndpoint), "pins need no root: {error}");
+        let error = Client::builder().node_keys(vec![[7; 32]]).instance("?").build().unwrap_err();
+        assert!(matches!(error, BuildError::Invalid { setting: "the instance", .. }), "{error}");
     }
 }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use tonic::{Code, ConnectError, Status};
 use twinkeep_proto::metadata;
+use twinkeep_proto::v1::ErrorReason;
 
+use crate::detail::Detail;
 use crate::refusal::Refusal;
 
 /// Whether a failed call may have taken effect.
@@ -26,10 +28,10 @@ pub enum Error {
     /// A field of the request is invalid, or a ciphertext cannot be decrypted (`INVALID_ARGUMENT`,
     /// `OUT_OF_RANGE`).
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Detail),
     /// The service cannot authenticate the caller (`UNAUTHENTICATED`).
     #[error("{0}")]
-    Unauthenticated(String),
+    Unauthenticated(Detail),
     /// The TLS handshake failed on every node: either the nodes refuse the caller's certificate, or
     /// this client refuses theirs.
     ///
@@ -44,24 +46,24 @@ pub enum Error {
     },
     /// The caller lacks permission, or the resource does not exist (`PERMISSION_DENIED`).
     #[error("{0}")]
-    Denied(String),
+    Denied(Detail),
     /// The resource does not exist (`NOT_FOUND`).
     #[error("{0}")]
-    NotFound(String),
+    NotFound(Detail),
     /// The resource already exists (`ALREADY_EXISTS`).
     #[error("{0}")]
-    Exists(String),
+    Exists(Detail),
     /// The state of the key, node or cluster forbids the call (`FAILED_PRECONDITION`).
     #[error("{0}")]
-    Precondition(String),
+    Precondition(Detail),
     /// The call conflicted with a concurrent change (`ABORTED`).
     #[error("{0}")]
-    Aborted(String),
+    Aborted(Detail),
     /// A limit or quota was reached (`RESOURCE_EXHAUSTED`).
     #[error("{message}")]
     Exhausted {
         /// Names the limit.
-        message: String,
+        message: Detail,
         /// How long to wait before retrying. If `None`, waiting does not help; make the request
         /// smaller.
         retry_after: Option<Duration>,
@@ -70,7 +72,7 @@ pub enum Error {
     #[error("{message} (after {attempts} attempt{})", if *attempts == 1 { "" } else { "s" })]
     Unavailable {
         /// The last node's error, or why it could not be reached.
-        message: String,
+        message: Detail,
         /// The number of attempts.
         attempts: u32,
         /// Whether the call may have taken effect.
@@ -82,7 +84,7 @@ pub enum Error {
         /// The time that the call was allowed.
         limit: Duration,
         /// The last error, or a note that no node responded.
-        message: String,
+        message: Detail,
         /// Whether the call may have taken effect.
         outcome: Outcome,
     },
@@ -90,7 +92,7 @@ pub enum Error {
     #[error("{message}: the call was repeatedly corrupted in transit")]
     Damaged {
         /// Names the corrupted field.
-        message: String,
+        message: Detail,
         /// Whether the call may have taken effect.
         outcome: Outcome,
     },
@@ -98,7 +100,7 @@ pub enum Error {
     #[error("{message}")]
     Internal {
         /// The service's message.
-        message: String,
+        message: Detail,
         /// Whether the call may have taken effect.
         outcome: Outcome,
     },
@@ -109,13 +111,27 @@ pub enum Error {
         /// The gRPC code.
         code: Code,
         /// The status message.
-        message: String,
+        message: Detail,
         /// Whether the call may have taken effect.
         outcome: Outcome,
     },
 }
 
 impl Error {
+    /// Returns the service's stable reason for the error. Test this instead of the message. `None`
+    /// if no node gave a reason that this client knows.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        self.detail()?.reason
+    }
+
+    /// Returns the id that the failed call has in the audit log. `None` without
+    /// [`Builder::request_ids`](crate::Builder::request_ids), or if no node responded.
+    #[must_use]
+    pub fn request_id(&self) -> Option<&str> {
+        self.detail()?.request_id.as_deref()
+    }
+
     /// Returns whether the same call may succeed later.
     ///
     /// For writes, also check [`Self::outcome`]. If the outcome is unknown, a retry is safe only
@@ -172,6 +188,34 @@ impl Error {
         }
     }
 
+    pub(crate) fn detail(&self) -> Option<&Detail> {
+        match self {
+            Self::Invalid(message)
+            | Self::Unauthenticated(message)
+            | Self::Denied(message)
+            | Self::NotFound(message)
+            | Self::Exists(message)
+            | Self::Precondition(message)
+            | Self::Aborted(message)
+            | Self::Exhausted { message, .. }
+            | Self::Unavailable { message, .. }
+            | Self::DeadlineExceeded { message, .. }
+            | Self::Damaged { message, .. }
+            | Self::Internal { message, .. }
+            | Self::Other { message, .. } => Some(message),
+            Self::CertificateRefused { .. } => None,
+        }
+    }
+
+    /// Returns the detail of an error that this one causes: `text`, with this error's reason and
+    /// request id.
+    pub(crate) fn reworded(&self, text: String) -> Detail {
+        match self.detail() {
+            Some(detail) => detail.reworded(text),
+            None => text.into(),
+        }
+    }
+
     /// Returns whether a node refused the credential, also after an attempt with unknown outcome.
     pub(crate) fn is_unauthenticated(&self) -> bool {
         matches!(self, Self::Unauthenticated(_) | Self::Other { code: Code::Unauthenticated, .. })
@@ -185,9 +229,12 @@ impl Error {
         limit: Duration,
         with_request_id: bool,
     ) -> Self {
-        let mut message = crate::reason::append(text(status), status);
-        if with_request_id {
-            message.extend(crate::request_id::suffix(status));
+        let mut message = Detail::from(text(status));
+        if let Some(reason) = crate::reason::of_status(status) {
+            message = message.with_reason(reason);
+        }
+        if with_request_id && let Some(id) = request_id(status) {
+            message = message.with_request_id(id);
         }
         // tonic reports a broken connection under several codes, which all mean the same here.
         if is_transport_error(status) && status.code() != Code::DeadlineExceeded {
@@ -211,6 +258,13 @@ impl Error {
             code => Self::Other { code, message, outcome },
         }
     }
+}
+
+/// Returns the request id of a status, if it is well-formed.
+fn request_id(status: &Status) -> Option<&str> {
+    let id = status.metadata().get(metadata::REQUEST_ID)?.to_str().ok()?;
+    let hex = id.strip_prefix("req-")?;
+    (hex.len() == 32 && hex.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(id)
 }
 
 fn other_failures(others: usize) -> String {

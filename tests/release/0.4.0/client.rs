@@ -129,6 +129,7 @@ fn build_error(error: BuildError) {
             is::<BuildError>(source.clone().into());
             is_cloned_error(source);
         }
+        _ => {}
     }
 }
 
@@ -169,22 +170,22 @@ fn call_error(error: Error) {
         | Error::NotFound(message)
         | Error::Exists(message)
         | Error::Precondition(message)
-        | Error::Aborted(message) => is::<String>(message),
+        | Error::Aborted(message) => is::<twinkeep_client::Detail>(message),
         Error::CertificateRefused { refusal, others } => is::<(Refusal, usize)>((refusal, others)),
         Error::Exhausted { message, retry_after } => {
-            is::<(String, Option<Duration>)>((message, retry_after));
+            is::<(twinkeep_client::Detail, Option<Duration>)>((message, retry_after));
         }
         Error::Unavailable { message, attempts, outcome } => {
-            is::<(String, u32, Outcome)>((message, attempts, outcome));
+            is::<(twinkeep_client::Detail, u32, Outcome)>((message, attempts, outcome));
         }
         Error::DeadlineExceeded { limit, message, outcome } => {
-            is::<(Duration, String, Outcome)>((limit, message, outcome));
+            is::<(Duration, twinkeep_client::Detail, Outcome)>((limit, message, outcome));
         }
         Error::Damaged { message, outcome } | Error::Internal { message, outcome } => {
-            is::<(String, Outcome)>((message, outcome));
+            is::<(twinkeep_client::Detail, Outcome)>((message, outcome));
         }
         Error::Other { code, message, outcome } => {
-            is::<(tonic::Code, String, Outcome)>((code, message, outcome));
+            is::<(tonic::Code, twinkeep_client::Detail, Outcome)>((code, message, outcome));
         }
         _ => {}
     }

@@ -103,12 +103,12 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn unavailable() -> anyhow::Result<()> {
-        let (message, outcome) = (String::new(), Outcome::NotDone);
+        let (message, outcome) = ("".into(), Outcome::NotDone);
         Err(Error::Unavailable { message, attempts: 1, outcome }.into())
     }
 
     fn denied() -> anyhow::Result<()> {
-        Err(Error::Denied(String::new()).into())
+        Err(Error::Denied("".into()).into())
     }
 
     async fn attempts_in_an_hour(result: fn() -> anyhow::Result<()>, calls_fail: bool) -> u32 {
@@ -140,7 +140,7 @@ mod tests {
             check.passes()
         };
         let retry_after = Some(PAUSE_MIN);
-        let throttled = || Err(Error::Exhausted { message: String::new(), retry_after }.into());
+        let throttled = || Err(Error::Exhausted { message: "".into(), retry_after }.into());
         assert!(!after(unavailable()) && !after(throttled()));
         assert!(after(Ok(())) && !after(denied()) && !after(unavailable()));
         assert!(after(Ok(())) && after(throttled()) && after(unavailable()));

@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn missing_version_of_a_secret_leads_to_its_versions() {
         let words = ["twinkeep", "secret", "get", "db", "--stage", "x"].map(Into::into);
-        let error = twinkeep_client::Error::NotFound(String::new());
+        let error = twinkeep_client::Error::NotFound("".into());
         let hint = Invocation::parse(words.into()).unwrap().hint(&error).unwrap();
         assert!(hint.contains("secret versions") && !hint.contains("key list"), "{hint}");
     }

@@ -11,7 +11,7 @@ use crate::refusal::Refusal;
 impl<A: ResponseMessage> CallState<'_, A> {
     pub(super) fn error(&self) -> Error {
         self.last_error(self.outcome()).unwrap_or_else(|| Error::Unavailable {
-            message: "no node was available".to_owned(),
+            message: "no node was available".into(),
             attempts: 1,
             outcome: self.outcome(),
         })
@@ -33,14 +33,14 @@ impl<A: ResponseMessage> CallState<'_, A> {
         // This node's rejection says nothing about an earlier attempt on another node, which may
         // have applied the write.
         if outcome == Outcome::Unknown && error.outcome() == Outcome::NotDone {
-            let (code, message) = (status.code(), error.to_string());
+            let (code, message) = (status.code(), error.reworded(error.to_string()));
             return Some(Error::Other { code, message, outcome });
         }
         Some(match error {
             // The certificate expired while its connection was open. Name the node, because each
             // node uses its own clock.
             Error::Unauthenticated(message) => {
-                Error::Unauthenticated(format!("{}: {message}", node.address))
+                Error::Unauthenticated(message.reworded(format!("{}: {message}", node.address)))
             }
             error => error,
         })
@@ -56,11 +56,11 @@ impl<A: ResponseMessage> CallState<'_, A> {
     pub(super) fn deadline_error(&self) -> Error {
         let outcome = self.outcome();
         let message = match (self.last_error(outcome), self.refused.last()) {
-            (Some(last_failure @ Error::CertificateRefused { .. }), _) => last_failure.to_string(),
+            (Some(last @ Error::CertificateRefused { .. }), _) => last.to_string().into(),
             // Mention the certificate too: it needs action, while the other failure may pass.
-            (Some(last_failure), Some((_, refusal))) => format!("{last_failure}; {refusal}"),
-            (Some(last_failure), None) => last_failure.to_string(),
-            (None, _) => "the nodes that were tried did not respond".to_owned(),
+            (Some(last), Some((_, refusal))) => last.reworded(format!("{last}; {refusal}")),
+            (Some(last), None) => last.reworded(last.to_string()),
+            (None, _) => "the nodes that were tried did not respond".into(),
         };
         Error::DeadlineExceeded { limit: self.options.limit, message, outcome }
     }

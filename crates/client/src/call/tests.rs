@@ -15,6 +15,7 @@ use tokio::time::{sleep, sleep_until};
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError};
 use twinkeep_proto::metadata;
+use twinkeep_proto::v1::ErrorReason;
 
 use super::*;
 use crate::budget::Budget;
@@ -43,6 +44,8 @@ enum Behavior {
     SlowDisk(Duration),
     /// Sheds the attempt at once.
     Sheds,
+    /// Fails at once with `UNAVAILABLE` and this reason, and guarantees that nothing was changed.
+    Refuses(ErrorReason),
     Hang,
     /// Fails at once with `RATE_LIMITED` and a delay of 250 ms.
     RateLimited,
@@ -175,7 +178,7 @@ impl Sim {
 async fn play(behavior: Behavior) -> Result<FakeResponse, Status> {
     match behavior {
         Behavior::Sheds => {
-            let reason = twinkeep_proto::v1::ErrorReason::NodeSlow;
+            let reason = ErrorReason::NodeSlow;
             Err(crate::reason::status(Code::Unavailable, reason, "slow"))
         }
         Behavior::Respond(after) | Behavior::SlowDisk(after) => {
@@ -186,13 +189,18 @@ async fn play(behavior: Behavior) -> Result<FakeResponse, Status> {
         Behavior::Stale => Ok(FakeResponse(0, 6_500)),
         Behavior::Degraded => Err(with_retry_after(Status::unavailable("no HSM"), 100)),
         Behavior::RateLimited => {
-            let reason = twinkeep_proto::v1::ErrorReason::RateLimited;
+            let reason = ErrorReason::RateLimited;
             let status = crate::reason::status(Code::ResourceExhausted, reason, "too fast");
             Err(with_retry_after(status, 250))
         }
         Behavior::RespondAt(at, after) => {
             sleep_until(at.max(Instant::now() + after)).await;
             Ok(FakeResponse(0, 0))
+        }
+        Behavior::Refuses(reason) => {
+            let mut status = crate::reason::status(Code::Unavailable, reason, "run the remedy");
+            status.metadata_mut().insert(metadata::NOT_DONE, "1".parse().unwrap());
+            Err(status)
         }
         Behavior::Hang => std::future::pending().await,
         Behavior::Unreachable(after) => {
@@ -419,7 +427,7 @@ async fn hint_is_followed_at_once_even_after_all_nodes_were_tried() {
 
 #[tokio::test(start_paused = true)]
 async fn idempotent_write_is_retried_after_a_concurrent_change() {
-    use twinkeep_proto::v1::ErrorReason::{ConcurrentChange, RevisionMismatch};
+    use ErrorReason::{ConcurrentChange, RevisionMismatch};
 
     for (safety, reason, conflicts, expected) in [
         (Safety::Repeatable, ConcurrentChange, 5, (6, None)),
@@ -474,6 +482,23 @@ async fn node_error_is_reported_in_preference_to_a_connection_error() {
         };
         assert_eq!(outcome, Outcome::NotDone);
         assert!(message.contains("no majority") && !message.contains("refused"), "{message}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_moves_a_call_to_the_next_node_and_is_reported_if_all_refuse() {
+    let refuses = || Behavior::Refuses(ErrorReason::Sealed);
+    for safety in [Safety::Crypto, Safety::Repeatable, Safety::Once] {
+        let sim = Sim::new(move |node, _| match node {
+            "a1:1" | "a2:1" => refuses(),
+            _ => Behavior::Respond(MS),
+        });
+        sim.call_within(safety, 1000 * MS).await.1.unwrap();
+        let sim = Sim::new(move |_, _| refuses());
+        let error = sim.call_within(safety, 1000 * MS).await.1.unwrap_err();
+        assert_eq!(error.reason(), Some(ErrorReason::Sealed), "{error}");
+        assert_eq!(error.outcome(), Outcome::NotDone);
+        assert!(error.to_string().contains("run the remedy"), "{error}");
     }
 }
 
@@ -722,6 +747,7 @@ fn may_have_acted(behavior: &Behavior) -> bool {
         Behavior::Degraded
         | Behavior::RateLimited
         | Behavior::Sheds
+        | Behavior::Refuses(_)
         | Behavior::Unreachable(_)
         | Behavior::FailsNotDone(..)
         | Behavior::Hints(..) => false,

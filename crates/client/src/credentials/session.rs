@@ -102,16 +102,17 @@ impl Session {
             state.valid_token().is_some() || state.error.as_ref().is_some_and(|e| !is_temporary(e))
         };
         drop(timeout_at(started + limit, changes.wait_for(is_decided)).await);
+        let cause = |error: &Error| error.reworded(format!("cannot sign in: {error}"));
         let state = changes.borrow();
         let message = match &state.error {
             _ if state.valid_token().is_some() => return Ok(()),
             Some(error @ Error::CertificateRefused { .. }) => return Err(error.clone()),
             // Whatever its code was: `NotFound`, for example, would seem to concern the call.
             Some(error) if !is_temporary(error) => {
-                return Err(Error::Unauthenticated(format!("cannot sign in: {error}")));
+                return Err(Error::Unauthenticated(cause(error)));
             }
-            Some(error) => format!("cannot sign in: {error}"),
-            None => "cannot sign in: no node has responded yet".to_owned(),
+            Some(error) => cause(error),
+            None => "cannot sign in: no node has responded yet".into(),
         };
         Err(Error::DeadlineExceeded { limit, message, outcome: Outcome::NotDone })
     }
@@ -223,14 +224,15 @@ impl Session {
     }
 
     async fn sign_in(&self, client: &Client) -> Result<Issued, Error> {
-        let request = self.login.request().map_err(Error::Unauthenticated)?;
+        let request =
+            self.login.request().map_err(|problem| Error::Unauthenticated(problem.into()))?;
         // `Client::login` is never repeated, so a silent node would fail the waiting calls.
         let client = client.with_deadline(TIMEOUT);
         let response = client.control(|_| Safety::Repeatable, request, v1::method::LOGIN.path);
         let response = response.await?;
         let text = Zeroizing::new(response.token);
         let (header, details) = token::header(&text).zip(response.details).ok_or_else(|| {
-            let message = "the login's response has no token".to_owned();
+            let message = "the login's response has no token".into();
             Error::Internal { message, outcome: Outcome::NotDone }
         })?;
         let (client, now) = (client.shared.credentials.label.as_deref(), Instant::now());
@@ -300,10 +302,10 @@ mod tests {
     async fn pause_depends_on_the_error_and_on_the_time_that_the_token_has_left() {
         let retry_after = Some(Duration::from_secs(3600));
         for (left_s, error, most_s) in [
-            (0, Error::Unauthenticated(String::new()), 30),
+            (0, Error::Unauthenticated("".into()), 30),
             (0, unavailable(), 2),
-            (8, Error::Unauthenticated(String::new()), 4),
-            (0, Error::Exhausted { message: String::new(), retry_after }, 30),
+            (8, Error::Unauthenticated("".into()), 4),
+            (0, Error::Exhausted { message: "".into(), retry_after }, 30),
         ] {
             let pause = fail_often(&session_with_token(Duration::from_secs(left_s)), &error);
             let most = Duration::from_secs(most_s);

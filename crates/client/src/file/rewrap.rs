@@ -59,7 +59,7 @@ impl Client {
         if data_key.from_stale_node {
             let message = "the node has lost contact with the leader and may not know the newest \
                            key version; retry when the cluster has a quorum"
-                .to_owned();
+                .into();
             let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
             return Err(EncryptError::DataKey(error).into());
         }

@@ -69,9 +69,9 @@ impl Service {
 
     async fn wrap(&self, plaintext: Bytes) -> anyhow::Result<v2::EncryptResponse> {
         if plaintext.len() > PLAINTEXT_BYTES_MAX {
-            return Err(Error::Invalid(format!(
-                "plaintext: send at most {PLAINTEXT_BYTES_MAX} bytes"
-            ))
+            return Err(Error::Invalid(
+                format!("plaintext: send at most {PLAINTEXT_BYTES_MAX} bytes").into(),
+            )
             .into());
         }
         let request = v1::EncryptRequest {
@@ -126,7 +126,7 @@ impl Service {
         let v2::DecryptRequest { ciphertext, key_id } = request;
         if version_of(&ciphertext).is_none_or(|(key, version)| !is_id_of(&key_id, &key, version)) {
             let problem = "key_id: send the key_id and ciphertext of one Encrypt response";
-            return Err(Error::Invalid(problem.to_owned()).into());
+            return Err(Error::Invalid(problem.into()).into());
         }
         let encryption_context = encryption_context();
         let request = v1::DecryptRequest { ciphertext, encryption_context, ..Default::default() };

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     fn unavailable(outcome: Outcome) -> Result<(), Error> {
-        Err(Error::Unavailable { message: String::new(), attempts: 1, outcome })
+        Err(Error::Unavailable { message: "".into(), attempts: 1, outcome })
     }
 
     #[tokio::test]
@@ -49,9 +49,9 @@ mod tests {
             (vec![Ok(())], Ok(())),
             (vec![not_done()], Err(Outcome::NotDone)),
             (vec![unknown(), Ok(())], Ok(())),
-            (vec![unknown(), Err(Error::Aborted(String::new())), Ok(())], Ok(())),
+            (vec![unknown(), Err(Error::Aborted("".into())), Ok(())], Ok(())),
             (vec![unknown(), not_done(), not_done()], Err(Outcome::Unknown)),
-            (vec![unknown(), Err(Error::Denied(String::new()))], Err(Outcome::Unknown)),
+            (vec![unknown(), Err(Error::Denied("".into()))], Err(Outcome::Unknown)),
         ] {
             let mut responses = responses.into_iter();
             let result = send(|| std::future::ready(responses.next().unwrap())).await;

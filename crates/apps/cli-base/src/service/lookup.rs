@@ -30,7 +30,9 @@ pub async fn instance_id(client: &Client, instance: &str) -> anyhow::Result<Stri
         }
         ensure!(
             began.elapsed() < REPLICATION_WAIT_MAX,
-            Error::NotFound(format!("no instance visible to you has the name or id `{instance}`"))
+            Error::NotFound(
+                format!("no instance visible to you has the name or id `{instance}`").into()
+            )
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }

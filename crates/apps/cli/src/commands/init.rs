@@ -107,7 +107,7 @@ impl Init {
         if self.retryable
             && let Err(error) = admin_socket::connect(&self.socket).await
         {
-            let message = format!("{error:#}");
+            let message = format!("{error:#}").into();
             return Err(
                 Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone }.into()
             );

@@ -364,18 +364,19 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Secret> {
 mod tests {
     use twinkeep_client::{Error, Outcome};
 
+    use twinkeep_client::Detail;
+
     use super::*;
 
     #[test]
     fn socket_is_suggested_only_if_no_node_was_reached() {
-        let suggests = |message: &str, outcome| {
-            is_not_connected(
-                &Error::Unavailable { message: message.to_owned(), attempts: 1, outcome }.into(),
-            )
+        let suggests = |message: Detail, outcome| {
+            is_not_connected(&Error::Unavailable { message, attempts: 1, outcome }.into())
         };
-        assert!(suggests("any wording of the operating system", Outcome::NotDone));
-        assert!(!suggests("the HSM refused the login [HSM_UNAVAILABLE]", Outcome::NotDone));
-        assert!(!suggests("the stream was refused", Outcome::Unknown));
+        assert!(suggests("any wording of the operating system".into(), Outcome::NotDone));
+        let hsm = Detail::from("login refused").with_reason(v1::ErrorReason::HsmUnavailable);
+        assert!(!suggests(hsm, Outcome::NotDone));
+        assert!(!suggests("the stream was refused".into(), Outcome::Unknown));
     }
 
     #[test]
@@ -386,7 +387,7 @@ mod tests {
         });
         let listed = |sealed: [Option<u64>; 4]| -> Vec<String> {
             let addresses = ["n1:7", "10.0.0.1:7", "10.0.0.2:7", "n2:7"].map(str::to_owned);
-            let error = || twinkeep_client::Error::Denied(String::new());
+            let error = || twinkeep_client::Error::Denied("".into());
             let results = sealed.map(|id| id.map(|_| String::new()).ok_or_else(error));
             let merged =
                 one_per_node(addresses.into_iter().zip(results).collect(), &sealed, &members);
@@ -403,7 +404,7 @@ mod tests {
 
     fn refused(message: &str) -> anyhow::Error {
         anyhow::Error::from(twinkeep_client::Error::Unavailable {
-            message: message.to_owned(),
+            message: message.into(),
             attempts: 1,
             outcome: twinkeep_client::Outcome::NotDone,
         })
@@ -412,7 +413,7 @@ mod tests {
     #[test]
     fn unreachable_node_is_distinguished_from_a_refusal() {
         assert!(is_unreachable(&refused("nobody answers").context("not every node did it")));
-        assert!(!is_unreachable(&twinkeep_client::Error::Denied("no role".to_owned()).into()));
+        assert!(!is_unreachable(&twinkeep_client::Error::Denied("no role".into()).into()));
     }
 
     #[test]

@@ -440,10 +440,13 @@ fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
     };
     let time = |unix: u64| time(unix.saturating_mul(1000));
     let (from, to, now) = (time(not_before_unix), time(not_after_unix), time(now_unix));
-    let error = Error::Unauthenticated(format!(
-        "{} is valid from {from} to {to}, and the current time is {now}",
-        certificate.display()
-    ));
+    let error = Error::Unauthenticated(
+        format!(
+            "{} is valid from {from} to {to}, and the current time is {now}",
+            certificate.display()
+        )
+        .into(),
+    );
     anyhow::Error::from(error).context(Advice { what, hint })
 }
 

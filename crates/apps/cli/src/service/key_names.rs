@@ -89,9 +89,12 @@ fn is_account_of(account: Account, instance_id: &str) -> bool {
 }
 
 fn not_in(account: Account) -> Error {
-    Error::NotFound(format!(
-        "cannot find the ARN's key in the account {account}; give its id or INSTANCE/alias/NAME"
-    ))
+    Error::NotFound(
+        format!(
+            "cannot find the ARN's key in the account {account}; give its id or INSTANCE/alias/NAME"
+        )
+        .into(),
+    )
 }
 
 /// Treats a resource that is missing or hidden from the caller as an empty response.

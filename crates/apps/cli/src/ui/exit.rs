@@ -226,7 +226,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_client::{Fault, Refusal, Refuser};
+    use twinkeep_client::{Detail, Fault, Refusal, Refuser};
 
     use super::*;
 
@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn approval_request_after_a_lost_response_is_not_reported_as_unchanged() {
-        let message = format!("apr-{} [APPROVAL_REQUIRED]", "1a".repeat(16));
+        let message = Detail::from(format!("apr-{}", "1a".repeat(16)));
+        let message = message.with_reason(ErrorReason::ApprovalRequired);
         let code = tonic::Code::FailedPrecondition;
         let error = Error::Other { code, message, outcome: Outcome::Unknown };
         assert_eq!(code_of(error.clone()), 6);
@@ -263,14 +264,16 @@ mod tests {
     #[test]
     fn damaged_ciphertext_is_not_blamed_on_the_flags() {
         let error = Error::Invalid(
-            "the ciphertext does not open under this key [INVALID_CIPHERTEXT]".into(),
+            Detail::from("the ciphertext does not open")
+                .with_reason(ErrorReason::InvalidCiphertext),
         );
         assert!(advice(&error.into()).is_some_and(|advice| advice.contains("unmodified")));
     }
 
     #[test]
     fn lost_hsm_is_not_blamed_on_the_cluster() {
-        let message = "this node's HSM does not serve [HSM_UNAVAILABLE]".to_owned();
+        let message =
+            Detail::from("the HSM does not serve").with_reason(ErrorReason::HsmUnavailable);
         let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
         assert!(error.to_string().ends_with("(after 1 attempt)"));
         assert!(advice(&error.into()).is_some_and(|advice| advice.contains("their HSM")));
@@ -278,7 +281,7 @@ mod tests {
 
     #[test]
     fn codes_are_those_of_the_table() {
-        let text = || "why".to_owned();
+        let text = || Detail::from("why");
         let unavailable = |outcome| Error::Unavailable { message: text(), attempts: 3, outcome };
         assert_eq!(code_of(Error::Invalid(text())), 2);
         assert_eq!(code_of(Error::Denied(text())), 3);
@@ -305,7 +308,7 @@ mod tests {
     #[test]
     fn hint_of_the_call_site_comes_first_and_is_not_in_the_error() {
         let place = Advice { what: "not unsealed", hint: "use the socket" };
-        let error = anyhow::Error::from(Error::NotFound("gone".to_owned())).context(place);
+        let error = anyhow::Error::from(Error::NotFound("gone".into())).context(place);
         assert_eq!(advice(&error), Some("use the socket"));
         assert_eq!(format!("{error:#}"), "not unsealed: gone");
         assert_eq!(code(&error), 4);

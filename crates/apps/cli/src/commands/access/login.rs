@@ -156,7 +156,7 @@ impl Command {
                 let view = View::of(renewed.details);
                 let problem = format!("{}. It expires at {}", renewed.warning, view.expires);
                 match outcome {
-                    Outcome::Final | Outcome::NoRoom => bail!(Error::Precondition(problem)),
+                    Outcome::Final | Outcome::NoRoom => bail!(Error::Precondition(problem.into())),
                     Outcome::TryAgain => bail!(problem),
                     _ if renewed.warning.is_empty() => {}
                     _ => eprintln!("twinkeep: warning: {}", plain(&renewed.warning)),

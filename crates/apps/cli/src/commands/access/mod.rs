@@ -205,7 +205,7 @@ impl Revoke {
                         "{} has never had a role; check the name with `twinkeep access list`",
                         self.caller
                     );
-                    return Err(Error::Precondition(text).into());
+                    return Err(Error::Precondition(text.into()).into());
                 }
                 let mut grants: Vec<_> =
                     held.grants.iter().filter(|grant| self.names(grant.role)).cloned().collect();
@@ -276,9 +276,9 @@ impl Revoke {
         let caller = &self.caller;
         let kept = left.iter().map(Grant::describe).collect::<Vec<_>>().join(", ");
         if self.all && !left.is_empty() {
-            return Err(Error::Aborted(format!(
-                "{caller} was granted {kept} concurrently; run the command again"
-            ))
+            return Err(Error::Aborted(
+                format!("{caller} was granted {kept} concurrently; run the command again").into(),
+            )
             .into());
         }
         let is_wrong_scope = |grant: &Grant| {
@@ -296,7 +296,7 @@ impl Revoke {
                  --instance, or pass --all",
                 grant.describe()
             );
-            return Err(Error::Precondition(text).into());
+            return Err(Error::Precondition(text.into()).into());
         }
         if !left.is_empty() {
             eprintln!("twinkeep: {caller} still has {kept}");

@@ -212,10 +212,13 @@ impl Command {
                 };
                 let found = all(client, target.clone()).await?.into_iter().find(is_meant);
                 let missing = || {
-                    Error::NotFound(format!(
-                        "there is no such policy ({}); see `twinkeep access list-policies`",
-                        Holder::of(target.clone()).describe()
-                    ))
+                    Error::NotFound(
+                        format!(
+                            "there is no such policy ({}); see `twinkeep access list-policies`",
+                            Holder::of(target.clone()).describe()
+                        )
+                        .into(),
+                    )
                 };
                 let policy = found.ok_or_else(missing)?;
                 warn(&policy.warnings);

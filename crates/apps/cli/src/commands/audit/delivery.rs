@@ -208,7 +208,7 @@ pub(crate) async fn flush_before_removal(
             let remedy = "fix that, or add --skip-audit-flush and keep the node's data directory";
             Err(Error::Precondition(format!(
                 "node {id} has audit records that it cannot deliver to {bucket}: {error}; {remedy}"
-            ))
+            ).into())
             .into())
         }
         Err(error) => {

@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn unreachable_cluster_is_shown_and_the_watch_continues() {
         let error = Error::Unavailable {
-            message: "refused\n".to_owned(),
+            message: "refused\n".into(),
             attempts: 3,
             outcome: twinkeep_client::Outcome::NotDone,
         };

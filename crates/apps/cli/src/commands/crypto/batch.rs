@@ -55,7 +55,7 @@ fn check_count<A>(responses: Vec<A>, count: usize) -> Result<Vec<A>, Error> {
     if responses.len() != count {
         let outcome = Outcome::NotDone;
         let text = format!("the response has {} results for {count} items", responses.len());
-        return Err(Error::Internal { message: text, outcome });
+        return Err(Error::Internal { message: text.into(), outcome });
     }
     Ok(responses)
 }
@@ -81,7 +81,7 @@ macro_rules! items {
                     Some(v1::$result::Result::Ok(response)) => Ok(response),
                     Some(v1::$result::Result::Error(error)) => Err(Error::from(error)),
                     None => Err(Error::Internal {
-                        message: "an item has no result".to_owned(),
+                        message: "an item has no result".into(),
                         outcome: Outcome::NotDone,
                     }),
                 }).collect())
@@ -132,7 +132,7 @@ mod tests {
         ) -> Result<Vec<Result<Self::Response, Error>>, Error> {
             let len = items.len();
             if items[0].0 == 24 {
-                return Err(Error::Invalid("stop".to_owned()));
+                return Err(Error::Invalid("stop".into()));
             }
             Ok(items.into_iter().map(|item| Ok((item.0, len))).collect())
         }

@@ -163,13 +163,13 @@ mod tests {
 
     #[test]
     fn failed_decryption_reports_input_that_is_not_a_ciphertext() {
-        let refused = || anyhow::Error::from(Error::Invalid("it does not open".to_owned()));
+        let refused = || anyhow::Error::from(Error::Invalid("it does not open".into()));
         let said = format!("{:#}", explain_failure(refused(), "notes.txt", b"attack at dawn"));
         assert!(said.starts_with("notes.txt has neither"), "{said}");
         assert!(said.ends_with(": it does not open"), "{said}");
         let said = format!("{:#}", explain_failure(refused(), "notes.enc", &[0xcb; 120]));
         assert_eq!(said, "it does not open");
-        let other = Error::NotFound("no such key".to_owned()).into();
+        let other = Error::NotFound("no such key".into()).into();
         assert_eq!(format!("{:#}", explain_failure(other, "notes.txt", b"x")), "no such key");
     }
 }

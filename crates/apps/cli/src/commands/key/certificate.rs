@@ -38,7 +38,7 @@ impl Certificate {
                 "version {key_version} of {key_id} has no certificate; store one with `twinkeep \
                  key set-certificate`"
             );
-            return Err(Error::NotFound(problem).into());
+            return Err(Error::NotFound(problem.into()).into());
         }
         Ok(Chain { key_id, certificate_pem })
     }

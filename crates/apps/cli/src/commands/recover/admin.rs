@@ -135,10 +135,12 @@ fn read(path: &Path) -> anyhow::Result<String> {
 fn refused(status: Status) -> anyhow::Error {
     let message = status.message().to_owned();
     match status.code() {
-        Code::PermissionDenied => anyhow::Error::new(Error::Denied(message)).context(Advice {
-            what: "admin access was not recovered",
-            hint: "each operator approves this exact order with `twinkeep operator approve`",
-        }),
+        Code::PermissionDenied => {
+            anyhow::Error::new(Error::Denied(message.into())).context(Advice {
+                what: "admin access was not recovered",
+                hint: "each operator approves this exact order with `twinkeep operator approve`",
+            })
+        }
         _ => anyhow!(message),
     }
 }

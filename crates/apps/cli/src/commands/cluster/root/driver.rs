@@ -445,7 +445,7 @@ fn lost(survey: &Survey) -> anyhow::Error {
 }
 
 /// Returns an error with the exit code of a state conflict.
-fn conflict(message: impl Into<String>) -> anyhow::Error {
+fn conflict(message: impl Into<twinkeep_client::Detail>) -> anyhow::Error {
     Error::Precondition(message.into()).into()
 }
 

@@ -148,7 +148,7 @@ async fn check_switch(
              after the switch; run `twinkeep cluster rotate-ca status --out {path}`, and give \
              that file to every client",
             target.generation
-        ))
+        ).into())
         .into());
     }
     let survey = survey.wait_until(context, client, |survey| survey.behind().is_empty()).await?;
@@ -191,7 +191,7 @@ fn refuse_for(problems: &[String]) -> anyhow::Result<()> {
     let problems = problems.join("; ");
     Err(Error::Precondition(format!(
         "nothing was changed: {problems}. See `twinkeep cluster rotate-ca status`, or pass --force"
-    ))
+    ).into())
     .into())
 }
 
