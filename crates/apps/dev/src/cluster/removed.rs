@@ -31,6 +31,9 @@ pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result
             Err(error) => failed.push((node.name.clone(), error)),
         }
     }
+    if let Some(node) = serving.first() {
+        up::check_not_refused(layout, node).await?;
+    }
     for node in started.iter().filter(|node| node.witness) {
         if let Err(error) = witness::wait_until_started(layout, node).await {
             failed.push((node.name.clone(), error));

@@ -12,6 +12,7 @@ use twinkeep_cli_base::service::{admission, init};
 use twinkeep_cli_base::system::private::write_private;
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::admission::Approval;
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_orders::OrderFile;
 use twinkeep_pki::{PrivateKey, pem};
@@ -22,6 +23,8 @@ use crate::layout::{Backend, DevNode, EXTERNAL_KEY_FILE, Layout, ReservedPorts, 
 
 /// Longest wait for a cluster to form or to find a leader again, and for one call of its setup.
 const READY_MAX: Duration = Duration::from_secs(60);
+/// Longest time for a node that has a leader to apply a migration that is already in the log.
+const MIGRATION_LAG_MAX: Duration = Duration::from_secs(2);
 /// The caller that the printed commands use.
 pub(crate) const CALLER: &str = "app";
 /// The operators who hold the recovery bundle and approve admissions.
@@ -441,6 +444,30 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
             }
         }
         sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Fails with the node's message if the cluster serves no callers until it is migrated. The nodes
+/// keep running, because the migration needs them.
+pub(super) async fn check_not_refused(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
+    let only = client_of(layout, ADMIN, [node], &node.zone)?.with_deadline(MIGRATION_LAG_MAX);
+    let status = only.get_status(v1::GetStatusRequest::default()).await;
+    if status.is_ok_and(|status| status.cluster_version >= ClusterVersion::NEWEST.0) {
+        return Ok(());
+    }
+    let (started, admin) = (Instant::now(), client(layout, ADMIN)?);
+    let admin = admin.with_deadline(MIGRATION_LAG_MAX);
+    loop {
+        let request = v1::ListInstancesRequest { page_size: 1, ..Default::default() };
+        match admin.list_instances(request).await {
+            Err(error) if error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow) => {
+                if started.elapsed() > MIGRATION_LAG_MAX {
+                    bail!("the nodes are running, but refuse callers: {error}");
+                }
+            }
+            _ => return Ok(()),
+        }
+        sleep(Duration::from_millis(500)).await;
     }
 }
 
