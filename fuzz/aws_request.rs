@@ -4,7 +4,6 @@
 #![no_main]
 
 use twinkeep_core::arn::Account;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_gateway::aws::{ACTIONS, parse_errors, sts_parse_errors};
 use twinkeep_gateway::sigv4::Claim;
 use twinkeep_pipeline::parse::aws_policy;
@@ -18,7 +17,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
     let account = Account::parse("100000000000").unwrap();
     let arn = "arn:aws:kms:us-east-1:100000000000:key/a";
-    let parse = |text: &str| aws_policy::parse(text, account, arn, ClusterVersion::NEWEST);
+    let parse = |text: &str| aws_policy::parse(text, account, arn);
     if let Ok((policy, warnings)) = parse(&String::from_utf8_lossy(body))
         && let Some(source) = policy.source()
     {

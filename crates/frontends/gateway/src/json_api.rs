@@ -25,9 +25,6 @@ use crate::http::{BodyError, check_repeated_headers, json_response, read_body, r
 use crate::json::{self, FromJson, Schema, TIMEOUT_HEADER, ToJson};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
 
-const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run \
-                               `twinkeep cluster raise-version`";
-
 /// The outcome of a call, with its response as JSON if that could be written.
 type Written = Outcome<Option<Vec<u8>>>;
 
@@ -74,13 +71,6 @@ impl Route {
         operations: &Operations,
         request: Request,
     ) -> Result<Response, Error> {
-        if !operations.records_https() {
-            return Err(Error::Request(
-                StatusCode::BAD_REQUEST,
-                ErrorReason::ClusterVersionTooLow,
-                VERSION_TOO_LOW.to_owned(),
-            ));
-        }
         let schemas @ [input, output] = self.schemas.get_or_init(|| {
             let descriptor = json::descriptor(self.rpc.method);
             [descriptor.input(), descriptor.output()].map(Schema::of)

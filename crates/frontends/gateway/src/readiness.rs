@@ -6,8 +6,6 @@ use std::sync::{Arc, OnceLock};
 
 use http::{StatusCode, Uri};
 
-pub(crate) const NOT_READY: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "not ready\n");
-
 /// Whether the node serves keys, and whether its state is current. Clones share the values.
 #[derive(Clone, Default)]
 pub struct Readiness(Arc<Shared>);
@@ -40,7 +38,7 @@ impl Readiness {
     #[must_use]
     pub fn response(&self, uri: &Uri) -> (StatusCode, &'static str) {
         if !self.get() {
-            NOT_READY
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
         } else if asks_for_fresh(uri) && self.0.is_fresh.get().is_some_and(|is_fresh| !is_fresh()) {
             (StatusCode::SERVICE_UNAVAILABLE, "stale: no contact with the leader, or a hung disk\n")
         } else {

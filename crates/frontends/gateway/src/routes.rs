@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::http::{BodyError, json_response};
 use crate::json::PATH_PREFIX;
 use crate::json_api::Route;
-use crate::readiness::{NOT_READY, Readiness};
+use crate::readiness::Readiness;
 use crate::signed_body::BodyReader;
 use crate::vault::VaultApi;
 use crate::{audit, openapi, routing, vault, xks};
@@ -114,10 +114,7 @@ impl FrontEnds {
             "/healthz" => "ok\n".into_response(),
             "/readyz" => {
                 let stale = [(routing::STALE, if self.operations.is_fresh() { "0" } else { "1" })];
-                let (status, text) = match self.operations.records_https() {
-                    true => self.readiness.response(request.uri()),
-                    false => NOT_READY,
-                };
+                let (status, text) = self.readiness.response(request.uri());
                 (status, stale, text).into_response()
             }
             "/openapi.json" => json_response(StatusCode::OK, OPENAPI.as_str()),

@@ -160,7 +160,7 @@ pub enum Surface {
     /// Inside the node.
     #[n(4)]
     Internal,
-    /// The JSON API. Written from cluster version 9 on.
+    /// The JSON API.
     #[n(5)]
     Https,
 }

@@ -32,10 +32,7 @@ pub const PRUNED_SEGMENTS_TOTAL: &str = "twinkeep_audit_pruned_segments_total";
 
 /// Tells the process's recorder what the metrics of this crate mean.
 pub fn describe() {
-    describe_gauge!(
-        STORED_BYTES,
-        "Size of the node's audit segments, without the reserve; 0 before cluster version 11"
-    );
+    describe_gauge!(STORED_BYTES, "Size of the node's audit segments, without the reserve");
     describe_counter!(PRUNED_SEGMENTS_TOTAL, "Audit segments deleted by retention");
     describe_counter!(RECORDS_TOTAL, "Audit records written to disk since the log was opened");
     describe_counter!(BYTES_TOTAL, "Bytes written to the audit log since it was opened");

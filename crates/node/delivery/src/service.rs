@@ -62,8 +62,7 @@ pub struct Settings {
 /// What delivery needs from its node.
 #[async_trait::async_trait]
 pub trait Cluster: Signer + Send + Sync {
-    /// Returns the settings; `None` below cluster version 11, when nothing may be written that the
-    /// previous release cannot read.
+    /// Returns the settings; `None` if the node cannot read them yet.
     fn settings(&self) -> Option<Settings>;
 
     /// Returns a destination's bucket with its credential.

@@ -45,14 +45,6 @@ const FORMS: InvalidUrl = InvalidUrl(
      file:///DIRECTORY",
 );
 
-impl BucketUrl {
-    /// Tells whether it has `addressing=cname`, which nodes parse only from cluster version 15.
-    #[must_use]
-    pub const fn is_cname(&self) -> bool {
-        matches!(self, Self::Remote(Remote { is_cname: true, .. }))
-    }
-}
-
 impl Remote {
     /// Returns the URL that requests go to, without the bucket's name in the path.
     pub fn endpoint(&self) -> String {

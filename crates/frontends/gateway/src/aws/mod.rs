@@ -14,7 +14,6 @@ mod sts;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -23,7 +22,6 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use twinkeep_api::Operations;
-use twinkeep_core::record::ClusterVersion;
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, REFUSED};
@@ -85,13 +83,11 @@ pub fn sts_parse_errors(body: &[u8]) -> Vec<String> {
 pub(crate) struct Aws {
     operations: Arc<Operations>,
     bodies: BodyReader,
-    is_enabled: AtomicBool,
 }
 
 impl Aws {
     pub(crate) fn new(operations: &Arc<Operations>) -> Arc<Self> {
-        let (operations, bodies) = (Arc::clone(operations), BodyReader::new());
-        Arc::new(Self { operations, bodies, is_enabled: AtomicBool::new(false) })
+        Arc::new(Self { operations: Arc::clone(operations), bodies: BodyReader::new() })
     }
 
     pub(crate) async fn serve(self: &Arc<Self>, request: Request) -> Response {
@@ -157,17 +153,6 @@ impl Aws {
     }
 
     async fn read(&self, request: Request) -> Result<(Parts, Bytes), Error> {
-        if !self.is_enabled.load(Ordering::Relaxed) {
-            let version = self.operations.cluster_version().ok_or_else(|| {
-                Code::UNAVAILABLE.with("this node is not ready; call another node")
-            })?;
-            if version < ClusterVersion::AWS_API {
-                return Err(Code::UNSUPPORTED.with(
-                    "the AWS API needs cluster version 19; run `twinkeep cluster raise-version`",
-                ));
-            }
-            self.is_enabled.store(true, Ordering::Relaxed);
-        }
         let (head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "x-amz-", "amz-"])
             .map_err(|problem| Code::VALIDATION.with(problem))?;

@@ -1,7 +1,6 @@
 //! Authenticates a request, and finds its instance, mount and route.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -15,7 +14,6 @@ use twinkeep_api::{Namespace, NamespaceError, Operations};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::mount::{MountEngine, MountPath, Mounts};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::{Peer, Principal, UNKNOWN_OPERATION};
 use twinkeep_proto::v1;
 use zeroize::{Zeroize as _, Zeroizing};
@@ -107,12 +105,11 @@ pub(crate) fn is_call(request: &Request) -> bool {
 /// The Vault API of one node.
 pub(crate) struct VaultApi {
     operations: Arc<Operations>,
-    is_enabled: AtomicBool,
 }
 
 impl VaultApi {
     pub(crate) fn new(operations: &Arc<Operations>) -> Self {
-        Self { operations: Arc::clone(operations), is_enabled: AtomicBool::new(false) }
+        Self { operations: Arc::clone(operations) }
     }
 
     pub(crate) async fn serve(&self, request: Request, is_ready: bool) -> Response {
@@ -130,7 +127,6 @@ impl VaultApi {
 
     async fn respond(&self, request: Request, is_ready: bool) -> Result<Response, Error> {
         let (operations, (mut head, body)) = (&self.operations, request.into_parts());
-        self.check_version()?;
         let target = Target::parse(&head.method, &head.uri)?;
         if let Some(response) = status::respond(operations, &target, is_ready) {
             audit::of(&head.extensions).iter().for_each(|audit| audit.settle());
@@ -179,18 +175,6 @@ impl VaultApi {
         let operations = Arc::clone(operations);
         let task = tokio::spawn(async move { request.run(&operations).await });
         task.await.unwrap_or_else(|_| Err(Error::internal("the service failed")))
-    }
-
-    fn check_version(&self) -> Result<(), Error> {
-        if !self.is_enabled.load(Ordering::Relaxed) {
-            if self.operations.cluster_version() < Some(ClusterVersion::VAULT_API) {
-                let message = "the Vault API needs cluster version 20; upgrade all nodes, then \
-                               run `twinkeep cluster raise-version`";
-                return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
-            }
-            self.is_enabled.store(true, Ordering::Relaxed);
-        }
-        Ok(())
     }
 }
 

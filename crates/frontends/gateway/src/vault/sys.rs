@@ -5,7 +5,6 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use twinkeep_api::Namespace;
 use twinkeep_core::mount::{MountEngine, MountPath};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::VERSIONS_DEFAULT;
 use twinkeep_proto::v1;
 
@@ -158,11 +157,7 @@ async fn mount(call: &Call<'_>) -> Outcome {
         ("kv-v1", _) | ("kv" | "generic", None | Some(0 | 1)) => MountEngine::Kv1,
         _ => return Err(Error::invalid("type must be `transit`, or `kv` with version 1 or 2")),
     };
-    // An older cluster ignores the description, and this request must keep working during an
-    // upgrade.
-    let is_stored =
-        call.client.operations().cluster_version() >= Some(ClusterVersion::VAULT_MIGRATION);
-    let description = call.params.text("description")?.filter(|text| is_stored && !text.is_empty());
+    let description = call.params.text("description")?.filter(|text| !text.is_empty());
     // The other engines return no leases.
     let (config, has_lease) = (call.params.object("config")?, engine == MountEngine::Kv1);
     let lease_s = config.filter(|_| has_lease).map_or(Ok(None), lease_s)?;

@@ -7,8 +7,8 @@ use twinkeep_core::access::{Grant, Permission, Resource, Role, Scope};
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{Binding, ClusterVersion, Record as _, Token};
-use twinkeep_core::tenancy::{self, BindingChange, BindingEdit, Defaults};
+use twinkeep_core::record::{Binding, Record as _, Token};
+use twinkeep_core::tenancy::{BindingChange, BindingEdit, Defaults};
 use twinkeep_pipeline::change::{Changes, Done, Effect, unexpected_outcome};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{
@@ -49,10 +49,6 @@ impl Handle<op::IssueCallerCertificate> for Access {
         let lifetime = lifetime(request.lifetime_s)?;
         // Needs the permission cluster-wide: whoever issues certificates can become any caller.
         call.on_cluster()?;
-        let not_renewable = request.not_renewable;
-        if not_renewable {
-            self.changes.cluster_from(ClusterVersion::FINAL_LIFETIMES)?;
-        }
         let issued = self.issuer.issue(
             &*self.changes.control().view(),
             &caller,
@@ -64,14 +60,14 @@ impl Handle<op::IssueCallerCertificate> for Access {
             call,
             &caller,
             &issued.facts,
-            not_renewable,
+            request.not_renewable,
         )
         .await?;
         Ok(v1::IssueCallerCertificateResponse {
             certificate_chain_pem: issued.certificate_chain_pem,
             endpoint_trust_pem: issued.endpoint_trust_pem,
             not_after_unix_ms: issued.not_after_unix_ms,
-            not_renewable,
+            not_renewable: request.not_renewable,
             default_instance_ids: super::credentials::holder_defaults(call, &caller)?,
             state_index,
         })
@@ -195,7 +191,6 @@ impl Handle<op::SetDefaultInstances> for Access {
         let named: Vec<InstanceRef> =
             field::list("instance_ids", &request.instance_ids, Defaults::PINNED_MAX)?;
         call.on_cluster()?;
-        self.changes.cluster_from(ClusterVersion::TENANTS)?;
         let mut instances = Vec::new();
         for instance in named {
             instances.push(call.on_instance(instance)?.resource().id);
@@ -283,17 +278,11 @@ impl Access {
         Change { caller, edit, expected_revision, .. }: &Change,
         held: Option<&Binding>,
     ) -> Result<(Command, Option<Revision>), CallError> {
-        let view = self.changes.control().view();
         let caller = caller.clone();
         let mut expected = held.map(|held| held.revision);
-        if !tenancy::is_enabled(&*view)? {
-            let grants =
-                edit.grants_after(held.map(|held| held.grants.clone()).unwrap_or_default());
-            return Ok((Command::SetBinding { caller, grants, expected }, expected));
-        }
         let scoped = *expected_revision == 0 || !sees_whole_revision(call);
         if scoped {
-            let scopes = edit.scopes(&*view)?;
+            let scopes = edit.scopes(&*self.changes.control().view())?;
             expected = held.and_then(|held| held.revision_in(&scopes));
         }
         Ok((BindingChange { caller, edit: edit.clone(), expected, scoped }.into(), expected))

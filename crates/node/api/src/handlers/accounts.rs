@@ -12,7 +12,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{
     Condition, PolicyLocation, PolicyRefusal, Request, Sender, Subject, Target, Test,
 };
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Origin, Record as _};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, Origin, Record as _};
 use twinkeep_core::tenancy::is_second_instance;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::{Peer, home_instance};
@@ -82,8 +82,7 @@ impl Directory<'_> {
                     && statement.conditions.iter().all(is_on_sender)
                     && sender.is_named(statement, &policy)
             });
-        let is_guarded = !caller.binding.is_cluster_admin()
-            && records.cluster_version().ok()? >= ClusterVersion::ACCESS_RULES;
+        let is_guarded = !caller.binding.is_cluster_admin();
         let is_second = |one: &CallerName| {
             is_guarded && is_second_instance(&*view, one, &[instance].into()).unwrap_or(false)
         };
@@ -117,8 +116,7 @@ impl Directory<'_> {
     }
 
     /// Tells whether an instance, or with `None` any instance, serves clients that sign for a
-    /// region. Instances from before cluster version 25 have always accepted the cluster's region
-    /// too.
+    /// region. An instance without a stored region accepts the cluster's region too.
     pub fn serves_region(
         &self,
         instance: Option<InstanceId>,

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use twinkeep_core::audit::Bucket;
 use twinkeep_core::id::DestinationId;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::state::Read;
 use twinkeep_delivery::{Access, BucketUrl};
-use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
@@ -77,14 +75,6 @@ impl Requested<'_> {
             }
         }
     }
-}
-
-/// Refuses a URL that an older member of the cluster could not parse.
-pub(super) fn check_version(changes: &Changes, url: &BucketUrl) -> Result<(), CallError> {
-    if url.is_cname() {
-        changes.cluster_from(ClusterVersion::TENANTS)?;
-    }
-    Ok(())
 }
 
 /// Returns a stored bucket with the secret that is sealed under `id`.

@@ -6,7 +6,7 @@ use twinkeep_core::address::HostPort;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::{
     AccountName, Database, DatabaseConnection, DatabaseEngine, RotationChange, RotationRefusal,
     Secret, SecretCount,
@@ -63,7 +63,6 @@ impl Handle<op::PutDatabaseConnection> for Connections {
             database: settings(request)?,
             expected_revision: request.expected_revision,
         };
-        self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
         let token = self.changes.token(call, request)?;
         let (applied, reached) = match self.changes.replay(call, token.as_ref()).await? {
             Some(earlier) => earlier,
@@ -130,7 +129,6 @@ impl Handle<op::DeleteDatabaseConnection> for Connections {
     ) -> Result<v1::DeleteDatabaseConnectionResponse, CallError> {
         let instance = authorize(call, &request.instance_id)?;
         let name: ConnectionName = field::parse("name", &request.name)?;
-        self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
         let command = || {
             let expected = SecretCount::of(&*self.ports.control.view(), instance)?.revision;
             Ok(RotationChange::Connection {

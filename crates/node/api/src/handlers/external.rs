@@ -6,7 +6,7 @@ use twinkeep_core::external::{
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::network::{Network, members};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _, Token};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, Record as _, Token};
 use twinkeep_crypto::{Call, Error as BackendError};
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::reason::Coded as _;
@@ -205,7 +205,6 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
         )?;
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.still_allowed(call).await?;
-        self.changes.cluster_from(ClusterVersion::EXTERNAL)?;
         let before = self.latest_external(id)?;
         before.check_not_released()?;
         let proxy = self.proxy(&before, wire)?;

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use twinkeep_core::network::Network;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::ports::Freshness;
 
@@ -42,12 +41,6 @@ impl Operations {
     #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.ports.control.freshness() == Freshness::Fresh
-    }
-
-    /// Returns the cluster version, or `None` if the store cannot be read.
-    #[must_use]
-    pub fn cluster_version(&self) -> Option<ClusterVersion> {
-        Some(ClusterRecord::load(&*self.ports.control.view(), &()).ok()??.version)
     }
 
     /// Returns the cluster's region, or `None` if the store cannot be read.

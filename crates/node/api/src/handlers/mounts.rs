@@ -32,7 +32,6 @@ pub struct Namespace {
     rule_default: Option<InstanceId>,
     source: Option<std::net::IpAddr>,
     request: Option<Arc<VaultRequest>>,
-    has_vault_denies: bool,
 }
 
 /// Why no instance serves a request.
@@ -118,7 +117,6 @@ impl Namespace {
     ) -> bool {
         let call = Request {
             vault,
-            has_vault_denies: self.has_vault_denies,
             role: self.role.as_ref(),
             rule_default: self.rule_default,
             ..Request::new(permission, subject, self.source)
@@ -173,7 +171,6 @@ impl Directory<'_> {
             role,
             source,
             request,
-            has_vault_denies: records.has_vault_denies(),
         })
     }
 

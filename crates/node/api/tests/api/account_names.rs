@@ -5,11 +5,11 @@ mod credentials;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::outcome::Outcome;
+use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target};
+use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_pipeline::ports::ControlPlane as _;
-use twinkeep_state::command::Command;
 
-use crate::access_rules::set_version;
 use crate::aws::policy_with;
 use crate::aws_policies::iam;
 use crate::jwt::{Signer, with_keys};
@@ -25,9 +25,8 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
-    pub(crate) async fn at(version: ClusterVersion) -> Self {
+    pub(crate) async fn start() -> Self {
         let (node, signer) = (Json::start().await, Signer::new("one"));
-        set_version(&node, version);
         let mut put = with_keys(json!([signer.jwk()]));
         put["issuer"]["rules"] = json!([{"caller": "k8s.{sub}"}]);
         let issuer = put["issuer"]["name"].clone();
@@ -39,10 +38,6 @@ impl Tenants {
             keys.push(created["key"]["keyId"].clone());
         }
         Self { node, signer, issuer, key: keys[0].clone(), other_key: keys[1].clone() }
-    }
-
-    pub(crate) async fn start() -> Self {
-        Self::at(ClusterVersion::NEWEST).await
     }
 
     /// Has a tenant's admin create the role `MOUNT/CALLER`, and returns a token of it.
@@ -80,12 +75,29 @@ impl Tenants {
 
     /// Sets the default policy with more statements on the key of `main`. Returns the warnings.
     pub(crate) async fn put(&self, statements: &[Value]) -> String {
-        let parsed = |one| serde_json::from_str::<Value>(&policy_with(one)).unwrap();
-        let mut document = parsed(&statements[0]);
-        let rest = statements[1..].iter().map(|one| parsed(one)["Statement"][1].take());
-        document["Statement"].as_array_mut().unwrap().extend(rest);
-        let request = json!({"target": {"keyId": self.key}, "document": document.to_string()});
+        let request = json!({"target": {"keyId": self.key}, "document": document(statements)});
         self.node.ok("main-admin", "PutPolicy", request).await["warnings"].to_string()
+    }
+
+    /// Stores such a policy as cluster version 25 did: it tests callers' names instead of ARNs, and
+    /// accepts a role in NotPrincipal.
+    fn store_old(&self, statements: &[Value]) {
+        let mut accepted = statements.to_vec();
+        for statement in &mut accepted {
+            if let Some(excepted) = statement.get("NotPrincipal") {
+                *statement =
+                    deny_if("ArnNotEquals", "aws:PrincipalArn", excepted["AWS"].as_str().unwrap());
+            }
+        }
+        let (key, account) = (self.key.as_str().unwrap().parse().unwrap(), Account::of(MAIN));
+        let arn = account.key_arn("us-east-1", key);
+        let (policy, _) = aws_policy::parse(&document(&accepted), account, &arn).unwrap();
+        let place = PolicyLocation { scope: MAIN, target: Target::Key(key) };
+        let expected = place.revision(&*self.node.control.view()).unwrap();
+        let policy = Some(policy.with_source(document(statements)));
+        let change = PolicyChange { place, policy, expected, origin: None };
+        let done = self.node.control.apply(Some("main-admin"), change.into());
+        assert!(matches!(done.outcome, Outcome::Applied(_)), "{done:?}");
     }
 
     pub(crate) async fn warnings(&self) -> String {
@@ -103,12 +115,15 @@ impl Tenants {
         assert!(reason == "OK" || reason == "PERMISSION_DENIED", "{reason}");
         reason == "OK"
     }
+}
 
-    fn raise_version(&self) {
-        let control = &self.node.control;
-        let expected = ClusterRecord::load(&*control.view(), &()).unwrap().unwrap().revision;
-        control.apply(None, Command::RaiseVersion { to: ClusterVersion::NEWEST, expected });
-    }
+/// Returns the default policy with more statements.
+fn document(statements: &[Value]) -> String {
+    let parsed = |one| serde_json::from_str::<Value>(&policy_with(one)).unwrap();
+    let mut document = parsed(&statements[0]);
+    let rest = statements[1..].iter().map(|one| parsed(one)["Statement"][1].take());
+    document["Statement"].as_array_mut().unwrap().extend(rest);
+    document.to_string()
 }
 
 fn allow(resource: &str) -> Value {
@@ -304,11 +319,12 @@ async fn recreated_role_needs_its_policy_set_again() {
 
 #[tokio::test]
 async fn stored_exception_for_a_role_stays_and_its_first_warning_has_the_remedy() {
-    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    let site = Tenants::start().await;
+    site.node.control.store_as_version(25);
     let role = site.role("main", "sts/web", "").await;
     let deny = json!({"Effect": "Deny", "NotPrincipal": {"AWS": iam("role/web")}});
-    site.put(&[allow("role/web"), deny]).await;
-    site.raise_version();
+    site.store_old(&[allow("role/web"), deny]);
+    site.node.control.migrate();
     assert!(site.encrypts(&role).await);
     site.delete_role("sts/web").await;
     site.role("main", "sts/web", "").await;
@@ -351,23 +367,6 @@ async fn policy_names_a_role_and_a_user_of_one_name() {
 }
 
 #[tokio::test]
-async fn advised_fix_keeps_a_role_and_other_credentials_through_the_raise() {
-    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
-    site.node.bind("web", &[on_instance(Role::Auditor, MAIN)]);
-    let role = site.role("main", "sts/web", "").await;
-    for arn in ["role/web", "user/web"] {
-        site.put(&[allow(arn)]).await;
-        let listed = site.node.ok("operator", "ListAccessChanges", json!({})).await.to_string();
-        assert!(listed.contains("repeat its Allow in a policy of the caller"), "{listed}");
-    }
-    let target = json!({"caller": "web", "name": "p", "instanceId": "main"});
-    let put = json!({"target": target, "template": "encrypt-only"});
-    site.node.ok("main-admin", "PutPolicy", put).await;
-    site.raise_version();
-    assert!(site.encrypts(&role).await && site.encrypts("web").await);
-}
-
-#[tokio::test]
 async fn explanations_cover_the_tokens_of_login_roles() {
     let site = Tenants::start().await;
     site.role("main", "sts/web", "").await;
@@ -382,7 +381,7 @@ async fn explanations_cover_the_tokens_of_login_roles() {
 /// Every stored Allow and Deny, against every kind of credential, with and without a role that
 /// allows the call.
 #[tokio::test]
-async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
+async fn migration_gives_nobody_access() {
     let arns = ["role/web", "role/ops/Web", "user/web", "role/app", "user/ops/App"];
     let mut policies: Vec<Vec<Value>> = Vec::new();
     for arn in arns {
@@ -401,7 +400,8 @@ async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
     for pattern in ["role/W*", "user/w*", "role/a*"] {
         policies.extend(["ArnLike", "ArnNotLike"].map(|test| vec![deny_arn(test, pattern)]));
     }
-    let mut site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+    let mut site = Tenants::start().await;
+    site.node.control.store_as_version(25);
     let mut senders = Vec::new();
     for (name, home) in [("web", OTHER), ("app", MAIN)] {
         site.node.bind(name, &[on_instance(Role::Auditor, home)]);
@@ -414,7 +414,7 @@ async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
     for statements in &policies {
         let created = json!({"spec": "KEY_SPEC_AES_256"});
         site.key = site.node.ok("main-admin", "CreateKey", created).await["key"]["keyId"].take();
-        site.put(statements).await;
+        site.store_old(statements);
         for name in ["web", "app"].iter().filter(|_| statements[0]["Effect"] == "Deny") {
             let grants = json!([{"role": "ROLE_KEY_USER", "keyId": site.key}]);
             site.node
@@ -434,19 +434,15 @@ async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
     for key in &keys {
         before.push(access(key).await);
     }
-    let listed = site.node.ok("operator", "ListAccessChanges", json!({})).await["changes"].take();
-    site.raise_version();
+    site.node.control.migrate();
 
     let mut losses = 0;
     for ((key, statements), before) in keys.iter().zip(&policies).zip(before) {
-        let (after, policy) = (access(key).await, format!("key/{}", key.as_str().unwrap()));
+        let after = access(key).await;
         for name in ["web", "app"] {
             let own = (0..senders.len()).filter(|at| senders[*at].0 == name);
             assert!(own.clone().all(|at| before[at] || !after[at]), "{name}: {statements:?}");
             let loses = own.clone().any(|at| before[at] && !after[at]);
-            let mut changes = listed.as_array().into_iter().flatten();
-            let is_listed = changes.any(|one| one["caller"] == name && one["policy"] == policy);
-            assert_eq!(is_listed, loses, "{name}: {statements:?}");
             losses += usize::from(loses);
         }
     }
@@ -454,13 +450,13 @@ async fn raising_the_version_gives_nobody_access_and_lists_each_loss() {
 }
 
 #[tokio::test]
-async fn raising_the_version_frees_the_names_of_existing_roles() {
-    let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
+async fn migration_frees_the_names_of_existing_roles() {
+    let site = Tenants::start().await;
+    site.node.control.store_as_version(25);
     let ours = site.role("main", "sts/web", "").await;
     site.role("other", "sts/web", "").await;
     site.grant("main", "web").await;
-    assert_eq!(site.change("GrantRoles", "other", "web").await, "PERMISSION_DENIED");
-    site.raise_version();
+    site.node.control.migrate();
     site.grant("other", "web").await;
     site.node.ok("admin", "CreateToken", json!({"caller": "web"})).await;
     assert!(site.encrypts(&ours).await && !site.encrypts("web").await);

@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record as _,
-};
+use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _};
 use twinkeep_pipeline::parse::aws_policy::default_document;
 use twinkeep_proto::v1::KeySpec;
 
@@ -145,24 +143,9 @@ async fn aws_policy_keeps_its_text_and_binds_every_api() {
 }
 
 #[tokio::test]
-async fn additions_wait_for_cluster_version_19() {
+async fn key_takes_fifty_tags() {
     let site = Site::with_roles(&[Role::Admin, Role::KeyAdmin]).await;
     let key = site.node.key(KeySpec::Aes256).await.key_id;
     let tags: Vec<_> = (0..50).map(|n| json!({"key": n.to_string()})).collect();
-    let tag = json!({"keyId": key, "tags": tags});
-    site.node.ok("app", "TagKey", tag.clone()).await;
-    site.node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::CONTINUOUS_BACKUP, ..cluster }.store(state);
-    });
-    // Any entry makes the node read the version again.
-    site.node.bind("eve", &[on_instance(Role::KeyUser, MAIN)]);
-    assert_eq!(site.aws("ListKeys", json!({})).await["__type"], "UnsupportedOperationException");
-    assert_eq!(site.node.reason("app", "TagKey", tag).await, "QUOTA_EXCEEDED");
-    for (rpc, request) in [
-        ("PutPolicy", json!({"target": {"keyId": key}, "document": policy_with(&json!({}))})),
-        ("CancelKeyDeletion", json!({"keyId": key, "disable": true})),
-    ] {
-        assert_eq!(site.node.reason("app", rpc, request).await, "CLUSTER_VERSION_TOO_LOW");
-    }
+    site.node.ok("app", "TagKey", json!({"keyId": key, "tags": tags})).await;
 }

@@ -8,13 +8,12 @@ use twinkeep_core::access::{Permission, Role};
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::policy::{Glob, Policy, PolicyChange, PolicyLocation, Request, Subject, Target};
-use twinkeep_core::record::{Binding, ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::record::{Binding, KeyRecord, Record as _};
 use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_proto::v1::KeySpec;
 
-use crate::access_rules::set_version;
 use crate::aws::policy_with;
 use crate::node::{Json, MAIN, OTHER, caller, on_instance};
 
@@ -25,12 +24,8 @@ pub(crate) fn iam(resource: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
-    parse_at(text, ClusterVersion::NEWEST)
-}
-
-fn parse_at(text: &str, version: ClusterVersion) -> Result<(Policy, Vec<String>), String> {
     let arn = ACCOUNT.key_arn("eu-west-1", KeyId::from_bytes([1; 16]));
-    let parsed = aws_policy::parse(text, ACCOUNT, &arn, version);
+    let parsed = aws_policy::parse(text, ACCOUNT, &arn);
     parsed.map(|(policy, warnings)| (policy, aws_policy::limit_warnings(warnings)))
 }
 
@@ -42,12 +37,7 @@ struct Setup {
 
 impl Setup {
     async fn start() -> Self {
-        Self::at(ClusterVersion::NEWEST).await
-    }
-
-    async fn at(version: ClusterVersion) -> Self {
         let node = Json::start().await;
-        set_version(&node, version);
         for name in ["ann", "bob", "ci-1"] {
             node.bind(name, &[Role::KeyUser, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
         }
@@ -201,27 +191,6 @@ fn pattern_is_not_denied_in_part() {
     assert!(deny(json!("kms:CreateGrant")).unwrap().1.is_empty());
 }
 
-/// Later versions enforce these.
-#[test]
-fn deny_whose_pattern_would_miss_a_path_is_refused_before_cluster_version_26() {
-    let parse = |text: &str| parse_at(text, ClusterVersion::AWS_APPLICATIONS);
-    for (operator, role, is_refused) in [
-        ("ArnLike", "role/apps/Bob", true),
-        ("ArnLike", "role/apps/app1", false),
-        ("ArnLike", "role/ops/Bob", false),
-        ("ArnNotLike", "role/batch/app1", true),
-        ("ArnNotLike", "user/app1", true),
-        ("ArnNotLike", "role/app1", false),
-    ] {
-        let deny = policy_with(&deny_if(json!({operator: {"aws:PrincipalArn": iam("role/app*")}})));
-        assert!(!parse(&deny).unwrap().1.is_empty());
-        let mut document: Value = serde_json::from_str(&deny).unwrap();
-        document["Statement"][0]["Principal"]["AWS"] = json!([iam("root"), iam(role)]);
-        let error = parse(&document.to_string()).err();
-        assert_eq!(error.map(|text| text.contains(role)), is_refused.then_some(true), "{role}");
-    }
-}
-
 #[test]
 fn user_and_role_of_one_name_are_refused_beside_a_pattern() {
     let members = json!({
@@ -237,7 +206,6 @@ fn role_in_not_principal_is_refused_because_aws_denies_its_sessions() {
     let text = policy_with(&json!({"Effect": "Deny", "NotPrincipal": exempt}));
     let error = parse(&text).unwrap_err();
     assert!(error.starts_with("Statement[1].NotPrincipal") && error.contains("ArnNot"), "{error}");
-    parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
 }
 
 #[test]
@@ -250,13 +218,21 @@ fn two_principals_cannot_become_one_caller() {
             deny_if(json!({"StringNotEquals": {"aws:PrincipalArn": both}})),
         ] {
             let text = policy_with(&members);
-            let refused = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap_err();
-            assert!(refused.contains("both the caller bob"));
-            let is_supported = other == "role/bob" && members.get("NotPrincipal").is_none();
-            assert_eq!(parse(&text).is_ok(), is_supported);
+            let expected = match (other, members.get("NotPrincipal")) {
+                ("role/bob", None) => None,
+                ("role/bob", Some(_)) => Some("does not exempt the role's sessions"),
+                _ => Some("both the caller bob"),
+            };
+            match (parse(&text), expected) {
+                (Ok(_), None) => {}
+                (Err(error), Some(words)) => assert!(error.contains(words), "{error}"),
+                (result, _) => panic!("{text}: {result:?}"),
+            }
         }
-        let text = policy_with(&json!({"Principal": {"AWS": iam(other)}}));
-        let (_, warnings) = parse_at(&text, ClusterVersion::AWS_APPLICATIONS).unwrap();
+    }
+    for other in ["user/ops/bob", "user/Bob"] {
+        let (_, warnings) =
+            parse(&policy_with(&json!({"Principal": {"AWS": iam(other)}}))).unwrap();
         assert!(warnings[0].contains("means the caller bob"), "{warnings:?}");
     }
 }
@@ -404,35 +380,14 @@ async fn deny_applies_to_every_case_of_a_name() {
     assert!(!setup.encrypts("bob", &[("Tenant", "b"), ("tenant", "a")]).await);
     assert!(setup.encrypts("bob", &[("tenant", "A")]).await);
 
-    // Below version 25, older nodes would apply the removal of the tag.
-    for (setup, is_guarded) in
-        [(setup, true), (Setup::at(ClusterVersion::VAULT_MIGRATION).await, false)]
-    {
-        setup.put(deny_if(json!({"StringEquals": {"aws:ResourceTag/Env": "prod"}}))).await;
-        let tag = json!({"keyId": setup.key, "tags": [{"key": "env", "value": "prod"}]});
-        setup.node.ok("bob", "TagKey", tag).await;
-        assert!(!setup.encrypts("bob", &[]).await);
-        let untag = json!({"keyId": setup.key, "tagKeys": ["env"]});
-        let response = setup.node.call("bob", "UntagKey", untag).await.to_string();
-        assert_eq!(response.contains("widen your own access"), is_guarded, "{response}");
-        assert_eq!(setup.encrypts("bob", &[]).await, !is_guarded);
-    }
-}
-
-#[tokio::test]
-async fn new_conditions_wait_for_cluster_version_25() {
-    let setup = Setup::at(ClusterVersion::VAULT_MIGRATION).await;
-    setup.put(deny_if(json!({"StringNotLike": {"kms:EncryptionContext:a": "a"}}))).await;
-    for condition in [
-        json!({"Null": {"aws:ResourceTag/a": true}}),
-        json!({"StringEqualsIfExists": {"kms:EncryptionContext:a": "a"}}),
-        json!({"ForAnyValue:StringEquals": {"kms:EncryptionContextKeys": "a"}}),
-        json!({"ArnEquals": {"aws:PrincipalArn": iam("user/bob")}}),
-    ] {
-        let reason =
-            setup.node.reason("admin", "PutPolicy", setup.request(&deny_if(condition))).await;
-        assert_eq!(reason, "CLUSTER_VERSION_TOO_LOW");
-    }
+    setup.put(deny_if(json!({"StringEquals": {"aws:ResourceTag/Env": "prod"}}))).await;
+    let tag = json!({"keyId": setup.key, "tags": [{"key": "env", "value": "prod"}]});
+    setup.node.ok("bob", "TagKey", tag).await;
+    assert!(!setup.encrypts("bob", &[]).await);
+    let untag = json!({"keyId": setup.key, "tagKeys": ["env"]});
+    let response = setup.node.call("bob", "UntagKey", untag).await.to_string();
+    assert!(response.contains("widen your own access"), "{response}");
+    assert!(!setup.encrypts("bob", &[]).await);
 }
 
 #[tokio::test]

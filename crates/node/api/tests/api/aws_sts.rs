@@ -11,11 +11,11 @@ use tower::ServiceExt as _;
 use twinkeep_audit::Filter;
 use twinkeep_core::access::Role;
 use twinkeep_core::arn::Account;
-use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::login::LoginRole;
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::ports::Freshness;
 use twinkeep_proto::v1::KeySpec;
 
-use crate::access_rules::set_version;
 use crate::aws::policy_with;
 use crate::aws_policies::iam;
 use crate::front_ends::signed_v4;
@@ -360,19 +360,6 @@ async fn key_of_another_account_is_used_in_its_own_region() {
     has(&keys.kms(&node, "us-east-1", "Decrypt", request).await, &arn);
 }
 
-#[tokio::test]
-async fn regions_and_sessions_wait_for_cluster_version_25() {
-    let (node, source, _) = start().await;
-    set_version(&node, ClusterVersion::LOGINS);
-    node.ok("admin", "CreateInstance", instance("us", "us-east-1")).await;
-    for (rpc, body) in
-        [("CreateInstance", instance("eu", "eu-west-1")), ("PutLoginRole", role(json!({})))]
-    {
-        node.fails("admin", rpc, body, "CLUSTER_VERSION_TOO_LOW", "25").await;
-    }
-    has(&element(&source.sts(&node, &assume()).await, "Message"), "25");
-}
-
 /// In 0.3.0, `sts` was a mount like any other.
 #[tokio::test]
 async fn older_role_on_the_mount_stays_editable_but_cannot_be_assumed() {
@@ -382,11 +369,13 @@ async fn older_role_on_the_mount_stays_editable_but_cannot_be_assumed() {
     let of = |caller: &str| role(json!({"sourceCallers": [], "jwt": jwt, "caller": caller}));
     node.ok("admin", "PutLoginRole", of("web")).await;
     node.fails("admin", "PutLoginRole", of("bob"), "INVALID_FIELD", "role's name").await;
-    for version in [ClusterVersion::LOGINS, ClusterVersion::NEWEST] {
-        set_version(&node, version);
-        let saved = node.ok("admin", "PutLoginRole", of("bob")).await;
-        assert_eq!(saved["role"]["awsArn"].as_str().unwrap_or_default(), "");
-    }
+    node.control.write(|state| {
+        let mut old = LoginRole::page(state, MAIN, None, None, 1).unwrap().remove(0);
+        old.settings.caller = "eve".parse().unwrap();
+        old.store(state);
+    });
+    let saved = node.ok("admin", "PutLoginRole", of("bob")).await;
+    assert_eq!(saved["role"]["awsArn"].as_str().unwrap_or_default(), "");
     let token = signer.bearer(json!({})).replace("Bearer ", "&WebIdentityToken=");
     let form = assume().replace("AssumeRole", "AssumeRoleWithWebIdentity") + &token;
     has(&send(&node, Request::post("/"), &form).await, "the caller must have");

@@ -5,14 +5,11 @@ use twinkeep_core::access::Role;
 use twinkeep_core::credential::{Credential, CredentialId};
 use twinkeep_core::id::{KeyId, TokenId};
 use twinkeep_core::lifecycle::live_keys_of;
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record as _,
-};
+use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _};
 use twinkeep_core::secret::{JournalEntry, Secret};
 use twinkeep_core::state::{Table, Write as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeyState;
-use twinkeep_state::command::Command;
 use twinkeep_testkit::tier::sized;
 
 use crate::lifecycle::key_in_state;
@@ -27,19 +24,11 @@ fn many() -> u64 {
     sized(300, 100_000)
 }
 
-/// Starts a node at the cluster version of release 0.3.0.
-pub(crate) async fn start_old() -> Json {
+/// Starts a node that stores records as cluster version 21 did, without the indexes of these lists.
+async fn start_old() -> Json {
     let node = start().await;
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::SECRET_ROTATION, ..cluster }.store(state);
-    });
+    node.control.store_as_version(21);
     node
-}
-
-fn raise(node: &Json) {
-    let expected = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap().revision;
-    node.control.apply(None, Command::RaiseVersion { to: ClusterVersion::BOUNDED_STATE, expected });
 }
 
 /// Returns the entries of all pages, and the rows that they read.
@@ -61,7 +50,7 @@ fn names(secrets: &[Value]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn key_lists_skip_destroyed_keys_from_version_23() {
+async fn key_lists_skip_destroyed_keys() {
     let node = start_old().await;
     let destroyed: KeyId = key_in_state(&node, KeyState::Destroyed).await.0.parse().unwrap();
     key_in_state(&node, KeyState::PendingImport).await;
@@ -76,25 +65,15 @@ async fn key_lists_skip_destroyed_keys_from_version_23() {
             state.put(Table::Cluster, &row, Vec::new());
         }
     });
-    let lists = async || {
-        let mut lists = Vec::new();
-        for order in ["LIST_ORDER_UNSPECIFIED", "LIST_ORDER_NEWEST"] {
-            let mut body = json!({"instanceId": "main", "order": order});
-            let (live, rows) = list(&node, "key-admin", "ListKeys", &body).await;
-            body["state"] = json!("KEY_STATE_DESTROYED");
-            let destroyed = node.ok("key-admin", "ListKeys", body).await["keys"].take();
-            assert_eq!((live.len(), destroyed.as_array().unwrap().len()), (2, 100));
-            lists.push(((live, destroyed), rows));
-        }
-        lists
-    };
-    let before = lists().await;
-    raise(&node);
+    node.control.migrate();
     // Each of a sort order's 256 groups can read the index rows of both keys.
-    for ((old, new), max) in before.into_iter().zip(lists().await).zip([FEW, FEW + 512]) {
-        assert_eq!(old.0, new.0);
-        println!("{} rows, then {}", old.1, new.1);
-        assert!(old.1 > max && new.1 < max);
+    for (order, max) in [("LIST_ORDER_UNSPECIFIED", FEW), ("LIST_ORDER_NEWEST", FEW + 512)] {
+        let mut body = json!({"instanceId": "main", "order": order});
+        let (live, rows) = list(&node, "key-admin", "ListKeys", &body).await;
+        body["state"] = json!("KEY_STATE_DESTROYED");
+        let destroyed = node.ok("key-admin", "ListKeys", body).await["keys"].take();
+        assert_eq!((live.len(), destroyed.as_array().unwrap().len()), (2, 100));
+        assert!(rows < max, "{order}: {rows} rows");
     }
     key_in_state(&node, KeyState::Destroyed).await;
     assert_eq!(live_keys_of(&*node.control.view(), MAIN, None, 10).unwrap().len(), 2);
@@ -116,7 +95,7 @@ async fn page_of_keys_reads_the_same_rows_at_ten_times_the_keys() {
 }
 
 #[tokio::test]
-async fn credentials_of_a_caller_are_listed_without_those_of_others_from_version_23() {
+async fn credentials_of_a_caller_are_listed_without_those_of_others() {
     let node = start_old().await;
     let issue = async |caller| {
         node.ok("admin", "CreateToken", json!({"caller": caller})).await["credential"]["id"].take()
@@ -134,12 +113,10 @@ async fn credentials_of_a_caller_are_listed_without_those_of_others_from_version
         }
     });
     let body = json!({"caller": "app", "pageSize": 1});
-    let old = list(&node, "admin", "ListCredentials", &body).await;
-    raise(&node);
-    let new = list(&node, "admin", "ListCredentials", &body).await;
-    assert_eq!(old.0, new.0);
-    println!("{} rows, then {}", old.1, new.1);
-    assert!(old.1 > many() && new.1 < FEW);
+    node.control.migrate();
+    let (listed, rows) = list(&node, "admin", "ListCredentials", &body).await;
+    assert!(listed.len() == 2 && listed.iter().all(|one| one["caller"] == "app"), "{listed:?}");
+    assert!(rows < FEW, "{rows} rows");
     issue("app").await;
     assert_eq!(list(&node, "admin", "ListCredentials", &body).await.0.len(), 3);
 }
@@ -181,7 +158,7 @@ async fn folder_is_listed_without_reading_its_subfolders() {
 }
 
 #[tokio::test]
-async fn sort_order_reads_only_the_created_and_deleted_secrets_from_version_23() {
+async fn sort_order_reads_only_the_created_and_deleted_secrets() {
     let node = start_old().await;
     copy(&node, (create(&node, "a", "no").await, "a"), 0..300);
     let add = async |name: &str| {
@@ -194,10 +171,8 @@ async fn sort_order_reads_only_the_created_and_deleted_secrets_from_version_23()
         assert_eq!(names(page["secrets"].as_array().unwrap()), expected);
         node.control.rows_read() - before < FEW
     };
-    reads_few(["c00299", "c00298"]).await;
     add("d").await;
-    assert!(!reads_few(["d", "c00299"]).await);
-    raise(&node);
+    node.control.migrate();
     add("e").await;
     reads_few(["e", "d"]).await;
 

@@ -5,7 +5,7 @@ use twinkeep_core::access::Role;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::policy::Usage;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec};
 use twinkeep_state::command::Command;
@@ -41,18 +41,6 @@ async fn defaults(node: &Json) -> Vec<InstanceId> {
     let me = node.ok("shop", "GetCallerIdentity", json!({})).await;
     let ids = me["defaultInstanceIds"].as_array().into_iter().flatten();
     ids.map(|id| id.as_str().unwrap().parse().unwrap()).collect()
-}
-
-fn before_access_rules(node: &Json) {
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion(21), ..cluster }.store(state);
-    });
-}
-
-fn raise(node: &Json) {
-    let expected = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap().revision;
-    node.control.apply(None, Command::RaiseVersion { to: ClusterVersion::ACCESS_RULES, expected });
 }
 
 async fn refuses_second_instance(node: &Json, rpc: &str, body: Value) {
@@ -100,19 +88,18 @@ async fn only_a_cluster_admin_gives_a_second_instance_to_a_caller_without_a_defa
 }
 
 #[tokio::test]
-async fn existing_callers_keep_their_access_and_instance_at_cluster_version_22() {
+async fn migrated_callers_keep_their_access_and_instance() {
     let (node, _, foreign) = tenants().await;
-    before_access_rules(&node);
+    node.control.store_as_version(21);
     for name in ["active", "former", "shop"] {
         node.ok("bob", "GrantRoles", key_user(name, "main")).await;
     }
     node.ok("bob", "RevokeRoles", key_user("former", "main")).await;
     node.ok("eve", "GrantRoles", key_user("shop", "other")).await;
     node.ok("bob", "RevokeRoles", key_user("shop", "main")).await;
-    assert_eq!(encrypts_under(&node, "alias/orders").await, foreign, "names move before 22");
     node.ok("bob", "GrantRoles", key_user("shop", "main")).await;
 
-    raise(&node);
+    node.control.migrate();
     for name in ["active", "former"] {
         refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
         node.ok("bob", "GrantRoles", key_user(name, "main")).await;
@@ -161,9 +148,6 @@ async fn default_of_a_jwt_rule_holds_although_another_tenant_grants_first() {
     put["issuer"]["rules"] = json!([rule("pay", "absent")]);
     node.fails("admin", "PutJwtIssuer", put.clone(), "NOT_FOUND", "absent").await;
     put["issuer"]["rules"] = json!([rule("pay", "main"), rule("ads", "other"), rule("*", "")]);
-    before_access_rules(&node);
-    assert_eq!(node.reason("admin", "PutJwtIssuer", put.clone()).await, "CLUSTER_VERSION_TOO_LOW");
-    raise(&node);
     let saved = node.ok("admin", "PutJwtIssuer", put.clone()).await;
     assert_eq!(saved["issuer"]["rules"][0]["defaultInstanceId"], MAIN.to_string());
     let record = node.recorded().pop().unwrap();
@@ -194,9 +178,9 @@ async fn default_of_a_jwt_rule_holds_although_another_tenant_grants_first() {
 }
 
 #[tokio::test]
-async fn limited_cluster_wide_access_reaches_no_other_instance_from_cluster_version_22() {
+async fn limited_cluster_wide_access_reaches_no_other_instance() {
     let (node, _, foreign) = tenants().await;
-    before_access_rules(&node);
+    node.control.store_as_version(21);
     for (name, action, resource) in [
         ("shop", "*", format!("{OTHER}/*")),
         ("by-key", "Encrypt", format!("key/{foreign}")),
@@ -209,17 +193,13 @@ async fn limited_cluster_wide_access_reaches_no_other_instance_from_cluster_vers
     for name in ["shop", "by-key", "random", "operator", "unsealer"] {
         clients.push(Vault::sign_in(&node, name).await);
     }
-    for (mounts, list, key) in [(200, "OK", "AMBIGUOUS_NAME"), (403, "PERMISSION_DENIED", &foreign)]
-    {
-        if mounts == 403 {
-            raise(&node);
-        }
-        for client in &clients {
-            assert_eq!(client.mounts_of("main").await, mounts);
-        }
-        assert_eq!(node.reason("shop", "ListSecrets", json!({"instanceId": "main"})).await, list);
-        assert_eq!(encrypts_under(&node, "alias/orders").await, key);
+    node.control.migrate();
+    for client in &clients {
+        assert_eq!(client.mounts_of("main").await, 403);
     }
+    let list = json!({"instanceId": "main"});
+    assert_eq!(node.reason("shop", "ListSecrets", list).await, "PERMISSION_DENIED");
+    assert_eq!(encrypts_under(&node, "alias/orders").await, foreign);
     for client in &clients[..2] {
         assert_eq!((client.mounts_of("other").await, client.mounts_of("").await), (200, 200));
     }
@@ -252,7 +232,7 @@ async fn grant_by_another_tenant_does_not_change_what_an_alias_means() {
 #[tokio::test]
 async fn caller_without_a_default_resolves_names_only_while_it_has_one_instance() {
     let (node, own, _) = tenants().await;
-    before_access_rules(&node);
+    node.control.store_as_version(21);
     let listed = async || {
         node.ok("admin", "Diagnose", json!({})).await["callersWithoutDefaultInstance"].clone()
     };
@@ -262,6 +242,7 @@ async fn caller_without_a_default_resolves_names_only_while_it_has_one_instance(
 
     node.ok("bob", "DeleteAlias", json!({"alias": "alias/orders"})).await;
     node.ok("eve", "GrantRoles", key_user("shop", "other")).await;
+    node.control.migrate();
     assert_eq!(encrypts_under(&node, "alias/orders").await, "AMBIGUOUS_NAME");
     node.ok("admin", "CreateToken", json!({"caller": "shop"})).await;
     assert_eq!(defaults(&node).await, [], "a credential does not choose between instances");

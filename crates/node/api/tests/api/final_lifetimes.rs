@@ -5,15 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::login::TokenRoom;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::ports::ControlPlane as _;
 
-use crate::access_rules::set_version;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, START_MS, caller, on_instance};
 use crate::vault::Vault;
-
-const TOO_LOW: &str = "CLUSTER_VERSION_TOO_LOW";
 
 fn jwt_role(limits: &Value) -> Value {
     let mut jwt = json!({"issuer": "corp", "claims": [{"name": "sub", "patterns": ["ann"]}]});
@@ -103,9 +99,6 @@ async fn revocations_leave_the_room_of_renewals_and_both_are_reported() {
     }
     fill(&node, TokenRoom::Revoked, 131_071);
     assert_eq!(usage(&node).await, ["revoked web 131071"]);
-    set_version(&node, ClusterVersion::APPROVALS);
-    assert_eq!(renew(&node, &tokens[0], 200).await, "NO_ROOM 100!", "they share the room");
-    set_version(&node, ClusterVersion::FINAL_LIFETIMES);
     fill(&node, TokenRoom::Renewed, 65_535);
     assert_eq!(renew(&node, &tokens[0], 200).await, "EXTENDED 200");
     assert_eq!(usage(&node).await, ["renewed web 65536", "revoked web 131071"]);
@@ -142,8 +135,6 @@ async fn token_and_its_children_expire_with_their_jwt() {
     assert_eq!(late["details"]["ttlS"], 5);
     node.clock.advance(Duration::from_secs(3000));
     assert_eq!(node.reason(&token, "RenewOwnToken", json!({})).await, "CREDENTIAL_EXPIRED");
-    set_version(&node, ClusterVersion::APPROVALS);
-    node.fails("admin", "PutLoginRole", jwt_role(&limits), TOO_LOW, "26").await;
 }
 
 #[tokio::test]
@@ -174,8 +165,6 @@ async fn certificate_that_was_issued_as_final_cannot_be_renewed() {
     let listed = node.ok("auditor", "ListCredentials", json!({"caller": "key-user"})).await;
     let listed = listed["credentials"].as_array().unwrap();
     assert_eq!(listed.iter().filter(|one| one["notRenewable"] == true).count(), 1);
-    set_version(&node, ClusterVersion::APPROVALS);
-    node.fails("admin", "IssueCallerCertificate", issue("key-user#4", true), TOO_LOW, "26").await;
 }
 
 #[tokio::test]

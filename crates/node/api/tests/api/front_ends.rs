@@ -14,7 +14,6 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use twinkeep_core::access::Role;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::KeySpec;
 
@@ -258,28 +257,6 @@ async fn openapi_returns_every_plaintext_unchanged() {
         let error = site.openapi("Decrypt", &[("CiphertextBlob", flipped.as_str())]).await;
         assert_eq!(error["Reason"], "INVALID_CIPHERTEXT", "{error}");
     }
-}
-
-/// Nodes of 0.2.0 cannot decrypt a ciphertext with the text flag.
-#[tokio::test]
-async fn openapi_encrypts_only_base64_at_cluster_version_14() {
-    let site = Site::start("key-user").await;
-    let key = site.node.key(KeySpec::Aes256).await.key_id;
-    site.node.control.write(|state| {
-        let mut cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        cluster.version = ClusterVersion::ACCESS_POINTS;
-        cluster.store(state);
-    });
-    let key = ("KeyId", key.as_str());
-    for given in ["db.password=hunter2", "pass\r\nword\n"] {
-        let error = site.openapi("Encrypt", &[key, ("Plaintext", given)]).await;
-        assert!(text(&error["Message"]).contains("needs cluster version 15"), "{error}");
-    }
-    let wrapped = format!("{}\r\naGk=\n", "A".repeat(76));
-    let made = site.openapi("Encrypt", &[key, ("Plaintext", wrapped.as_str())]).await;
-    let blob = ("CiphertextBlob", text(&made["CiphertextBlob"]));
-    let decrypted = site.openapi("Decrypt", &[blob]).await;
-    assert_eq!(decrypted["Plaintext"], format!("{}aGk=", "A".repeat(76)));
 }
 
 #[tokio::test]

@@ -5,8 +5,7 @@ use twinkeep_core::access::Role;
 use twinkeep_core::hsm::{Access, Findings, HsmCiphertext, HsmCluster, Site};
 use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, NodeRecord,
-    Record as _,
+    InstanceKind, InstanceRecord, InstanceStatus, NodeRecord, Record as _,
 };
 
 use crate::node::{Json, MAIN, OTHER, on_instance};
@@ -155,16 +154,4 @@ async fn hsm_user_of_the_seal_or_of_another_instance_is_not_assigned() {
     node.ok("admin", "AssignHsm", login("other", &["hsm-main", "hsm-seal"], "eve")).await;
     node.fails("admin", "AssignHsm", json!({"instanceId": "other"}), "INVALID_FIELD", "zones")
         .await;
-}
-
-#[tokio::test]
-async fn assignments_apply_from_cluster_version_15() {
-    let node = start().await;
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::ACCESS_POINTS, ..cluster }.store(state);
-    });
-    let request = login("other", &["hsm-1"], "");
-    assert_eq!(node.reason("admin", "AssignHsm", request.clone()).await, "CLUSTER_VERSION_TOO_LOW");
-    assert_eq!(connect(&node, "eve", request).await, TRIED);
 }

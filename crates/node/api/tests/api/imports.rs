@@ -10,9 +10,7 @@ use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::lifecycle::{
     Hold, ImportedMaterial, LifecycleChange, LifecycleEdit, OpenImport,
 };
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, KeyRecord, Record as _, RecordKind, SealedRecord,
-};
+use twinkeep_core::record::{KeyRecord, Record as _, RecordKind, SealedRecord};
 use twinkeep_core::root::RootState;
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
@@ -257,19 +255,6 @@ async fn unused_imports_of_one_key_do_not_block_other_keys() {
     assert_eq!(key.open_imports().len(), OpenImport::MAX);
     key.ok("ImportKey", other).await;
     key.ok("ImportKey", newest).await;
-}
-
-#[tokio::test]
-async fn material_that_older_nodes_cannot_open_waits_for_the_cluster_version() {
-    let key = Key::empty("HMAC_256").await;
-    key.node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::VAULT_MIGRATION, ..cluster }.store(state);
-    });
-    let long = key.request(&[1; 33], json!({})).await;
-    assert_eq!(key.open_imports()[0].key, None);
-    assert_eq!(key.reason("ImportKey", long).await, "CLUSTER_VERSION_TOO_LOW");
-    assert_eq!(key.import(1, json!({"idempotencyToken": base64([1; 16])})).await, "OK");
 }
 
 #[tokio::test]

@@ -326,9 +326,7 @@ async fn hashed_subjects_never_share_a_name() {
         node.fails("admin", "PutJwtIssuer", refused, "INVALID_FIELD", words).await;
     }
     let apart = body("other", &["okta.{sub|sha256}"]);
-    node.ok("admin", "PutJwtIssuer", apart.clone()).await;
-    crate::access_rules::set_version(&node, twinkeep_core::record::ClusterVersion::ACCESS_RULES);
-    node.fails("admin", "PutJwtIssuer", apart, "CLUSTER_VERSION_TOO_LOW", "23").await;
+    node.ok("admin", "PutJwtIssuer", apart).await;
 }
 
 /// An OpenID provider on loopback. Without keys it answers with a redirect.

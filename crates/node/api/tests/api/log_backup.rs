@@ -15,7 +15,7 @@ use twinkeep_core::access::Role;
 use twinkeep_core::backup::{Backups, LogBackup};
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_delivery::snapshots::Name;
 use twinkeep_outbound::AllowList;
 use twinkeep_pipeline::ports::ControlPlane as _;
@@ -122,7 +122,7 @@ impl Backup {
 }
 
 #[tokio::test]
-async fn continuous_is_kept_unless_given_and_needs_its_cluster_version() {
+async fn continuous_is_kept_unless_given() {
     let backup = Backup::with(json!({"continuous": true})).await;
     backup.node.ok("operator", SET, json!({"keep": 5})).await;
     backup.node.clock.advance(Duration::from_secs(90));
@@ -133,15 +133,6 @@ async fn continuous_is_kept_unless_given_and_needs_its_cluster_version() {
 
     backup.node.ok("operator", SET, json!({"continuous": false})).await;
     assert!(backup.schedule().await["log"].is_null() && backup.record().is_none());
-
-    backup.node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion(17), ..cluster }.store(state);
-    });
-    let request = json!({"continuous": true, "validateOnly": true});
-    let refused = backup.node.call("operator", SET, request).await;
-    assert!(refused["message"].as_str().is_some_and(|text| text.contains("18")), "{refused}");
-    backup.node.ok("operator", SET, json!({"keep": 6})).await;
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::login::LoginUsage;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::ports::{ControlPlane as _, Freshness};
 use twinkeep_proto::v1::KeySpec;
 use twinkeep_state::command::Command;
@@ -340,7 +339,7 @@ async fn token_of_a_role_obtains_no_other_credential() {
 }
 
 #[tokio::test]
-async fn bad_roles_name_the_field_and_an_old_cluster_its_version() {
+async fn bad_roles_name_the_field() {
     let node = start(json!({}), json!({})).await;
     for (body, words) in [
         (role(json!({"maxTtlS": 99})), "ttl_s"),
@@ -353,10 +352,6 @@ async fn bad_roles_name_the_field_and_an_old_cluster_its_version() {
     }
     let same_id = role(json!({"name": merged(name("main"), json!({"name": "second"}))}));
     assert_eq!(node.reason("admin", "PutLoginRole", same_id).await, "ALREADY_EXISTS");
-    crate::access_rules::set_version(&node, ClusterVersion::BACKUP_HISTORY);
-    for (rpc, body) in [("PutLoginRole", role(json!({}))), ("Login", proof())] {
-        node.fails("admin", rpc, body, "CLUSTER_VERSION_TOO_LOW", "24").await;
-    }
 }
 
 #[tokio::test]

@@ -36,7 +36,6 @@ mod aws_policies;
 mod aws_sts;
 mod batch;
 mod bounded_lists;
-mod bucket_urls;
 mod caches;
 mod cas;
 mod cluster;

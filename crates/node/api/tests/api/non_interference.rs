@@ -13,7 +13,7 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 use twinkeep_core::access::Role;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_gateway::json::descriptor;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::method::{self, Method};
@@ -108,13 +108,12 @@ fn namesake_script() -> Vec<Value> {
 }
 
 /// Prepares the later steps, and returns the bearer tokens of callers.
-async fn onboard(node: &Json, version: ClusterVersion) -> BTreeMap<&'static str, String> {
+async fn onboard(node: &Json) -> BTreeMap<&'static str, String> {
     let signer = Signer::new("one");
-    let default = if version >= ClusterVersion::ACCESS_RULES { "main" } else { "" };
     let mut put = with_keys(json!([signer.jwk()]));
     put["issuer"]["rules"] = json!([
         {"claims": [{"name": "sub", "pattern": "job"}], "caller": "ci.{sub}"},
-        {"caller": "k8s.{sub}", "defaultInstanceId": default},
+        {"caller": "k8s.{sub}", "defaultInstanceId": "main"},
     ]);
     node.ok("admin", "PutJwtIssuer", put).await;
     node.ok("bob", "PutPolicy", secret_admin("ci.job", "main")).await;
@@ -440,17 +439,13 @@ fn number_ids(lines: &mut [String]) {
 }
 
 /// Runs the script, and returns the tenant's responses and audit records.
-async fn run(version: ClusterVersion, eve: Option<&mut Eve>) -> Vec<String> {
-    run_with(version, eve, Rules::None).await
+async fn run(eve: Option<&mut Eve>) -> Vec<String> {
+    run_with(eve, Rules::None).await
 }
 
-async fn run_with(version: ClusterVersion, mut eve: Option<&mut Eve>, ruled: Rules) -> Vec<String> {
+async fn run_with(mut eve: Option<&mut Eve>, ruled: Rules) -> Vec<String> {
     let node = Json::start().await;
     node.clock.stop();
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version, ..cluster }.store(state);
-    });
     node.bind("eve", &ROLES[..5].iter().map(|role| on_instance(*role, OTHER)).collect::<Vec<_>>());
     node.template("eve", "other", "secret-admin", &[]).await;
     node.bind("bob", &ROLES[..5].iter().map(|role| on_instance(*role, MAIN)).collect::<Vec<_>>());
@@ -458,16 +453,10 @@ async fn run_with(version: ClusterVersion, mut eve: Option<&mut Eve>, ruled: Rul
     node.bind("shop", &[on_instance(Role::KeyUser, MAIN)]);
     node.template("shop", "main", "secret-reader", &[]).await;
     node.bind("intern", &[on_instance(Role::Auditor, MAIN)]);
-    let has_namesakes = version >= ClusterVersion::AWS_APPLICATIONS;
-    let (mut bearers, has_later_steps) =
-        (onboard(&node, version).await, version >= ClusterVersion(21));
+    let mut bearers = onboard(&node).await;
     if let Some(eve) = &mut eve {
-        if has_later_steps {
-            eve.preempt(&node).await;
-        }
-        if has_namesakes {
-            Eve::take_names(&node).await;
-        }
+        eve.preempt(&node).await;
+        Eve::take_names(&node).await;
         eve.call(&node, "CreateKey", json!({"spec": "KEY_SPEC_AES_256", "instanceId": "other"}))
             .await;
     }
@@ -480,12 +469,8 @@ async fn run_with(version: ClusterVersion, mut eve: Option<&mut Eve>, ruled: Rul
     let (script, mut saved, mut lines) = (script(), serde_json::Map::new(), Vec::new());
     let mut steps = script.as_array().unwrap().clone();
     let rpcs_per_step = method::ALL.len().div_ceil(steps.len());
-    if has_namesakes {
-        steps.extend(namesake_script());
-    }
-    if has_later_steps {
-        steps.extend(later_script());
-    }
+    steps.extend(namesake_script());
+    steps.extend(later_script());
     if ruled != Rules::None {
         lines.extend(rules::namespaces(&node, &bearers["bob"]).await);
     }
@@ -560,10 +545,10 @@ async fn run_with(version: ClusterVersion, mut eve: Option<&mut Eve>, ruled: Rul
 
 #[tokio::test]
 async fn no_call_of_another_tenant_changes_responses_or_audit_records() {
-    let (alone, mut succeeded) = (run(ClusterVersion::NEWEST, None).await, BTreeSet::new());
+    let (alone, mut succeeded) = (run(None).await, BTreeSet::new());
     for seed in 0..sized(3, 100) {
         let mut eve = Eve::new(seed);
-        let disturbed = run(ClusterVersion::NEWEST, Some(&mut eve)).await;
+        let disturbed = run(Some(&mut eve)).await;
         let differences: Vec<_> = alone.iter().zip(&disturbed).filter(|(a, b)| a != b).collect();
         assert!(
             differences.is_empty() && alone.len() == disturbed.len(),
@@ -573,38 +558,4 @@ async fn no_call_of_another_tenant_changes_responses_or_audit_records() {
         succeeded.extend(eve.succeeded);
     }
     assert!(succeeded.len() >= 30, "too few RPCs had an effect: {succeeded:?}");
-}
-
-/// The negative control: cluster version 14 has no default instances.
-#[tokio::test]
-async fn other_tenant_redirects_names_before_cluster_version_15() {
-    let disturbed = run(ClusterVersion::ACCESS_POINTS, Some(&mut Eve::new(0))).await;
-    // Which of these happens depends on the order of eve's calls, and so on the number of RPCs.
-    let is_redirected = |line: &String| {
-        line.contains("AMBIGUOUS_NAME")
-            || line.starts_with("bob CreateKey") && line.contains("instance_id is missing")
-            || line.starts_with("shop GetSecretValue") && line.contains(r#""createdBy":"eve""#)
-    };
-    assert!(disturbed.iter().any(is_redirected), "{disturbed:#?}");
-}
-
-/// The negative control for equal names.
-#[tokio::test]
-async fn other_tenant_takes_a_roles_name_before_cluster_version_26() {
-    let disturbed = run(ClusterVersion::AWS_APPLICATIONS, Some(&mut Eve::new(0))).await;
-    let is_refused = |line: &String| {
-        line.starts_with("bob GrantRoles") && line.contains("caller orders has no default")
-    };
-    assert!(disturbed.iter().any(is_refused), "{disturbed:#?}");
-}
-
-/// The negative control for the later steps.
-#[tokio::test]
-async fn other_tenant_captures_jwt_callers_and_spends_rate_limits_before_cluster_version_22() {
-    let disturbed = run(ClusterVersion(21), Some(&mut Eve::new(0))).await;
-    let count = |start, text| {
-        disturbed.iter().filter(|line| line.starts_with(start) && line.contains(text)).count()
-    };
-    assert_eq!(count("ci.job GetSecretValue", "AMBIGUOUS_NAME"), 1, "{disturbed:#?}");
-    assert!(count("bob ListAliases", "RATE_LIMITED") > 1, "{disturbed:#?}");
 }

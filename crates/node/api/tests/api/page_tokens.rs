@@ -8,8 +8,7 @@ use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber};
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::lifecycle::{AliasName, InstanceAlias};
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, KeyVersionRecord, Record as _,
-    RecordKind, SealedRecord,
+    InstanceRecord, KeyRecord, KeyVersionRecord, Record as _, RecordKind, SealedRecord,
 };
 use twinkeep_core::secret::{Secret, SecretCount};
 use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
@@ -124,33 +123,23 @@ async fn counted(node: &Json, caller: &str, rpc: &str, body: Value) -> (Value, u
     (response, (node.control.rows_read() - before) as usize)
 }
 
-/// Below version 16, older nodes could not read an encrypted token, so no number of hidden entries
-/// ends a page.
 #[tokio::test]
 async fn pages_reveal_nothing_of_hidden_entries() {
-    for (version, count) in
-        [(ClusterVersion::NEWEST, ROWS_MAX / 2 - 10), (ClusterVersion::TENANTS, ROWS_MAX + 1)]
-    {
-        let node = start().await;
-        node.control.write(|state| {
-            let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-            ClusterRecord { version, ..cluster }.store(state);
-        });
-        node.bind("reader", &[MAIN, OTHER].map(|id| on_instance(Role::Auditor, id)));
-        hide_tagged(&node).await;
-        for name in ["b", "d"] {
-            create(&node, name, "no").await;
-        }
-        let before = all_lists(&node).await;
-        // The third key is the default key for secrets.
-        assert_eq!(before.iter().map(Vec::len).collect::<Vec<_>>(), [2, 3, 2, 2]);
-
-        create(&node, "a", "yes").await;
-        let key = create(&node, "e", "yes").await;
-        copy(&node, (key, "e"), 0..count);
-        add_instances(&node, ROWS_MAX + 1);
-        assert_eq!(all_lists(&node).await, before);
+    let node = start().await;
+    node.bind("reader", &[MAIN, OTHER].map(|id| on_instance(Role::Auditor, id)));
+    hide_tagged(&node).await;
+    for name in ["b", "d"] {
+        create(&node, name, "no").await;
     }
+    let before = all_lists(&node).await;
+    // The third key is the default key for secrets.
+    assert_eq!(before.iter().map(Vec::len).collect::<Vec<_>>(), [2, 3, 2, 2]);
+
+    create(&node, "a", "yes").await;
+    let key = create(&node, "e", "yes").await;
+    copy(&node, (key, "e"), 0..ROWS_MAX / 2 - 10);
+    add_instances(&node, ROWS_MAX + 1);
+    assert_eq!(all_lists(&node).await, before);
 }
 
 /// Returns a node with many hidden entries, and after them the visible ones of the name `z`.

@@ -4,7 +4,6 @@ use http::Request;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::ports::Laggard;
 use twinkeep_proto::v1::KeySpec;
 
@@ -234,18 +233,6 @@ async fn vault_warns_of_destroying_an_unknown_secret_id() {
         ("auth/approle/role/web/secret-id/destroy", json!({"secret_id": created["secretId"]}));
     assert_eq!(ann.send("PUT", path, body.clone()).await.0, 204);
     assert_204_warns(ann.send("PUT", path, body).await, "no such secret id");
-}
-
-#[tokio::test]
-async fn vault_warns_that_an_older_cluster_cannot_revoke_a_jwt() {
-    let (node, signer) = (Json::start().await, Signer::new("one"));
-    node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::ACCESS_RULES, ..cluster }.store(state);
-    });
-    let client = Vault::new(&node, signer.bearer(json!({})).trim_start_matches("Bearer "));
-    assert_204_warns(client.send("PUT", "auth/token/revoke-self", json!({})).await, "not revoked");
 }
 
 #[tokio::test]

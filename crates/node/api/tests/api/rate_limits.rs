@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use tonic::Code;
 use tonic_types::StatusExt as _;
 use twinkeep_core::access::{Grant, Role, Scope};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_proto::{metadata, v1};
 
 use crate::node::{Json, MAIN, OTHER, base64, on_instance};
@@ -56,16 +55,12 @@ async fn new_cluster_has_rate_limits_and_a_change_keeps_those_that_it_omits() {
 }
 
 #[tokio::test]
-async fn only_a_cluster_admin_sets_rate_limits_and_only_from_cluster_version_16() {
+async fn only_a_cluster_admin_sets_rate_limits() {
     let node = Json::start().await;
     let off = json!({"callerWritesPerS": 0});
     node.bind("eve", &[on_instance(Role::Admin, OTHER)]);
     assert_eq!(node.reason("eve", "SetRateLimits", off.clone()).await, "PERMISSION_DENIED");
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::TENANTS, ..cluster }.store(state);
-    });
-    assert_eq!(node.reason("admin", "SetRateLimits", off).await, "CLUSTER_VERSION_TOO_LOW");
+    node.ok("admin", "SetRateLimits", off).await;
 }
 
 #[tokio::test]

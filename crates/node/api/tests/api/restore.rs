@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionId, KeyVersionNumber, NodeId};
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin, Record as _, Reservation,
-    RestoreRecord,
+    KeyRecord, KeyVersionRecord, Origin, Record as _, Reservation, RestoreRecord,
 };
 use twinkeep_core::state::{Table, Write as _};
 use twinkeep_pipeline::limits::KEY_VERSIONS_MAX;
@@ -249,7 +248,7 @@ async fn instance_admin_acknowledges_only_in_its_own_trail() {
 }
 
 #[tokio::test]
-async fn acknowledgement_needs_valid_fields_and_cluster_version_18() {
+async fn acknowledgement_needs_valid_fields() {
     let node = &Json::start().await;
     for (changes, field) in [
         (json!({"instanceId": ""}), "instance_id"),
@@ -269,11 +268,4 @@ async fn acknowledgement_needs_valid_fields_and_cluster_version_18() {
     let without_manifests =
         json!({"lastNumber": 0, "lastSha256": "", "lastEndUnixMs": 0, "reason": "ä".repeat(256)});
     node.ok("admin", ACKNOWLEDGE, lost_node(without_manifests)).await;
-
-    let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-    write(node, |state| {
-        ClusterRecord { version: ClusterVersion::ROOT_ROTATION, ..cluster }.store(state)
-    });
-    let reason = node.reason("admin", ACKNOWLEDGE, lost_node(json!({}))).await;
-    assert_eq!(reason, "CLUSTER_VERSION_TOO_LOW");
 }

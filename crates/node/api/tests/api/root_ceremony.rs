@@ -11,8 +11,8 @@ use twinkeep_core::id::{DestinationId, Epoch, InstanceId, KeyId, NodeId};
 use twinkeep_core::lifecycle::Fingerprint;
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, InstanceRecord, KeyVersionRecord, Operator, Record as _,
-    RecordKind, SealedRecord,
+    ClusterRecord, InstanceRecord, KeyVersionRecord, Operator, Record as _, RecordKind,
+    SealedRecord,
 };
 use twinkeep_core::root::{Cursor, Group, Progress, RootOrder, RootState, Wrapped};
 use twinkeep_core::state::Write as _;
@@ -224,10 +224,9 @@ async fn starter_with_its_own_key_or_an_approver_cancels() {
 }
 
 #[tokio::test]
-async fn invalid_requests_and_older_clusters_change_nothing() {
+async fn invalid_requests_change_nothing() {
     let node = start().await;
-    let (request, applied) =
-        (stage_request(&node.cluster.root_order(), false), node.control.applied());
+    let applied = node.control.applied();
     let invalid = "INVALID_FIELD";
     node.fails("admin", "StageRoot", json!({"order": "a = 1"}), invalid, "root.order").await;
     node.fails("admin", "SwitchRoot", json!({"commandKey": "AA=="}), invalid, "command_key").await;
@@ -238,14 +237,6 @@ async fn invalid_requests_and_older_clusters_change_nothing() {
             .contains("confirmations")
     );
 
-    assert_eq!(node.control.applied(), applied);
-
-    change_cluster(&node, |cluster| cluster.version = ClusterVersion::SCALING);
-    let applied = node.control.applied();
-    let switch = json!({"commandKey": base64([1; 32])});
-    for (rpc, body) in [("StageRoot", request), ("SwitchRoot", switch), ("CancelRoot", json!({}))] {
-        assert_eq!(node.reason("admin", rpc, body).await, "CLUSTER_VERSION_TOO_LOW", "{rpc}");
-    }
     assert_eq!(describe(&node).await["rootKey"]["label"], "1-01010101");
     assert_eq!(node.control.applied(), applied);
 }

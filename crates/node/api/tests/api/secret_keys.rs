@@ -6,7 +6,7 @@ use twinkeep_core::id::KeyId;
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::lifecycle::{DAY_MS, Due, Erasure, LifecycleChange, LifecycleEdit, Task};
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
@@ -297,21 +297,12 @@ async fn key_names_at_most_twenty_secrets_and_only_those_that_the_caller_may_lis
     let disabled = node.ok("key-admin", "DisableKey", json!({"keyId": old})).await;
     assert_eq!(disabled["secrets"], json!({"count": "1", "names": ["db"]}));
 
-    // Version 14 has no stored counts.
-    for version in [ClusterVersion::TENANTS, ClusterVersion::ACCESS_POINTS] {
-        node.control.write(|state| {
-            ClusterRecord { version, ..ClusterRecord::load(state, &()).unwrap().unwrap() }
-                .store(state)
-        });
-        for (caller, shown) in
-            [("key-admin", &names[..20]), ("team", &names[20..]), ("keeper", &names[..0])]
-        {
-            let expected = json!({"count": "21", "names": shown});
-            assert_eq!(secrets_of(&node, caller, &new).await, expected, "{caller}");
-        }
+    for (caller, shown) in
+        [("key-admin", &names[..20]), ("team", &names[20..]), ("keeper", &names[..0])]
+    {
+        let expected = json!({"count": "21", "names": shown});
+        assert_eq!(secrets_of(&node, caller, &new).await, expected, "{caller}");
     }
-    let body = json!({"name": "s10", "instanceId": "main"});
-    assert_eq!(node.reason("app", "ReEncryptSecret", body).await, "CLUSTER_VERSION_TOO_LOW");
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
-//! ECDH and ML-KEM: permissions, errors, audit records and the cluster version.
+//! ECDH and ML-KEM: permissions, errors and audit records.
 
 use serde_json::{Value, json};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, base64};
@@ -25,23 +24,16 @@ async fn agreement(node: &Json, spec: &str) -> Value {
 }
 
 #[tokio::test]
-async fn new_key_types_need_cluster_version_19() {
+async fn key_types_are_created_and_an_ec_key_signs_by_default() {
     let node = Json::start().await;
-    for (version, reason) in [(18, "CLUSTER_VERSION_TOO_LOW"), (19, "OK")] {
-        node.control.write(|state| {
-            let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-            ClusterRecord { version: ClusterVersion(version), ..cluster }.store(state);
-        });
-        for (spec, usage) in [
-            ("ML_DSA_44", "UNSPECIFIED"),
-            ("ML_KEM_512", "UNSPECIFIED"),
-            ("EC_P256", "KEY_AGREEMENT"),
-        ] {
-            assert_eq!(node.reason("key-admin", "CreateKey", new_key(spec, usage)).await, reason);
-        }
-        let signer = node.ok("key-admin", "CreateKey", new_key("EC_P256", "UNSPECIFIED")).await;
-        assert_eq!(signer["key"]["usage"], "KEY_USAGE_SIGN_VERIFY");
+
+    for (spec, usage) in
+        [("ML_DSA_44", "UNSPECIFIED"), ("ML_KEM_512", "UNSPECIFIED"), ("EC_P256", "KEY_AGREEMENT")]
+    {
+        node.ok("key-admin", "CreateKey", new_key(spec, usage)).await;
     }
+    let signer = node.ok("key-admin", "CreateKey", new_key("EC_P256", "UNSPECIFIED")).await;
+    assert_eq!(signer["key"]["usage"], "KEY_USAGE_SIGN_VERIFY");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use aws_lc_rs::signature::{self, RsaPssSaltLength, UnparsedPublicKey, Verificati
 use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{TransportKey, WrappingKey};
 use twinkeep_pipeline::ports::ControlPlane as _;
@@ -369,12 +369,6 @@ async fn refused_setup_creates_no_key() {
         node.fails("app", "CreateKey", creation("AES_256", setup), "PERMISSION_DENIED", permission)
             .await;
     }
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion::POST_QUANTUM, ..cluster }.store(state);
-    });
-    let request = creation("AES_256", json!({"transit": {}}));
-    assert_eq!(node.reason("key-admin", "CreateKey", request).await, "CLUSTER_VERSION_TOO_LOW");
     assert_eq!(key_count(node), before);
 }
 

@@ -5,7 +5,6 @@ use twinkeep_core::state::Table;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
-use crate::bounded_lists::start_old;
 use crate::node::{Json, base64};
 use crate::page_tokens::start;
 
@@ -27,28 +26,27 @@ fn put() -> (&'static str, &'static str, Value) {
 }
 
 #[tokio::test]
-async fn large_outcomes_are_repeated_from_small_records_from_version_23() {
-    for (node, is_small) in [(start_old().await, false), (start().await, true)] {
-        let tags = ["a", "b", "c", "d"].map(|key| json!({"key": key, "value": "v".repeat(128)}));
-        let mut grants = Vec::new();
-        for _ in 0..24 {
-            grants.push(
-                json!({"role": "ROLE_KEY_USER", "keyId": node.key(KeySpec::Aes256).await.key_id}),
-            );
-        }
-        let writes = [
-            ("owner", "CreateSecret", large_secret()),
-            put(),
-            ("key-admin", "TagKey", json!({"keyId": grants[0]["keyId"], "tags": tags})),
-            ("admin", "UpdateInstance", json!({"instanceId": "main", "tags": tags})),
-            ("admin", "GrantRoles", json!({"caller": "app", "grants": grants})),
-        ];
-        for (token, write) in (1..).zip(&writes) {
-            let first = send(&node, token, write).await;
-            assert_eq!(send(&node, token, write).await, first);
-            let rows = node.control.view().scan(Table::Tokens, &[token; 16], &[], 1).unwrap();
-            assert_eq!(rows[0].1.len() < 512, is_small, "{}", write.1);
-        }
+async fn large_outcomes_are_repeated_from_small_records() {
+    let node = start().await;
+    let tags = ["a", "b", "c", "d"].map(|key| json!({"key": key, "value": "v".repeat(128)}));
+    let mut grants = Vec::new();
+    for _ in 0..24 {
+        grants.push(
+            json!({"role": "ROLE_KEY_USER", "keyId": node.key(KeySpec::Aes256).await.key_id}),
+        );
+    }
+    let writes = [
+        ("owner", "CreateSecret", large_secret()),
+        put(),
+        ("key-admin", "TagKey", json!({"keyId": grants[0]["keyId"], "tags": tags})),
+        ("admin", "UpdateInstance", json!({"instanceId": "main", "tags": tags})),
+        ("admin", "GrantRoles", json!({"caller": "app", "grants": grants})),
+    ];
+    for (token, write) in (1..).zip(&writes) {
+        let first = send(&node, token, write).await;
+        assert_eq!(send(&node, token, write).await, first);
+        let rows = node.control.view().scan(Table::Tokens, &[token; 16], &[], 1).unwrap();
+        assert!(rows[0].1.len() < 512, "{}", write.1);
     }
 }
 

@@ -11,12 +11,9 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use twinkeep_core::access::Role;
-use twinkeep_core::id::{InstanceId, KeyId, Revision};
-use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::id::InstanceId;
 use twinkeep_pipeline::Peer;
 use twinkeep_pipeline::ports::Freshness;
-use twinkeep_state::command::Command;
 
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, TestNode, on_instance, principal};
@@ -105,13 +102,6 @@ impl Vault {
         assert!(status < 300, "{method} {path}: {status} {response}");
         response["data"].clone()
     }
-}
-
-fn set_version(node: &Json, version: ClusterVersion) {
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version, ..cluster }.store(state);
-    });
 }
 
 fn plaintext() -> Value {
@@ -314,22 +304,21 @@ async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
 }
 
 #[tokio::test]
-async fn a_login_returns_the_jwt_before_cluster_version_24() {
+async fn jwt_is_checked_at_login_and_works_as_a_token() {
     let (node, signer) = (Json::start().await, Signer::new("one"));
     node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
     node.bind("oidc.pay.ann", &[on_instance(Role::KeyUser, MAIN)]);
     let jwt = |signer: &Signer, claims| signer.bearer(claims).replace("Bearer ", "");
     let valid = jwt(&signer, json!({}));
-    set_version(&node, ClusterVersion::LOGIN_CHECKS);
     // Clients send their expired token with the next login.
-    let (stranger, applied) = (Vault::new(&node, "expired"), node.control.applied());
+    let stranger = Vault::new(&node, "expired");
     for path in ["auth/jwt/login", "auth/kubernetes/eu/login"] {
         let (_, response) =
             stranger.send("PUT", path, json!({"role": "r", "jwt": format!("{valid}\n")})).await;
-        assert_eq!(response["auth"]["client_token"], valid, "{response}");
+        assert!(response["auth"]["client_token"].as_str().is_some_and(|token| token != valid));
         assert!((1..=3000).contains(&response["auth"]["lease_duration"].as_u64().unwrap()));
     }
-    let ann = Vault::new(&node, &valid);
+    let (ann, applied) = (Vault::new(&node, &valid), node.control.applied());
     for (jwt, status) in [
         (jwt(&Signer::new("one"), json!({})), 403),
         (jwt(&signer, json!({"aud": "vault"})), 403),
@@ -346,7 +335,6 @@ async fn a_login_returns_the_jwt_before_cluster_version_24() {
         ann.send("PUT", "auth/token/renew-self", json!({})).await.1["auth"]["renewable"],
         true
     );
-    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 204);
     let bearer =
         request("PUT", "transit/random").header("authorization", format!("Bearer {valid}"));
     assert_eq!(Vault::new(&node, "").finish(bearer, json!({})).await.0, 200);
@@ -377,50 +365,32 @@ async fn what_cannot_be_honoured_is_refused() {
 }
 
 #[tokio::test]
-async fn kv_1_descriptions_and_wider_names_need_cluster_version_24() {
+async fn kv_1_descriptions_and_wider_names_are_accepted() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;
     let target = json!({"caller": "ann", "instanceId": "main"});
     node.ok("admin", "PutPolicy", json!({"target": target, "template": "secret-admin"})).await;
-    for version in [ClusterVersion::LOGIN_CHECKS, ClusterVersion::VAULT_MIGRATION] {
-        set_version(&node, version);
-        ann.data("PUT", "sys/mounts/new", json!({"type": "kv-v2", "description": "x"})).await;
-        for (path, body) in [
-            ("sys/mounts/old", json!({"type": "kv"})),
-            ("sys/mounts/secret/tune", json!({"description": "x"})),
-            ("secret/data/a:b", json!({"data": {}})),
-            ("secret/metadata/a%20b", json!({"max_versions": 1})),
-        ] {
-            let (status, response) = ann.send("PUT", path, body).await;
-            assert_eq!(
-                status < 300,
-                version == ClusterVersion::VAULT_MIGRATION,
-                "{path}: {response}"
-            );
-        }
+
+    ann.data("PUT", "sys/mounts/new", json!({"type": "kv-v2", "description": "x"})).await;
+    for (path, body) in [
+        ("sys/mounts/old", json!({"type": "kv"})),
+        ("sys/mounts/secret/tune", json!({"description": "x"})),
+        ("secret/data/a:b", json!({"data": {}})),
+        ("secret/metadata/a%20b", json!({"max_versions": 1})),
+    ] {
+        let (status, response) = ann.send("PUT", path, body).await;
+        assert!(status < 300, "{path}: {response}");
     }
 }
 
 #[tokio::test]
-async fn the_api_mounts_and_dotted_aliases_need_cluster_version_20() {
+async fn mounts_and_dotted_aliases_are_accepted() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;
     let mounts =
         json!({"instanceId": "main", "addMounts": [{"path": "a", "engine": "MOUNT_ENGINE_KV"}]});
-    for (version, status, reason) in [
-        (ClusterVersion::POST_QUANTUM, 501, "CLUSTER_VERSION_TOO_LOW"),
-        (ClusterVersion::VAULT_API, 200, "OK"),
-    ] {
-        set_version(&node, version);
-        assert_eq!(node.reason("ann", "UpdateInstance", mounts.clone()).await, reason);
-        assert_eq!(ann.status("PUT", "transit/encrypt/a.b").await, status);
-    }
-    let needed = ["alias/a-b", "alias/a.b"].map(|alias| {
-        let edit = LifecycleEdit::AddAlias(alias.parse().unwrap());
-        let key = KeyId::from_bytes([1; 16]);
-        Command::from(LifecycleChange::Edit { key, edit, expected: Revision::FIRST }).min_version()
-    });
-    assert_eq!(needed, [ClusterVersion::LIFECYCLE, ClusterVersion::VAULT_API]);
+    node.ok("ann", "UpdateInstance", mounts).await;
+    assert_eq!(ann.status("PUT", "transit/encrypt/a.b").await, 200);
 }
 
 #[tokio::test]

@@ -7,7 +7,6 @@ use twinkeep_core::access::Role;
 use twinkeep_core::id::{InstanceId, NodeId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::state::Table;
 use twinkeep_pipeline::parse::policy_document::{Kind, parse};
 use twinkeep_pipeline::ports::{ControlPlane as _, Laggard};
@@ -191,18 +190,13 @@ async fn deleted_policy_counts_while_a_lagging_node_may_hold_a_lease() {
 }
 
 #[tokio::test]
-async fn raising_the_version_finds_the_existing_policies() {
+async fn migration_finds_the_existing_policies() {
     let node = start().await;
     let in_main = create_key(&node, "main", json!({"graceS": 60})).await;
     let in_other = create_key(&node, "other", json!({"graceS": 60})).await;
-    let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-    let expected = cluster.revision;
-    node.control
-        .write(|state| ClusterRecord { version: ClusterVersion::TENANTS, ..cluster }.store(state));
+    node.control.store_as_version(15);
     node.policy(of_eve("main"), deny_by_tag()).await;
-    assert_eq!(tag_barriers(&node, &in_other).await, 1, "version 15 tracks no policies");
-
-    node.control.apply(None, Command::RaiseVersion { to: ClusterVersion::SCALING, expected });
+    node.control.migrate();
     assert_eq!(tag_barriers(&node, &in_main).await, 1);
     assert_eq!(tag_barriers(&node, &in_other).await, 0);
 }

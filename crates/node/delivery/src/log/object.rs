@@ -163,8 +163,8 @@ impl Signer for Pinned<'_> {
 }
 
 /// Builds an object. Returns `None` if the node is sealed, or signs with another key than `key`
-/// because the root key changed after the payload was encrypted. `requires` is `None` before
-/// cluster version 23.
+/// because the root key changed after the payload was encrypted. An object without `requires`
+/// has the format from before cluster version 23.
 pub fn sign(
     header: &Header,
     requires: Option<Vec<Reference>>,

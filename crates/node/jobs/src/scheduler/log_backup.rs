@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use twinkeep_api::maintenance::{current_head, folder, has_snapshot, newest_snapshot, propose};
 use twinkeep_audit::signed::PublicKey;
-use twinkeep_core::backup::{LogBackup, LogGap, LogHead, LogReport, Plan, Schedule};
+use twinkeep_core::backup::{BackupLinks, LogBackup, LogGap, LogHead, LogReport, Plan, Schedule};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_delivery::log::{self, Cause, Folder, Header, Link, Object};
@@ -180,10 +180,11 @@ impl<'a> Shipper<'a> {
         let complete_ms = part.complete_ms;
         match head {
             Some(head) if continues && head.last == part.after => {
+                let links = self.scheduler.backup_links(&self.plan)?;
                 // A restore needs the object that spans its snapshot's index.
                 let is_due = part.has_changes
                     || complete_ms.is_none()
-                    || self.unnamed_receipt().is_some()
+                    || self.unnamed_receipt(&links).is_some()
                     || self.is_older(self.uploaded_at, IDLE_MAX)
                     || newest_snapshot(&cluster, &schedule).is_some_and(|s| s.index > head.last);
                 if is_due && part.last > part.after {
@@ -294,8 +295,9 @@ impl<'a> Shipper<'a> {
         let complete_ms = complete_ms.unwrap_or(self.signed_ms);
         let (folder, node) = (folder.map_err(CallError::from)?, self.scheduler.me.get());
         let header = Header { folder, root, node, after, last, link, complete_ms };
-        let receipt = self.unnamed_receipt();
-        let requires = self.requires(&header, receipt).await;
+        let links = self.scheduler.backup_links(&self.plan)?;
+        let receipt = self.unnamed_receipt(&links);
+        let requires = self.requires(&header, &links, receipt).await;
         let object = self.sign(header, requires, payload, PublicKey(key)).await?;
         let stored = match timeout(UPLOAD_MAX, self.put(&object)).await {
             Ok(stored) => stored.map_err(RoundError::Call),
@@ -314,19 +316,19 @@ impl<'a> Shipper<'a> {
     }
 
     /// Returns the newest receipt, unless one of this leader's objects names it.
-    fn unnamed_receipt(&self) -> Option<Reference> {
-        let newest = Reference::parse(self.scheduler.backup_links(&self.plan)?.objects.first()?);
+    fn unnamed_receipt(&self, links: &BackupLinks) -> Option<Reference> {
+        let newest = Reference::parse(links.objects.first()?);
         newest.filter(|_| newest != self.named_receipt)
     }
 
     /// Returns what an object names apart from its parent: a new receipt, where earlier chains
-    /// ended, and the branches that it abandons. `None` before cluster version 23.
+    /// ended, and the branches that it abandons.
     async fn requires(
         &self,
         header: &Header,
+        links: &BackupLinks,
         receipt: Option<Reference>,
-    ) -> Option<Vec<Reference>> {
-        let links = self.scheduler.backup_links(&self.plan)?;
+    ) -> Vec<Reference> {
         let mut named = BTreeSet::from_iter(receipt);
         let own = self.last_upload.as_ref().filter(|(url, _)| *url == links.url);
         named.extend(own.map(|(_, object)| *object));
@@ -337,12 +339,12 @@ impl<'a> Shipper<'a> {
             named.extend(self.log_ends(header.folder, from).await.unwrap_or_default());
         }
         match header.link {
-            Link::Begins(_) => named.extend(self.scheduler.chain_ends(&links, header.folder)),
+            Link::Begins(_) => named.extend(self.scheduler.chain_ends(links, header.folder)),
             Link::Follows(parent) => {
                 named.remove(&Reference::log(header.folder, header.after, &parent));
             }
         }
-        Some(Vec::from_iter(named))
+        Vec::from_iter(named)
     }
 
     /// If this listing fails, the next receipt's listing finds the objects.
@@ -357,14 +359,15 @@ impl<'a> Shipper<'a> {
     async fn sign(
         &self,
         header: Header,
-        requires: Option<Vec<Reference>>,
+        requires: Vec<Reference>,
         payload: Vec<u8>,
         key: PublicKey,
     ) -> Result<Object, CallError> {
         let custody = Arc::clone(&self.scheduler.ports.custody);
         // Hashes several megabytes.
         let signed =
-            spawn_blocking(move || log::sign(&header, requires, &payload, &*custody, key)).await;
+            spawn_blocking(move || log::sign(&header, Some(requires), &payload, &*custody, key))
+                .await;
         let signed = signed.map_err(|error| ClusterError::Failed(error.into()))?;
         // The node was sealed, or the root key was switched.
         signed.ok_or(CallError::ConcurrentChange)

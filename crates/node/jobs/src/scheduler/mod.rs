@@ -31,7 +31,7 @@ use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
+use twinkeep_core::record::Record;
 use twinkeep_pipeline::Gate;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::{
@@ -87,9 +87,6 @@ impl Scheduler {
     fn can_propose(&self) -> bool {
         self.ports.custody.generation().is_some()
             && self.ports.control.freshness() == Freshness::Fresh
-            && self
-                .load::<ClusterRecord>()
-                .is_some_and(|cluster| cluster.version >= ClusterVersion::LIFECYCLE)
     }
 
     fn is_leader(&self) -> bool {

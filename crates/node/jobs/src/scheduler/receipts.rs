@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use twinkeep_core::backup::{BackupLinks, ChainEnd, Plan};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, RestoreHistory};
+use twinkeep_core::record::RestoreHistory;
 use twinkeep_delivery::BucketError;
 use twinkeep_delivery::log::Folder;
 use twinkeep_delivery::receipts::{Catalog, Receipt, Reference};
@@ -26,11 +26,9 @@ const SURVEY_MAX: Duration = Duration::from_secs(30);
 const OWN_MAX: usize = 256;
 
 impl Scheduler {
-    /// Returns what is known about the plan's bucket; `None` before cluster version 23.
-    pub(super) fn backup_links(&self, plan: &Plan) -> Option<BackupLinks> {
-        self.load::<ClusterRecord>()
-            .filter(|cluster| cluster.version >= ClusterVersion::BACKUP_HISTORY)?;
-        BackupLinks::of(&*self.ports.control.view(), plan).ok()
+    /// Returns what is known about the plan's bucket.
+    pub(super) fn backup_links(&self, plan: &Plan) -> Result<BackupLinks, CallError> {
+        Ok(BackupLinks::of(&*self.ports.control.view(), plan)?)
     }
 
     /// Returns where the latest chains in the bucket end, by their leaders' reports and by what

@@ -23,7 +23,7 @@ use twinkeep_core::backup::{
     BackupChange, BackupEdit, Backups, Failure, LogBackup, Plan, Schedule, Success,
 };
 use twinkeep_core::id::RequestId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion};
+use twinkeep_core::record::ClusterRecord;
 use twinkeep_delivery::BucketError;
 use twinkeep_delivery::log::Folder;
 use twinkeep_delivery::receipts::{Catalog, Receipt};
@@ -117,9 +117,9 @@ impl Scheduler {
             return false;
         }
         let newest = newest_snapshot(&cluster, schedule);
-        // After an upgrade, the newest snapshot gets its receipt at once.
+        // A snapshot that was stored without a receipt gets one at once.
         let lacks_receipt =
-            self.backup_links(&schedule.plan).is_some_and(|links| links.objects.is_empty());
+            self.backup_links(&schedule.plan).is_ok_and(|links| links.objects.is_empty());
         due_ms <= now_ms
             || lacks_receipt
             || newest.is_none_or(|newest| !is_usable(newest, &cluster, head))
@@ -203,30 +203,24 @@ impl Scheduler {
             .as_ref()
             .map_or(0, |catalog| expired_before(&catalog.counted(folder), name, plan.keep));
         let success = Success { name: name.to_string(), saved_ms: name.saved_ms(), bytes };
-        let edit = match self.backup_links(plan) {
-            Some(links) => {
-                let receipt = Receipt {
-                    snapshot,
-                    sha256,
-                    restore: folder.restore,
-                    is_continuous: plan.is_continuous(),
-                    expired_before,
-                    requires: Vec::new(),
-                };
-                // Also if the plan has changed, because the snapshot exists. Nothing expires then.
-                let receipt = if self.still_responsible(plan).is_ok() {
-                    receipt
-                } else {
-                    Receipt { expired_before: 0, ..receipt }
-                };
-                let objects = self
-                    .write_receipt(&writer, receipt, folder, &links, catalog.as_ref().ok())
-                    .await?;
-                BackupEdit::SavedWithReceipt(success, objects)
-            }
-            None => BackupEdit::Saved(success),
+        let links = self.backup_links(plan)?;
+        let receipt = Receipt {
+            snapshot,
+            sha256,
+            restore: folder.restore,
+            is_continuous: plan.is_continuous(),
+            expired_before,
+            requires: Vec::new(),
         };
-        self.commit_snapshot_result(plan, edit).await?;
+        // Also if the plan has changed, because the snapshot exists. Nothing expires then.
+        let receipt = if self.still_responsible(plan).is_ok() {
+            receipt
+        } else {
+            Receipt { expired_before: 0, ..receipt }
+        };
+        let objects =
+            self.write_receipt(&writer, receipt, folder, &links, catalog.as_ref().ok()).await?;
+        self.commit_snapshot_result(plan, BackupEdit::SavedWithReceipt(success, objects)).await?;
         tracing::info!(%name, bytes, "saved a scheduled snapshot");
         Ok(Saved { writer, folder, catalog, expired_before })
     }
@@ -305,9 +299,7 @@ impl Scheduler {
 
     /// Deletes the log objects that end before an index.
     async fn delete_log(&self, plan: &Plan, writer: &Writer, before: u64) -> Result<(), CallError> {
-        let has_log =
-            |cluster: &ClusterRecord| cluster.version >= ClusterVersion::CONTINUOUS_BACKUP;
-        let Some(cluster) = self.load().filter(has_log) else { return Ok(()) };
+        let Some(cluster) = self.load::<ClusterRecord>() else { return Ok(()) };
         let folder = folder(&*self.ports.control.view(), &cluster)?;
         let mut count = 0;
         let result = loop {

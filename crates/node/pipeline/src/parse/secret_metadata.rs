@@ -51,7 +51,7 @@ pub(crate) fn custom(entries: &[v1::Tag]) -> Result<BTreeMap<String, String>, Ca
     Ok(custom)
 }
 
-/// Returns `None` if a request changes nothing, so that it works before cluster version 20.
+/// Returns `None` if a request changes nothing.
 pub fn change(
     wire: Option<v1::SecretSettings>,
     entries: &[v1::Tag],

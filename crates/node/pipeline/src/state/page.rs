@@ -45,8 +45,6 @@ pub struct Tokens<'a> {
     pub custody: &'a dyn KeyCustody,
     /// Names the RPC, the instance and the caller. An encrypted token is valid only for them.
     pub list: String,
-    /// Whether all nodes accept encrypted tokens. Until then, hidden rows never end a page.
-    pub(crate) may_encrypt: bool,
 }
 
 impl Tokens<'_> {
@@ -80,7 +78,6 @@ pub async fn scan<Id: Clone + ToString, R>(
     bytes: fn(&R) -> usize,
     chunk: impl Fn(Option<Id>, usize) -> Result<Vec<(Id, Row<R>)>, CallError>,
 ) -> Result<Page<R>, CallError> {
-    let tokens = tokens.filter(|tokens| tokens.may_encrypt);
     let hidden_max = hidden_rows_max()?;
     let mut page = Page { shown: Vec::new(), next_token: String::new() };
     let (mut visible, mut hidden, mut page_bytes) = (0, 0, 0);

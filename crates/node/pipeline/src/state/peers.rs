@@ -15,7 +15,7 @@ use twinkeep_core::state::{Fault, Read};
 /// Most entries of each list in a report. Reports share a connection with heartbeats.
 pub const ENTRIES_MAX: usize = 512;
 
-/// One node's report. The witness and older software send an empty one.
+/// One node's report. The witness sends an empty one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Report {
     /// Whether it serves keys.

@@ -198,15 +198,9 @@ impl Records {
         }
     }
 
-    /// Returns the cluster version.
+    /// Returns the cluster version; 0 until this node has the cluster's record.
     pub fn cluster_version(&self) -> Result<ClusterVersion, Fault> {
         Ok(self.version_and_incarnation()?.0)
-    }
-
-    /// Tells whether Vault's path rules are evaluated as from cluster version 26. They are if the
-    /// version cannot be read.
-    pub fn has_vault_denies(&self) -> bool {
-        !self.cluster_version().is_ok_and(|version| version < ClusterVersion::VAULT_DENIES)
     }
 
     pub(super) fn incarnation(&self) -> Result<Incarnation, Fault> {
@@ -217,7 +211,7 @@ impl Records {
         let both = self.fetch(&self.cluster_version, &(), |cluster: ClusterRecord| {
             (cluster.version, cluster.incarnation)
         })?;
-        Ok(both.map_or((ClusterVersion::FIRST, Incarnation::FIRST), |both| *both))
+        Ok(both.map_or((ClusterVersion(0), Incarnation::FIRST), |both| *both))
     }
 
     /// Reads the cluster's record. It is not cached.

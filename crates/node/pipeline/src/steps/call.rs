@@ -12,7 +12,7 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Request, Subject};
-use twinkeep_core::record::{Binding, ClusterVersion, InstanceRecord, KeyRecord};
+use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord};
 use twinkeep_core::secret::Secret;
 use twinkeep_envelope::{Context, Randomness};
 use twinkeep_proto::v1::method::ENCRYPT;
@@ -238,11 +238,8 @@ impl AdmittedCall {
     }
 
     pub(super) fn request<'a>(&'a self, subject: Subject<'a>) -> Request<'a> {
-        let vault = self.audit_record.peer.vault_request.as_deref();
-        let has_vault_denies = vault.is_none() || self.records().has_vault_denies();
         Request {
-            vault,
-            has_vault_denies,
+            vault: self.audit_record.peer.vault_request.as_deref(),
             role: self.authenticated.role(),
             rule_default: self.rule_default(),
             ..Request::new(self.permission(), subject, self.audit_record.source())
@@ -336,19 +333,9 @@ impl AdmittedCall {
         }
     }
 
-    /// Returns the permission that the call's RPC declares, or before cluster version 22 the one
-    /// that includes it.
-    pub fn permission(&self) -> Permission {
-        let declared = self.operation.permission;
-        declared.broader().filter(|_| !self.has_access_rules()).unwrap_or(declared)
-    }
-
-    /// Tells whether the rules of cluster version 22 apply. They do if the version cannot be read.
-    pub fn has_access_rules(&self) -> bool {
-        !self
-            .records()
-            .cluster_version()
-            .is_ok_and(|version| version < ClusterVersion::ACCESS_RULES)
+    /// Returns the permission that the call's RPC declares.
+    pub const fn permission(&self) -> Permission {
+        self.operation.permission
     }
 
     /// Returns the audit record that is written when the call ends.

@@ -10,7 +10,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Epoch;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
+use twinkeep_core::record::{ClusterRecord, Digest, Record as _, Token};
 use twinkeep_core::root::RootState;
 use twinkeep_proto::v1::PendingZone;
 use twinkeep_state::command::{Command, Proposal};
@@ -120,22 +120,10 @@ impl Changes {
         &*self.custody
     }
 
-    /// Returns the cluster's record, if all members understand a version. A command that older ones
-    /// cannot read is not left to `apply`: they would refuse the whole batch, and newer ones that
-    /// command alone.
-    pub fn cluster_from(&self, needed: ClusterVersion) -> Result<ClusterRecord, CallError> {
+    /// Reads the cluster's record.
+    pub fn cluster(&self) -> Result<ClusterRecord, CallError> {
         let cluster = ClusterRecord::load(&*self.control.view(), &())?;
-        let cluster =
-            cluster.ok_or_else(|| CallError::Missing("the cluster's record".to_owned()))?;
-        if cluster.version < needed {
-            return Err(Refusal::VersionTooLow { present: cluster.version, needed }.into());
-        }
-        Ok(cluster)
-    }
-
-    /// Tells whether the cluster version enforces the assignments of shared resources.
-    pub fn assigns_resources(&self) -> Result<bool, CallError> {
-        Ok(self.cluster_from(ClusterVersion(0))?.version >= ClusterVersion::TENANTS)
+        cluster.ok_or_else(|| CallError::Missing("the cluster's record".to_owned()))
     }
 
     /// Waits until this node's state is fresh, and checks that the caller still has the roles that
@@ -306,7 +294,7 @@ impl Changes {
             std::array::from_fn(|at| mixed[at])
         });
         let digest: Digest = self.custody.request_digest(&*self.control.view(), request)?;
-        // The same before and after `raise-version`, so that a retry finds its first attempt.
+        // Stored tokens name the broader permission, and a retry must find its first attempt.
         let operation = call.permission().broader().unwrap_or(call.permission());
         Ok(Token { token: exact, operation, digest })
     }

@@ -5,8 +5,6 @@ use twinkeep_core::access::{Permission, Rights};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::{AuthMount, RoleKey, RoleName, Source};
 use twinkeep_core::policy::{Effect, Statement, Subject};
-use twinkeep_core::record::ClusterVersion;
-use twinkeep_core::state::Fault;
 use twinkeep_state::command::Command;
 
 use super::AdmittedCall;
@@ -14,7 +12,6 @@ use super::authenticate::{Authenticated, Proof};
 use crate::error::CallError;
 use crate::parse::reference::InstanceRef;
 use crate::state::caller::Caller;
-use crate::state::records::Records;
 
 const CREATES_CREDENTIAL: &str = "a token from a login cannot create credentials, login roles or \
                                   issuers, except the secret ids of a login role that its policy \
@@ -22,13 +19,12 @@ const CREATES_CREDENTIAL: &str = "a token from a login cannot create credentials
 
 impl Authenticated {
     /// Tells whether the credential is a token from a login, or a child of such a token or a JWT.
-    fn is_from_login(&self, records: &Records) -> Result<bool, Fault> {
-        let Proof::ShortLived(token) = &self.proof else { return Ok(false) };
-        Ok(match token.claims.source {
-            Source::Role { .. } => true,
-            Source::Jwt { .. } => records.cluster_version()? >= ClusterVersion::LOGIN_DELEGATION,
+    fn is_from_login(&self) -> bool {
+        let Proof::ShortLived(token) = &self.proof else { return false };
+        match token.claims.source {
+            Source::Role { .. } | Source::Jwt { .. } => true,
             Source::Token { .. } => false,
-        })
+        }
     }
 
     /// Refuses a login's token the calls that create credentials.
@@ -36,7 +32,6 @@ impl Authenticated {
         &self,
         permission: Permission,
         caller: &Caller,
-        records: &Records,
     ) -> Result<(), CallError> {
         use Permission as P;
         let creates_credential = match permission {
@@ -50,7 +45,7 @@ impl Authenticated {
             P::CreateSecretId => !caller.by_policy.contains(permission),
             _ => false,
         };
-        if creates_credential && self.is_from_login(records)? {
+        if creates_credential && self.is_from_login() {
             return Err(CallError::NeedsMoreAccess(CREATES_CREDENTIAL));
         }
         Ok(())
@@ -73,7 +68,7 @@ impl AdmittedCall {
             None => self.require(&request)?,
         }
         if request.permission == Permission::CreateSecretId
-            && self.authenticated.is_from_login(self.records())?
+            && self.authenticated.is_from_login()
             && !request.decide(self.binding(), &Rights::default()).is_allowed()
         {
             return Err(CallError::NeedsMoreAccess(CREATES_CREDENTIAL));
@@ -88,7 +83,7 @@ impl AdmittedCall {
             one.effect == Effect::Allow && one.permissions().contains(Permission::CreateSecretId)
         };
         let mut statements = change.policy.iter().flat_map(|policy| policy.statements());
-        if self.authenticated.is_from_login(self.records())? && statements.any(delegates) {
+        if self.authenticated.is_from_login() && statements.any(delegates) {
             return Err(CallError::NeedsMoreAccess(
                 "a token from a login cannot set a policy that allows CreateSecretId; call with a \
                  certificate or a stored token",

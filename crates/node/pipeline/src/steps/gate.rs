@@ -491,15 +491,11 @@ impl Gate {
             return Err(CallError::Denied(operation.permission));
         }
         if let Some(request) = &audit_record.peer.vault_request
-            && caller.binding.refuses_vault_request(
-                operation.permission,
-                request,
-                self.caches.records.has_vault_denies(),
-            )
+            && caller.binding.refuses_vault_request(operation.permission, request, true)
         {
             return Err(CallError::Denied(operation.permission));
         }
-        authenticated.check_may_call(operation.permission, &caller, &self.caches.records)?;
+        authenticated.check_may_call(operation.permission, &caller)?;
         if let Some(statement) =
             caller.denying_statement(operation.permission, audit_record.source())
         {

@@ -53,9 +53,7 @@ impl AdmittedCall {
         holder: Option<KeyId>,
     ) -> Result<(), CallError> {
         let name = self.name(instance, Some(alias), false);
-        let Some(statement) =
-            self.binding().denies_use_of_name(name).filter(|_| self.has_access_rules())
-        else {
+        let Some(statement) = self.binding().denies_use_of_name(name) else {
             return self.may_reuse_alias(instance, alias, holder);
         };
         self.audit_record.annotate(|fields| fields.denied_by(statement));
@@ -71,7 +69,7 @@ impl AdmittedCall {
         alias: Option<&'a AliasName>,
         is_transit: bool,
     ) -> Subject<'a> {
-        match alias.filter(|_| self.has_access_rules()) {
+        match alias {
             Some(alias) => Subject::KeyName { instance, alias, is_transit },
             None => Subject::Instance(instance),
         }
@@ -112,9 +110,6 @@ impl Authorized<'_, Cached<KeyRecord>> {
     /// Checks an alias that the key is about to get against the Denies on that name.
     pub fn may_get_alias(&self, alias: &AliasName) -> Result<(), CallError> {
         let (call, mut named) = (self.call(), KeyRecord::clone(self.resource()));
-        if !call.has_access_rules() {
-            return Ok(());
-        }
         named.lifecycle.aliases.insert(alias.clone(), AliasTimes { created_ms: 0, updated_ms: 0 });
         call.require_not_denied(&call.request(Subject::Key(&named)))?;
         if self.has_known_material()? {

@@ -12,8 +12,7 @@ use twinkeep_core::login::{
     Source, Via, admits,
 };
 use twinkeep_core::name::CallerName;
-use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{Binding, ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_core::tenancy::BindingEdit;
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
@@ -166,11 +165,7 @@ impl Gate {
         record: &PendingRecord,
     ) -> Result<Authenticated, CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
-        let (present, session) = (records.cluster_version()?, request.aws_session.as_ref());
-        let needed = session.map_or(ClusterVersion::LOGINS, |_| ClusterVersion::AWS_APPLICATIONS);
-        if present < needed {
-            return Err(Refusal::VersionTooLow { present, needed }.into());
-        }
+        let session = request.aws_session.as_ref();
         let (role, via, proof_ms) = match (&peer.principal, session) {
             (Principal::AccessKey(signed), Some(_)) => {
                 record.set_principal(peer.principal(Some(&signed.caller)));

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 use twinkeep_core::access::{Permission, PermissionSet, Resource, Scope};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::state::Fault;
 
 use super::message::AuditFields;
@@ -42,7 +41,7 @@ impl<'a> NameScope<'a> {
         let defaults = &caller.binding.attached.defaults;
         if !defaults.pinned && caller.cluster_wide.contains(permission) {
             let reach = records.reach_of(caller)?;
-            if reach.everywhere.contains(permission) || !has_access_rules(records)? {
+            if reach.everywhere.contains(permission) {
                 return Ok(Self::All);
             }
             let limited = reach.limited.iter().filter(|(id, allowed)| {
@@ -56,8 +55,7 @@ impl<'a> NameScope<'a> {
             return Ok(Self::Within(defaults.instances.as_slice().into()));
         }
         let accessible = homes(records, caller)?;
-        // Before that version no caller has defaults, and names resolve in all of its instances.
-        if accessible.len() > 1 && records.cluster_version()? >= ClusterVersion::TENANTS {
+        if accessible.len() > 1 {
             return Ok(Self::Ambiguous);
         }
         Ok(Self::Within(accessible.into()))
@@ -90,10 +88,6 @@ impl<'a> NameScope<'a> {
     }
 }
 
-fn has_access_rules(records: &Records) -> Result<bool, Fault> {
-    Ok(records.cluster_version()? >= ClusterVersion::ACCESS_RULES)
-}
-
 /// Returns the default instance of an authenticated JWT's rule, unless the caller's are pinned.
 pub fn rule_default(peer: &Peer, caller: &Caller) -> Option<InstanceId> {
     match &peer.principal {
@@ -107,20 +101,17 @@ pub fn rule_default(peer: &Peer, caller: &Caller) -> Option<InstanceId> {
 /// Returns the instances that the names of a caller without a default could mean.
 fn homes(records: &Records, caller: &Caller) -> Result<Vec<InstanceId>, Fault> {
     match &caller.binding.attached.homes {
-        // Always before cluster version 22.
         none if none.is_empty() => unreleased(records, records.instances_of(caller)?),
         homes => Ok(homes.iter().copied().collect()),
     }
 }
 
-/// Tells whether a caller has something to do with the keys or secrets of every instance. Before
-/// cluster version 22, any cluster-wide role or Allow counts.
+/// Tells whether a caller has something to do with the keys or secrets of every instance.
 fn covers_all(records: &Records, caller: &Caller) -> Result<bool, Fault> {
     // Every role that can do anything with a key can describe it.
     Ok(caller.cluster_wide != PermissionSet::default()
         && (caller.rights.allow(Permission::DescribeKey, Resource::Cluster)
-            || records.reach_of(caller)?.has_policy_everywhere
-            || !has_access_rules(records)?))
+            || records.reach_of(caller)?.has_policy_everywhere))
 }
 
 /// Tells whether a role or policy gives a caller anything in an instance.
@@ -199,8 +190,7 @@ impl AdmittedCall {
             })
         };
         let scopes = &self.caller.policy_scopes;
-        scopes.contains(&instance)
-            || scopes.contains(&InstanceId::CLUSTER) && (is_reached() || !self.has_access_rules())
+        scopes.contains(&instance) || scopes.contains(&InstanceId::CLUSTER) && is_reached()
     }
 
     /// Tells whether the caller may have anything to do with the instance's secrets.

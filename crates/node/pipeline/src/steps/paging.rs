@@ -1,10 +1,8 @@
 //! Binds page tokens to the call that returns them.
 
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::record::ClusterVersion;
 
 use super::AdmittedCall;
-use crate::error::CallError;
 use crate::ports::KeyCustody;
 use crate::state::orders::Orders;
 use crate::state::page::Tokens;
@@ -16,15 +14,8 @@ impl AdmittedCall {
     }
 
     /// Returns the caller's page tokens for this RPC's list in an instance.
-    pub fn page_tokens<'a>(
-        &self,
-        custody: &'a dyn KeyCustody,
-        instance: InstanceId,
-    ) -> Result<Tokens<'a>, CallError> {
-        Ok(Tokens {
-            custody,
-            list: format!("{}/{instance}/{}", self.operation.method.name, self.caller()),
-            may_encrypt: self.records().cluster_version()? >= ClusterVersion::SCALING,
-        })
+    pub fn page_tokens<'a>(&self, custody: &'a dyn KeyCustody, instance: InstanceId) -> Tokens<'a> {
+        let list = format!("{}/{instance}/{}", self.operation.method.name, self.caller());
+        Tokens { custody, list }
     }
 }

@@ -8,7 +8,7 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::freshness::{LEASE_MAX, WhenStale};
 use twinkeep_core::id::{InstanceId, NodeId};
 use twinkeep_core::policy::labels_decide_access;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_proto::v1::PendingZone;
 use twinkeep_state::apply;
@@ -159,9 +159,7 @@ impl Changes {
         // This node then knows every policy that was committed before the change. A node that has
         // applied a later policy has applied the change too.
         self.caught_up(call, reached).await?;
-        // Older versions do not track which policies depend on tags and aliases.
-        let may_revoke = call.records().cluster_version()? < ClusterVersion::SCALING
-            || labels_decide_access(&*self.control().view(), instance)?;
+        let may_revoke = labels_decide_access(&*self.control().view(), instance)?;
         Ok(if may_revoke { Wait::Barrier } else { Wait::Visible })
     }
 }
@@ -170,9 +168,8 @@ impl Changes {
 struct PendingNodes {
     nodes: Vec<NodeRecord>,
     now_ms: UnixMs,
-    /// How far the replicated clock is behind; it stops while zones disagree about the time. Before
-    /// cluster version 6, removals were dated by this clock alone, and the removing node's own
-    /// clock may be the one that is behind.
+    /// How far the replicated clock is behind; it stops while zones disagree about the time. A
+    /// removal is dated by this clock or by the removing node's, which may be behind too.
     behind_ms: u64,
     /// The longest that a lease may last which began now.
     lease_ms: u64,

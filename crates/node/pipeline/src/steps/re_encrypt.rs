@@ -28,10 +28,10 @@ impl AdmittedCall {
         keeps_parameters: bool,
     ) -> Result<[Authorized<'_, Cached<KeyRecord>>; 2], CallError> {
         let authorize = || {
-            let (to, has_rules) = (self.find_key(destination)?, self.has_access_rules());
+            let to = self.find_key(destination)?;
             let rewrap = Request {
                 context: new_context.pairs(),
-                destination: has_rules.then_some(to.instance),
+                destination: Some(to.instance),
                 ..self.request(Subject::Key(&to))
             };
             let encrypt = Request { permission: Permission::ReEncrypt, ..rewrap };
@@ -42,12 +42,7 @@ impl AdmittedCall {
             // Whether these decrypt reveals the padding, and repeated calls reveal the plaintext.
             let is_raw =
                 matches!(from.spec, KeySpec::Aes128Raw | KeySpec::Aes192Raw | KeySpec::Aes256Raw);
-            if has_rules
-                && from.id == to.id
-                && context == new_context
-                && keeps_parameters
-                && !is_raw
-            {
+            if from.id == to.id && context == new_context && keeps_parameters && !is_raw {
                 self.require(&rewrap)?;
                 return Ok([to.clone(), to.clone()]);
             }

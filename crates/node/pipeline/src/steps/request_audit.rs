@@ -146,12 +146,10 @@ impl fmt::Debug for RequestAudit {
 impl Gate {
     /// Records a request that has ended without a call, if its credential is known.
     pub async fn audit_request(&self, request: &RequestAudit, code: Code) {
-        if self.audits_every_request() {
-            for peer in request.senders() {
-                // Loads the keys of a JWT's issuer.
-                if self.accepts(&peer).await {
-                    break;
-                }
+        for peer in request.senders() {
+            // Loads the keys of a JWT's issuer.
+            if self.accepts(&peer).await {
+                break;
             }
         }
         self.audit_request_now(request, Some(code));
@@ -160,7 +158,7 @@ impl Gate {
     /// As [`Self::audit_request`], without loading an issuer's keys. `code` is `None` if the client
     /// has disconnected.
     pub fn audit_request_now(&self, request: &RequestAudit, code: Option<Code>) {
-        if request.is_settled.swap(true, Ordering::Relaxed) || !self.audits_every_request() {
+        if request.is_settled.swap(true, Ordering::Relaxed) {
             return;
         }
         let Some((holder, peer)) = request.holder(self) else { return };

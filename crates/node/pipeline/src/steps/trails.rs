@@ -1,15 +1,15 @@
 //! Chooses the instances whose trails show a request.
 //!
-//! A record belongs to the instance that its request names. From cluster version 22 on, it also
-//! goes to the caller's own instances if it would otherwise be in none that the caller has access
-//! to. These rules never add a record to another tenant's trail.
+//! A record belongs to the instance that its request names. It also goes to the caller's own
+//! instances if it would otherwise be in none that the caller has access to. These rules never add
+//! a record to another tenant's trail.
 
 use std::borrow::Cow;
 
 use twinkeep_audit::call::Decision;
 use twinkeep_core::access::{Class, Permission, PermissionSet, Scope};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::record::{ClusterVersion, InstanceRecord};
+use twinkeep_core::record::InstanceRecord;
 
 use super::audit::PendingRecord;
 use super::authenticate::Authenticated;
@@ -36,11 +36,6 @@ pub(super) struct Attribution {
 }
 
 impl Gate {
-    /// Tells whether the cluster version has the rules of this module.
-    pub(super) fn audits_every_request(&self) -> bool {
-        self.caches.records.cluster_version().is_ok_and(|now| now >= ClusterVersion::ACCESS_RULES)
-    }
-
     /// Returns the instances in which a caller's names resolve. A cluster-wide caller has no own
     /// instances: its requests may concern any tenant.
     fn own_instances<'a>(&self, peer: &Peer, caller: &'a Caller) -> Cow<'a, [InstanceId]> {
@@ -63,7 +58,7 @@ impl Gate {
 
     /// Tells whether a peer's credential is known, even if it is revoked or has expired.
     pub fn knows(&self, peer: &Peer) -> bool {
-        self.audits_every_request() && self.holder(peer, None).is_some()
+        self.holder(peer, None).is_some()
     }
 
     /// Returns the instance that a refused request with a known credential was meant for, so that
@@ -117,18 +112,14 @@ impl Gate {
             Some(_) => Cow::Borrowed(addressed.as_slice()),
             None => self.own_instances(peer, caller),
         };
-        if !trails.is_empty() && self.audits_every_request() {
-            let copies = if is_cryptographic(record.method) { 1 } else { COPIES_MAX };
-            trails.iter().take(copies).for_each(|id| fields.add_trail(*id));
-        }
+        let copies = if is_cryptographic(record.method) { 1 } else { COPIES_MAX };
+        trails.iter().take(copies).for_each(|id| fields.add_trail(*id));
     }
 
     /// Chooses the trails for a call that is abandoned or shed while it waits for newer state. That
     /// wait tells the sender that its credential is valid.
     pub(super) fn place_waiting(&self, record: &PendingRecord, sender: &Authenticated) {
-        if self.audits_every_request()
-            && let Ok(caller) = self.caches.records.caller_in(&sender.name, sender.instance())
-        {
+        if let Ok(caller) = self.caches.records.caller_in(&sender.name, sender.instance()) {
             let own = self.own_instances(&record.peer, &caller);
             record.set_waiting_trails(own.iter().copied().take(COPIES_MAX).collect());
         }
@@ -148,7 +139,6 @@ impl Gate {
         let (records, permission) =
             (&self.caches.records, wire::permission(record.method.permission));
         let holder = match error {
-            CallError::Unauthenticated(_) if !self.audits_every_request() => None,
             CallError::Unauthenticated(refusal) => self
                 .holder(&record.peer, Some(refusal))
                 .or_else(|| record.request_audit.as_ref()?.claimed_holder(self))
@@ -173,13 +163,11 @@ impl Gate {
             if record.decision(Some(error)) == Decision::Allow {
                 return self.place_allowed(record, &caller, fields);
             }
-            if self.audits_every_request() {
-                if let Some(permission) = permission.filter(|_| fields.instance.is_none()) {
-                    self.resolve_own(fields, &record.peer, &caller, permission);
-                }
-                let addressed = record.addressed_instance();
-                self.place_refused(fields, &record.peer, &holder, &caller, addressed);
+            if let Some(permission) = permission.filter(|_| fields.instance.is_none()) {
+                self.resolve_own(fields, &record.peer, &caller, permission);
             }
+            let addressed = record.addressed_instance();
+            self.place_refused(fields, &record.peer, &holder, &caller, addressed);
             foreign
                 .extend(fields.trails().filter(|id| !self.has_access(&record.peer, &caller, *id)));
         });

@@ -4,7 +4,7 @@ use twinkeep_core::access::Permission;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::lifecycle::{AliasName, InstanceAlias, LifecycleRefusal, used_aliases};
 use twinkeep_core::policy::{Request, Subject};
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 
 use super::AdmittedCall;
 use crate::error::CallError;
@@ -32,9 +32,6 @@ impl AdmittedCall {
         holder: Option<KeyId>,
     ) -> Result<(), CallError> {
         let records = self.records();
-        if records.cluster_version()? < ClusterVersion::LOGIN_DELEGATION {
-            return Ok(());
-        }
         // An unqualified name can resolve in several instances, so the caller could also free the
         // name in one instance and create it in another.
         let instances = records.instances()?;

@@ -91,12 +91,6 @@ async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Respo
         Err(_) => read(body, UNSIGNED_BODY_BYTES_MAX).await.unwrap_or_default(),
     };
     let api = api(head)?;
-    if !operations.records_https() {
-        return Err(Code::Unsupported.because(
-            "the instance API needs cluster version 14; upgrade all nodes, then run `twinkeep \
-             cluster raise-version`",
-        ));
-    }
     let call_as = |principal| Call {
         operations,
         api,

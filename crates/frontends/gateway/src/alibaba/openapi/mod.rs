@@ -16,14 +16,12 @@ mod signature;
 mod values;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::Request;
 use axum::response::Response;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use twinkeep_api::Operations;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_net::ConnectInfo;
 use twinkeep_pipeline::{Principal, SignatureError};
 
@@ -71,7 +69,6 @@ pub(super) struct OpenApi {
     nonces: Nonces,
     bodies: BodyReader,
     cursors: Cursors,
-    is_enabled: AtomicBool,
 }
 
 /// Returns the response to a request whose body could not be read.
@@ -91,7 +88,6 @@ impl OpenApi {
             nonces: Nonces::new(NONCES_MAX),
             bodies: BodyReader::new(),
             cursors: Cursors::default(),
-            is_enabled: AtomicBool::new(false),
         }
     }
 
@@ -124,11 +120,6 @@ impl OpenApi {
         if head.method != Method::GET && head.method != Method::POST {
             return Err(Code::HTTP_METHOD.with("use GET or POST"));
         }
-        if !self.is_enabled(operations) {
-            return Err(Code::UNSUPPORTED.with(
-                "the OpenAPI needs cluster version 14; run `twinkeep cluster raise-version`",
-            ));
-        }
         check_repeated_headers(&head.headers, &["authorization", "x-acs-"])
             .map_err(|problem| Code::INVALID.with(problem))?;
         let params = Params::parse(head.uri.query().unwrap_or_default(), body)?;
@@ -158,16 +149,6 @@ impl OpenApi {
         }
         params.check_known(action.name, action.params)?;
         session.run(&params).await
-    }
-
-    /// Before this version, AccessKeys work only for XKS. Installing new software must not widen
-    /// their access.
-    fn is_enabled(&self, operations: &Operations) -> bool {
-        self.is_enabled.load(Ordering::Relaxed) || {
-            let is_enabled = operations.cluster_version() >= Some(ClusterVersion::ACCESS_POINTS);
-            self.is_enabled.store(is_enabled, Ordering::Relaxed);
-            is_enabled
-        }
     }
 
     fn authenticate(

@@ -117,9 +117,7 @@ pub(super) async fn delete_material(session: &Session<'_>, params: &Params) -> R
     let key = imported_key(session).await?;
     let current = key.primary_version.clone().unwrap_or_default().version_id;
     let version = named_version(params, &key)?.unwrap_or(current);
-    // Naming a version needs cluster version 25, as does a second material.
-    let key_version_id =
-        if key.imported_materials.is_empty() { String::new() } else { version.clone() };
+    let key_version_id = version.clone();
     let out =
         rpc!(session, DeleteKeyMaterialRequest { key_id: key.key_id.clone(), key_version_id })?;
     Ok(revoked(reply(&key, &version), out.effective_everywhere))

@@ -1,7 +1,6 @@
 //! AppRole, Kubernetes and JWT logins. The parameters select the method, whatever the mount is.
 
 use http::StatusCode;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1;
 
 use super::token;
@@ -60,15 +59,9 @@ pub(super) async fn log_in(call: &Call<'_>) -> Outcome {
 
 /// Signs in the caller that the issuer's rules name. The call's token is the JWT.
 async fn by_rules(call: &Call<'_>) -> Outcome {
-    let has_children = call.client.operations().cluster_version() >= Some(ClusterVersion::LOGINS);
-    let child = if has_children {
-        call.rpc(v1::CreateChildTokenRequest::default()).await.ok()
-    } else {
-        None
-    };
-    let reply = match child {
-        Some(child) => token::issued(&child.token, &child.details.unwrap_or_default(), true),
-        None => token::unchanged(call).await?,
+    let reply = match call.rpc(v1::CreateChildTokenRequest::default()).await {
+        Ok(child) => token::issued(&child.token, &child.details.unwrap_or_default(), true),
+        Err(_) => token::unchanged(call).await?,
     };
     if call.params.text("role")?.is_none_or(|role| role.is_empty()) {
         return Ok(reply);

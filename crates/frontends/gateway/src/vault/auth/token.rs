@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1;
 
 use super::{now_ms, revoked, seconds};
@@ -113,17 +112,6 @@ pub(super) async fn renew(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
-    // An older cluster's login returns the JWT itself, and clients fail if they cannot end their
-    // session.
-    if call.client.operations().cluster_version() < Some(ClusterVersion::LOGINS) {
-        let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
-        if identity.credential_type() == v1::CredentialType::Jwt {
-            return Ok(Reply::empty().with_warning(
-                "the JWT was not revoked, and is valid until it expires; logins return revocable \
-                 tokens after `twinkeep cluster raise-version`",
-            ));
-        }
-    }
     Ok(revoked(call.rpc(v1::RevokeOwnTokenRequest::default()).await?.effective_everywhere))
 }
 

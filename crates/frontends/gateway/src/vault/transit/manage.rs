@@ -3,7 +3,6 @@
 use http::StatusCode;
 use twinkeep_core::access::Permission;
 use twinkeep_core::lifecycle::ROTATION_DAYS;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1::{self, ErrorReason, KeySpec};
 
 use super::batch;
@@ -135,11 +134,7 @@ async fn create_if_missing(
         Err(error) if error.is(ErrorReason::AlreadyExists) => {
             operations.catch_up().await;
             // The name may belong to a key that is closed to the caller.
-            if exists() || operations.cluster_version() < Some(ClusterVersion::ACCESS_RULES) {
-                Ok(false)
-            } else {
-                Err(Error { status: StatusCode::FORBIDDEN, ..error })
-            }
+            if exists() { Ok(false) } else { Err(Error { status: StatusCode::FORBIDDEN, ..error }) }
         }
         Err(error) => Err(error),
     }

@@ -8,7 +8,7 @@ use twinkeep_core::access_point::{
     AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog, Definition,
     DefinitionPage, NamedPolicy, NetworkRule,
 };
-use twinkeep_core::record::{Binding, ClusterVersion, Token};
+use twinkeep_core::record::{Binding, Token};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -48,15 +48,12 @@ impl AccessPoints {
         edit: impl Fn(&dyn Read) -> Result<AccessPointEdit, CallError> + Send + Sync,
     ) -> Result<(Propagation, Reached), CallError> {
         call.on_cluster()?;
-        self.changes.cluster_from(ClusterVersion::ACCESS_POINTS)?;
         let addition = Addition::default();
         let command = || {
             // Both before the definition is read, so that a later change conflicts.
             let (index, view) =
                 (self.changes.control().applied_index(), self.changes.control().view());
             let expected = Catalog::stored(&*view)?.revision;
-            let version = self.changes.cluster_from(ClusterVersion::ACCESS_POINTS)?.version;
-            let as_of = (version >= ClusterVersion::SCALING).then_some(index);
             let edit = edit(&*view)?;
             call.audit_record().describe_change(|fields| fields.access_point_edit(&edit));
             let is_new = is_addition(&*view, &edit)?;
@@ -64,7 +61,7 @@ impl AccessPoints {
                 check_unused(&call.records().caller(name)?.binding)?;
             }
             addition.set(is_new);
-            Ok(AccessPointChange { edit, expected, as_of }.into())
+            Ok(AccessPointChange { edit, expected, as_of: Some(index) }.into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))

@@ -9,7 +9,7 @@ use twinkeep_core::approvals::{
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_core::state::Read;
 use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -52,8 +52,7 @@ impl Handle<op::ListApprovals> for Approvals {
             approvals,
             next_page_token: next.unwrap_or_default(),
             rule_scopes: rule_scopes(call, &*view)?,
-            restrictions_exempt: call.records().cluster_version()?
-                >= ClusterVersion::APPROVAL_REVIEWS,
+            restrictions_exempt: true,
             state_index: 0,
         })
     }
@@ -131,7 +130,6 @@ impl Handle<op::SetApprovalReason> for Approvals {
         let id = field::parse("approval_id", &request.approval_id)?;
         let reason = field::reason(&request.reason)?;
         let command = || -> Result<Command, CallError> {
-            self.changes.cluster_from(ClusterVersion::APPROVAL_REVIEWS)?;
             let view = self.changes.control().view();
             if !is_requester(call, &*view, &self.find(call, &*view, id)?)? {
                 return Err(CallError::NeedsMoreAccess("only its requester can give a reason"));

@@ -4,7 +4,7 @@ use twinkeep_core::access::Resource;
 use twinkeep_core::approvals::{ApprovalChange, ApprovalRefusal, Approver, Rule};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::InstanceRef;
@@ -40,10 +40,7 @@ impl Handle<op::PutApprovalRule> for Approvals {
         if let Some((field, problem)) = rule.problem() {
             return Err(Invalid::Text { field, problem: problem.to_owned() }.into());
         }
-        let command = || -> Result<Command, CallError> {
-            self.changes.cluster_from(ClusterVersion::APPROVALS)?;
-            Ok(ApprovalChange::PutRule(rule.clone()).into())
-        };
+        let command = || Ok(ApprovalChange::PutRule(rule.clone()).into());
         let token = self.changes.token(call, request)?;
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         // For calls that act without a command. A node that has not applied the rule by then is

@@ -3,7 +3,7 @@
 use twinkeep_audit::signed;
 use twinkeep_core::access::Resource;
 use twinkeep_core::id::{DestinationId, InstanceId, NodeId};
-use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _, RestoreRecord};
+use twinkeep_core::record::{NodeRecord, Record as _, RestoreRecord};
 use twinkeep_core::topology::Standing;
 use twinkeep_delivery::{Acknowledgement, LostNode};
 use twinkeep_pipeline::error::{CallError, CustodyError, Invalid};
@@ -32,7 +32,7 @@ impl Handle<op::AcknowledgeLostNode> for AuditLog {
         // Neither a revoked caller nor an outdated list of members may produce a signature.
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.still_allowed(call).await?;
-        let cluster = self.changes.cluster_from(ClusterVersion::CONTINUOUS_BACKUP)?;
+        let cluster = self.changes.cluster()?;
         self.check_lost(node, &request.restore_id)?;
         self.changes.require_approval(call, None).await?;
         self.changes.spend_approval(call).await?;

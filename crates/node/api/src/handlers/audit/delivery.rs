@@ -7,7 +7,7 @@ use twinkeep_core::audit::{
     AuditChange, AuditEdit, Bucket, Destination, Policy, Retention, Settings,
 };
 use twinkeep_core::id::{DestinationId, InstanceId};
-use twinkeep_core::record::{ClusterVersion, Record as _, RestoreHistory};
+use twinkeep_core::record::{Record as _, RestoreHistory};
 use twinkeep_core::root::RootRotationRecord;
 use twinkeep_crypto::random;
 use twinkeep_delivery::{Access, Progress};
@@ -241,9 +241,7 @@ impl Handle<op::EnableAuditDelivery> for AuditLog {
     ) -> Result<v1::EnableAuditDeliveryResponse, CallError> {
         let scope = required_scope(call, &request.instance_id, request.whole_cluster)?;
         self.changes.control().catch_up(call.deadline()).await?;
-        self.changes.cluster_from(ClusterVersion::AUDIT)?;
         let access = self.access(call, request, scope)?;
-        bucket::check_version(&self.changes, &access.url)?;
         let bucket = Bucket {
             url: access.url.to_string(),
             access_key_id: access.access_key_id.clone(),

@@ -4,7 +4,7 @@
 //! by enabling another bucket or disabling delivery.
 
 use twinkeep_core::access::Resource;
-use twinkeep_core::audit::{AuditChange, AuditEdit, Bucket, ScopeSettings, Settings};
+use twinkeep_core::audit::{AuditChange, AuditEdit, Bucket, ScopeSettings};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::record::Token;
 use twinkeep_core::rules::{BucketOwner, check_overlap};
@@ -33,9 +33,6 @@ impl AuditLog {
         scope: InstanceId,
         bucket: &Bucket,
     ) -> Result<(), CallError> {
-        if !self.changes.assigns_resources()? {
-            return Ok(());
-        }
         let may_share = may_share(call, bucket)?;
         let (view, directory) = (self.changes.control().view(), bucket.directory());
         // Before the overlap, whose error would show which directories are in use.
@@ -61,10 +58,6 @@ impl AuditLog {
         edit: impl Fn() -> Result<AuditEdit, CallError> + Send + Sync,
     ) -> Result<Reached, CallError> {
         let command = || {
-            if !self.changes.assigns_resources()? {
-                let expected = Settings::current(&*self.changes.control().view())?.revision;
-                return Ok(AuditChange::Edit { edit: edit()?, expected }.into());
-            }
             let before = ScopeSettings::current(&*self.changes.control().view(), scope)?;
             let (edit, assigns) = (edit()?, call.sees(Resource::Cluster));
             let (directory, may_share) = match &edit {

@@ -7,9 +7,7 @@ use parking_lot::Mutex;
 use twinkeep_audit::signed::{PublicKey, Signer};
 use twinkeep_core::audit::{self, AuditChange, Destination};
 use twinkeep_core::id::{DestinationId, NodeId};
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, NodeRecord, Record as _, RestoreRecord,
-};
+use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _, RestoreRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
@@ -69,9 +67,7 @@ fn data_nodes(state: &dyn Read) -> Result<Vec<NodeId>, Fault> {
 }
 
 fn read_settings(state: &dyn Read, destinations: Destinations) -> Result<Option<Settings>, Fault> {
-    if ClusterRecord::load(state, &())?
-        .is_none_or(|cluster| cluster.version < ClusterVersion::AUDIT)
-    {
+    if ClusterRecord::load(state, &())?.is_none() {
         return Ok(None);
     }
     Ok(Some(Settings {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use twinkeep_core::ca::{self, CaChange, CaEdit, CaRecord, CaRefusal, CaSet};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::{Done, Effect};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::OLD_CALLERS_LISTED_MAX;
@@ -65,7 +65,7 @@ impl Handle<op::DescribeCas> for Cluster {
         _: &v1::DescribeCasRequest,
     ) -> Result<v1::DescribeCasResponse, CallError> {
         call.on_cluster()?;
-        let trusted = self.trusted_cas(ClusterVersion(0))?;
+        let trusted = self.trusted_cas()?;
         let callers = match &trusted.other {
             Some(other) => self.old_callers(trusted.issuing.generation, other.generation).await?,
             None => Default::default(),
@@ -131,7 +131,7 @@ impl Handle<op::RotateCa> for Cluster {
             }
             _ => Effect::EVERYWHERE,
         };
-        let trusted = self.trusted_cas(ClusterVersion(0))?;
+        let trusted = self.trusted_cas()?;
         Ok(v1::RotateCaResponse {
             phase: trusted.phase().into(),
             issuing_generation: trusted.issuing.generation,
@@ -146,8 +146,8 @@ impl Handle<op::RotateCa> for Cluster {
 }
 
 impl Cluster {
-    fn trusted_cas(&self, needed: ClusterVersion) -> Result<Trusted, CallError> {
-        let cluster = self.changes.cluster_from(needed)?;
+    fn trusted_cas(&self) -> Result<Trusted, CallError> {
+        let cluster = self.changes.cluster()?;
         let mut sets = ca::trusted(&*self.changes.control().view(), &cluster)?.into_iter();
         let issuing = sets.next().ok_or_else(|| CallError::Missing("the CAs".to_owned()))?;
         Ok(Trusted { issuing, other: sets.next() })
@@ -162,7 +162,7 @@ impl Cluster {
         last: u32,
         lifetime: Duration,
     ) -> Result<Option<CaEdit>, CallError> {
-        let trusted = self.trusted_cas(ClusterVersion::ROOT_ROTATION)?;
+        let trusted = self.trusted_cas()?;
         let is_switched = trusted.phase() == CaPhase::Switched;
         let Trusted { issuing, other } = trusted;
         match (request.step(), other, is_switched) {

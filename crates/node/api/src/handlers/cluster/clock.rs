@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twinkeep_core::clock::{Utc, now_ms};
-use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::Diagnosis;
@@ -35,7 +35,6 @@ impl Handle<op::SetClusterClock> for Cluster {
         let machine = self.cluster.diagnose();
         let mut to_unix_ms = from_unix_ms;
         if from_unix_ms > machine.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX) {
-            self.changes.cluster_from(ClusterVersion::SET_CLOCK)?;
             self.check_agreement(&machine)?;
             to_unix_ms = machine.unix_ms;
             let command = Command::SetClock { unix_ms: to_unix_ms, expected_ms: from_unix_ms };

@@ -245,11 +245,11 @@ impl Scan<'_> {
 
     async fn token_records(&mut self) -> Result<(), Fault> {
         let records = &self.caches.records;
-        let (version, instances) = (records.cluster_version()?, records.instances()?);
+        let instances = records.instances()?;
         for (room, kind) in [(TokenRoom::Renewed, "renewed"), (TokenRoom::Revoked, "revoked")] {
-            let (counted, [per_caller, per_instance]) = (room.counted_in(version), room.limits());
-            for instance in self.instances_with_records(counted)? {
-                let total = counted.total(&*records.control().view(), instance)?;
+            let [per_caller, per_instance] = room.limits();
+            for instance in self.instances_with_records(room)? {
+                let total = room.total(&*records.control().view(), instance)?;
                 let is_in_use =
                     instance == InstanceId::CLUSTER || instances.unreleased().contains(&instance);
                 if !is_in_use || !is_high(total, per_caller) {
@@ -263,7 +263,7 @@ impl Scan<'_> {
                     limit,
                 };
                 self.note_usage(usage(b"", total, per_instance));
-                let prefix = counted.prefix(instance);
+                let prefix = room.prefix(instance);
                 let rows = self.rows(&prefix, |scan, _, row, count| {
                     let used = count.try_into().map_or(0, u64::from_be_bytes);
                     if let Some(caller @ [_, ..]) = row.get(prefix.len()..) {

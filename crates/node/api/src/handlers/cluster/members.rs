@@ -7,7 +7,7 @@ use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::name::NodeName;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeNames, NodeRole, Standing};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -123,7 +123,6 @@ impl Handle<op::RenameNode> for Cluster {
         }
         let token = self.changes.token(call, request)?;
         let command = || -> Result<Command, CallError> {
-            self.changes.cluster_from(ClusterVersion::SIZES)?;
             let stored = NodeNames::load(&*self.changes.control().view(), &())?;
             let expected = stored.map(|stored| stored.revision);
             Ok(Command::RenameNode { node, name: name.clone(), expected })

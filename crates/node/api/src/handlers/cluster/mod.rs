@@ -1,7 +1,6 @@
 //! The cluster: `twinkeep.v1.ClusterService`.
 
 mod access_changes;
-mod caller_changes;
 mod cas;
 mod clock;
 mod deletions;
@@ -10,7 +9,6 @@ pub(super) mod expiring;
 pub(super) mod expiry;
 mod exposed_secret;
 mod exposure;
-mod key_policy_changes;
 mod members;
 mod old_callers;
 pub(super) mod rate_limits;
@@ -21,7 +19,6 @@ mod snapshot_schedule;
 mod status;
 mod timing;
 mod topology;
-mod vault_changes;
 mod version;
 mod zones;
 

@@ -1,7 +1,7 @@
 //! SetRateLimits.
 
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
@@ -20,7 +20,6 @@ impl Handle<op::SetRateLimits> for Cluster {
         call.on_cluster()?;
         let token = self.changes.token(call, request)?;
         let command = || -> Result<Command, CallError> {
-            self.changes.cluster_from(ClusterVersion::SCALING)?;
             let stored = RateLimitsRecord::load(&*self.changes.control().view(), &())?;
             let now = stored.as_ref().map(|stored| stored.limits).unwrap_or_default();
             let to = RateLimits {

@@ -4,7 +4,7 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, CommandKey, Digest, Operator, Record as _, SealKind, SealRecord,
+    ClusterRecord, CommandKey, Digest, Operator, Record as _, SealKind, SealRecord,
 };
 use twinkeep_core::root::{
     Canceller, Reset, RootChange, RootLabel, RootOrder, RootRefusal, RootRotationRecord, RootState,
@@ -19,7 +19,6 @@ use twinkeep_pipeline::ports::Stage;
 use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
-use twinkeep_state::command::Command;
 
 use super::Cluster;
 use super::expiry::root_created_ms;
@@ -161,7 +160,7 @@ impl Handle<op::SwitchRoot> for Cluster {
                 None => Err(Refusal::Root(RootRefusal::NotStaged).into()),
             };
         // The caller is not checked from here on: the switch may have revoked its credential.
-        let cluster = self.changes.cluster_from(ClusterVersion::ROOT_ROTATION)?;
+        let cluster = self.changes.cluster()?;
         let key = current_key(&cluster).filter(|key| key.public == public);
         let reached = match switched {
             Ok(reached) => reached,
@@ -191,10 +190,7 @@ impl Handle<op::CancelRoot> for Cluster {
             Some(signed) => Canceller::Approver(approval(signed)?),
             None => Canceller::Starter(starter(call)),
         };
-        let command = || -> Result<Command, CallError> {
-            self.changes.cluster_from(ClusterVersion::ROOT_ROTATION)?;
-            Ok(RootChange::Cancel { number: request.number, by: by.clone() }.into())
-        };
+        let command = || Ok(RootChange::Cancel { number: request.number, by: by.clone() }.into());
         let (_, reached) = self.changes.propose_on_latest(call, None, &command).await?;
         Ok(v1::CancelRootResponse {
             durability: convert::durability(reached),
@@ -204,12 +200,10 @@ impl Handle<op::CancelRoot> for Cluster {
 }
 
 impl Cluster {
-    /// Catches up with the leader, checks the caller and the cluster version, and returns the
-    /// staged ceremony.
+    /// Catches up with the leader, checks the caller, and returns the staged ceremony.
     async fn latest_ceremony(&self, call: &AdmittedCall) -> Result<Option<Staged>, CallError> {
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.still_allowed(call).await?;
-        self.changes.cluster_from(ClusterVersion::ROOT_ROTATION)?;
         Ok(Staged::current(&*self.changes.control().view())?)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twinkeep_core::audit::Bucket;
 use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, LogBackup, Plan, Schedule};
 use twinkeep_core::id::DestinationId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
 use twinkeep_delivery::Access;
 use twinkeep_delivery::snapshots::Writer;
@@ -97,14 +97,9 @@ impl Cluster {
             access_key_id: access.access_key_id.clone(),
             ca_pem: access.ca_pem.clone(),
         };
-        if self.changes.assigns_resources()? {
-            check_overlap(&*view, BucketOwner::Snapshots, &bucket.url, true, |_| true)??;
-        }
+        check_overlap(&*view, BucketOwner::Snapshots, &bucket.url, true, |_| true)??;
         let credential = DestinationId::from_bytes(random_id()?);
         let continuous = request.continuous.or(before.map(Plan::is_continuous)).filter(|on| *on);
-        if continuous.is_some() {
-            self.changes.cluster_from(ClusterVersion::CONTINUOUS_BACKUP)?;
-        }
         Ok((current, Plan { bucket, credential, interval_s, keep, continuous }, access))
     }
 }
@@ -136,9 +131,8 @@ impl Handle<op::SetSnapshotSchedule> for Cluster {
     ) -> Result<v1::SetSnapshotScheduleResponse, CallError> {
         call.on_cluster()?;
         self.changes.control().catch_up(call.deadline()).await?;
-        let cluster = self.changes.cluster_from(ClusterVersion::BACKUPS)?.id;
+        let cluster = self.changes.cluster()?.id;
         let (before, plan, access) = self.requested_plan(request)?;
-        bucket::check_version(&self.changes, &access.url)?;
         let secret =
             (!access.secret.is_empty()).then(|| SecretBytes::copy_of(access.secret.as_bytes()));
         let sealed = secret

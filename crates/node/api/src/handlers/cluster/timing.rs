@@ -1,7 +1,7 @@
 //! SetTimingProfile.
 
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion};
+use twinkeep_core::record::ClusterRecord;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pipeline::change::Done;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -27,7 +27,7 @@ impl Handle<op::SetTimingProfile> for Cluster {
         let control = self.changes.control();
         control.catch_up(call.deadline()).await?;
         let (from, reached) = loop {
-            let cluster = self.changes.cluster_from(ClusterVersion::TIMING_PROFILES)?;
+            let cluster = self.changes.cluster()?;
             let from = cluster.timing_profile();
             if from == to {
                 break (from, control.acknowledged(call.deadline()).await?);

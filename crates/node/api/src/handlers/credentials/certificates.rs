@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details, Serial};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::{Changes, Effect};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check};
@@ -17,8 +17,7 @@ use twinkeep_proto::v1;
 use super::Credentials;
 use crate::handlers::convert::durability;
 
-/// Records a certificate that an admin has issued, if the cluster version allows it. Returns the
-/// log index of the record, or 0.
+/// Records a certificate that an admin has issued. Returns the log index of the record.
 pub(crate) async fn record_issued(
     changes: &Changes,
     call: &AdmittedCall,
@@ -28,9 +27,6 @@ pub(crate) async fn record_issued(
 ) -> Result<u64, CallError> {
     // A partitioned node would otherwise keep issuing certificates for a revoked administrator.
     changes.still_allowed(call).await?;
-    if changes.cluster_from(ClusterVersion(0))?.version < ClusterVersion::SECRETS {
-        return Ok(0);
-    }
     let change = CredentialChange::Add(
         CredentialId::Certificate(facts.serial),
         Details { is_final, ..facts.details(caller, Some(call.caller())) },
@@ -96,7 +92,7 @@ impl Credentials {
     /// its CA's end counts as the first of its chain, or renewals would stay short after a CA
     /// rotation.
     fn renewal_lifetime(&self, serial: Serial, old: &Details) -> Result<Duration, CallError> {
-        let cluster = self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        let cluster = self.changes.cluster()?;
         let view = self.changes.control().view();
         let recorded = |serial| {
             Credential::load(&*view, &CredentialId::Certificate(serial)).map(|found| found?.details)
@@ -126,7 +122,7 @@ impl Handle<op::RevokeCertificate> for Credentials {
             "send one certificate",
         )?;
         call.on_cluster()?;
-        let cluster = self.changes.cluster_from(ClusterVersion::SECRETS)?.id;
+        let cluster = self.changes.cluster()?.id;
         let read = |text: &str| {
             let chain =
                 pem::read_certificates(text.as_bytes()).map_err(|error| error.to_string())?;

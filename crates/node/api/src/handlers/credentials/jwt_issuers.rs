@@ -6,7 +6,7 @@ use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySour
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
-use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_core::record::{Record as _, Token};
 use twinkeep_files::input::without_bom;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -75,18 +75,13 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
         ISSUER_BYTES_MAX,
         "give fewer keys, certificates or rules",
     )?;
-    for (field, len, max) in
-        [("issuer.audiences", wire.audiences.len(), 16), ("issuer.rules", wire.rules.len(), 64)]
-    {
-        check(field, len, max, "give fewer")?;
-        // An issuer without rules serves only login roles.
-        if len == 0
-            && (field != "issuer.rules"
-                || call.records().cluster_version()? < ClusterVersion::LOGINS)
-        {
-            return Err(Invalid::Missing { field, hint: "give at least one" }.into());
-        }
+    check("issuer.audiences", wire.audiences.len(), 16, "give fewer")?;
+    if wire.audiences.is_empty() {
+        let (field, hint) = ("issuer.audiences", "give at least one");
+        return Err(Invalid::Missing { field, hint }.into());
     }
+    // An issuer without rules serves only login roles.
+    check("issuer.rules", wire.rules.len(), 64, "give fewer")?;
     let issuer = text("issuer.issuer", &wire.issuer)?;
     let keys = match (without_bom(&wire.jwks).trim(), wire.jwks_url.as_str()) {
         ("", "") => {
@@ -199,18 +194,13 @@ impl Credentials {
     ) -> Result<(Propagation, Reached), CallError> {
         // On the whole cluster: whoever adds an issuer can become any caller.
         call.on_cluster()?;
-        self.changes.cluster_from(ClusterVersion::SECRETS)?;
         if matches!(call.credential().0, Proof::Jwt(own, _) if own.issuer == *name) {
             return Err(CallError::OwnLockout(
                 "it changes the issuer of this call's JWT; call with another credential",
             ));
         }
         if let Some(issuer) = issuer {
-            if issuer.rules.iter().any(|rule| rule.default_instance.is_some()) {
-                self.changes.cluster_from(ClusterVersion::ACCESS_RULES)?;
-            }
             if issuer.rules.iter().any(|rule| hashes_subject(&rule.caller)) {
-                self.changes.cluster_from(ClusterVersion::HASHED_SUBJECTS)?;
                 check_hashes_apart(issuer, issuer)?;
             }
             call.audit_record().describe_change(|fields| fields.jwt_issuer(issuer));
@@ -244,10 +234,8 @@ impl Credentials {
                 existing.all(|(other, (old, _))| other != name && old.issuer != new.issuer)
             }));
             let mut issuer = issuer.cloned();
-            let version = self.changes.cluster_from(ClusterVersion::SECRETS)?.version;
             if let (Some(new), Some(all)) = (&mut issuer, &all)
                 && let Some((old, _)) = all.issuers.get(name)
-                && version >= ClusterVersion::LOGIN_DELEGATION
             {
                 new.added_keys = added_keys(old, &new.keys, all.revision);
             }

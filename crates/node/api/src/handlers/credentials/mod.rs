@@ -13,7 +13,6 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::network::Network;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::{PolicyLocation, Target};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
@@ -45,7 +44,6 @@ impl Credentials {
         call: &AdmittedCall,
         change: CredentialChange,
     ) -> Result<(Vec<v1::Credential>, Reached), CallError> {
-        self.changes.cluster_from(ClusterVersion::SECRETS)?;
         match self.changes.propose(call, None, change.into()).await?.applied()? {
             (Applied::Credentials(changed), reached) => {
                 Ok((changed.iter().map(shown).collect(), reached))

@@ -1,6 +1,6 @@
 //! The size limits of encryption. Symmetric transit keys have higher ones, because Vault has.
 
-use twinkeep_core::record::{ClusterVersion, KeyRecord};
+use twinkeep_core::record::KeyRecord;
 use twinkeep_crypto::transit::INPUT_BYTES_MAX;
 use twinkeep_pipeline::Authorized;
 use twinkeep_pipeline::error::CallError;
@@ -21,10 +21,7 @@ pub(super) fn check_encryption(
 ) -> Result<(), CallError> {
     let hint = "encrypt the data with a data key (GenerateDataKey) and store the encrypted data \
                 key with it";
-    // Nodes of earlier releases could not decrypt the result.
-    if takes_long_inputs(key.resource())
-        && key.call().records().cluster_version()? >= ClusterVersion::VAULT_MIGRATION
-    {
+    if takes_long_inputs(key.resource()) {
         let len = plaintext.len() + aad.len() + derivation_context.len();
         return Ok(check("plaintext with its contexts", len, INPUT_BYTES_MAX, hint)?);
     }

@@ -2,9 +2,7 @@
 
 use tokio::time::timeout_at;
 use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
-use twinkeep_core::record::{
-    BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin,
-};
+use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 use twinkeep_core::recovery::{may_be_lost, reserved_key_versions};
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -271,9 +269,7 @@ fn is_reachable_by_rotation(
     number: KeyVersionNumber,
 ) -> Result<bool, CallError> {
     let Some(excess @ 1..) = number.get().checked_sub(KEY_VERSIONS_MAX) else { return Ok(true) };
-    // Other nodes may have raised the cluster version already.
-    let cluster = ClusterRecord { version: ClusterVersion::NEWEST, ..call.records().cluster()? };
-    Ok(u64::from(excess) <= reserved_key_versions(&cluster))
+    Ok(u64::from(excess) <= reserved_key_versions(&call.records().cluster()?))
 }
 
 fn version(

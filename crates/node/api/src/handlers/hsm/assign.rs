@@ -5,7 +5,7 @@ use twinkeep_core::approvals::RuleIndex;
 use twinkeep_core::hsm::{Access, Assignment, HsmChange};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, InstanceStatus, Record as _};
+use twinkeep_core::record::{InstanceRecord, InstanceStatus, Record as _};
 use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
@@ -33,7 +33,6 @@ impl Handle<op::AssignHsm> for Hardware {
         }
         let token = self.changes.token(call, request)?;
         let command = || {
-            self.changes.cluster_from(ClusterVersion::TENANTS)?;
             let instance = self.latest(id)?;
             let assignment = match request.withdraw {
                 true => Assignment::default(),
@@ -60,9 +59,8 @@ impl Hardware {
         instance: InstanceId,
         access: &Access,
     ) -> Result<(), CallError> {
-        let is_allowed = call.sees(Resource::Cluster)
-            || !self.changes.assigns_resources()?
-            || self.latest(instance)?.is_hsm_assigned(access);
+        let is_allowed =
+            call.sees(Resource::Cluster) || self.latest(instance)?.is_hsm_assigned(access);
         if is_allowed { Ok(()) } else { Err(CallError::NotAssigned(NOT_ASSIGNED)) }
     }
 

@@ -4,11 +4,8 @@
 //! password that was wrong from the start.
 
 use twinkeep_core::hsm::{HsmChange, HsmCluster};
-use twinkeep_core::key::KeyUsage;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{
-    ClusterVersion, InstanceEvent, InstanceRecord, InstanceStatus, SealedRecord,
-};
+use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus, SealedRecord};
 use twinkeep_crypto::Call;
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::change::{Done, Effect, unexpected_outcome};
@@ -107,7 +104,7 @@ impl Hardware {
         };
         call.audit_record().actor().announce(&self.ports, instance.id, Attempt::Connect).await?;
         let hsms = &self.ports.backends.hardware;
-        let (mut findings, credential) =
+        let (findings, credential) =
             match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
                 Ok(surveyed) => surveyed,
                 Err(error) => return Err(self.failed(call, &instance, error).await),
@@ -119,10 +116,6 @@ impl Hardware {
                 object = %findings.probe.key,
                 "a probe key was created"
             );
-        }
-        if call.records().cluster()?.version < ClusterVersion::POST_QUANTUM {
-            // Older members could not decode these offers.
-            findings.offers.retain(|offer| offer.usage != KeyUsage::KeyAgreement);
         }
         Ok((instance, HsmCluster { access, findings }, credential))
     }

@@ -2,7 +2,7 @@
 
 use twinkeep_core::hsm::HsmChange;
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::record::{ClusterVersion, Record as _, SealKind, SealRecord};
+use twinkeep_core::record::{Record as _, SealKind, SealRecord};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
@@ -18,7 +18,7 @@ impl Handle<op::SetHsmSeal> for Hardware {
     ) -> Result<v1::SetHsmSealResponse, CallError> {
         call.on_cluster()?;
         self.changes.still_allowed(call).await?;
-        let cluster = self.changes.cluster_from(ClusterVersion::HARDWARE)?;
+        let cluster = self.changes.cluster()?;
         let planned = HsmChange::SetSeal { seal: None, expected: cluster.revision }.into();
         self.changes.require_approval(call, Some(&planned)).await?;
         let mut seal = None;

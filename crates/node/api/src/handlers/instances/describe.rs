@@ -6,7 +6,7 @@ use std::sync::Arc;
 use twinkeep_core::instance::{KeyCount, endpoint};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::network::Network;
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, InstanceStatus, Record as _};
+use twinkeep_core::record::{InstanceRecord, InstanceStatus, Record as _};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::InstanceRef;
@@ -38,7 +38,7 @@ impl Handle<op::DescribeInstance> for Instances {
             .secrets,
             vpcs: instance.settings.associated_vpcs().count() as u32,
         };
-        let cluster = self.changes.cluster_from(ClusterVersion(0))?;
+        let cluster = self.changes.cluster()?;
         let roots = trusted_roots::<Endpoints>(&*self.changes.control().view(), &cluster)?;
         let endpoint = format!("https://{}", endpoint::name(instance.id, &cluster.domain));
         let https_endpoint = self.ports.https_port.map(|port| format!("{endpoint}:{port}"));

@@ -5,9 +5,7 @@ use twinkeep_core::hsm::{HsmCluster, HsmRefusal};
 use twinkeep_core::instance::{InstanceEdit, Placement, PlacementRequest};
 use twinkeep_core::name::{VpcName, VswitchName};
 use twinkeep_core::network::members;
-use twinkeep_core::record::{
-    ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, SealedRecord,
-};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, InstanceStatus, SealedRecord};
 use twinkeep_core::topology::has_one_data_zone;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -37,16 +35,15 @@ impl Handle<op::EnableInstance> for Instances {
         let vswitches: Vec<VswitchName> = vswitches.collect::<Result<_, _>>()?;
         let wanted = PlacementRequest { vpc, vswitches, may_move: request.allow_move };
         self.changes.control().catch_up(call.deadline()).await?;
-        self.changes.cluster_from(ClusterVersion::INSTANCES)?;
         let before = self.latest(id)?;
         before.check_not_released()?;
         // A request that enabled the instance stays valid after the cluster has grown.
         let zones_before = before.settings.placement.as_ref().map(|placed| placed.subnets.len());
-        if wanted.vswitches.len() == 1 && zones_before != Some(1) {
-            if !has_one_data_zone(&members(&*self.changes.control().view())?) {
-                return Err(one_per_zone().into());
-            }
-            self.changes.cluster_from(ClusterVersion::SIZES)?;
+        if wanted.vswitches.len() == 1
+            && zones_before != Some(1)
+            && !has_one_data_zone(&members(&*self.changes.control().view())?)
+        {
+            return Err(one_per_zone().into());
         }
         let tested = self.test_hsm(call, &before, &wanted, request).await?;
         let edit = |latest: &InstanceRecord| match &tested {

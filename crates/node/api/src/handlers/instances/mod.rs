@@ -16,7 +16,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::{InstanceChange, InstanceEdit, Terms};
 use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _, Token};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, Record as _, Token};
 use twinkeep_crypto::random;
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -85,9 +85,6 @@ impl Handle<op::CreateInstance> for Instances {
         let region =
             field::optional::<Region>("aws_region", &request.aws_region)?.unwrap_or_default();
         call.on_cluster()?;
-        if kind == InstanceKind::Hardware {
-            self.changes.cluster_from(ClusterVersion::HARDWARE)?;
-        }
         let token = self.changes.token(call, request)?;
         let (applied, reached) = match self.changes.earlier(call, token.as_ref()).await? {
             Some(earlier) => earlier.applied()?,
@@ -167,16 +164,11 @@ impl Instances {
         when_stale: Option<WhenStale>,
         region: Region,
     ) -> Result<CreateInstance, CallError> {
-        let aws_region = match self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS) {
-            Ok(_) => Some(region),
-            Err(_) if region == Region::default() => None,
-            Err(error) => return Err(error),
-        };
         let mut bytes = [0; 16];
         random::fill(&mut bytes)?;
         let id = InstanceId::from_bytes(bytes);
         let sealed =
             self.changes.custody().seal_instance_key(&*self.changes.control().view(), id)?;
-        Ok(CreateInstance { id, name, kind, sealed, when_stale, aws_region })
+        Ok(CreateInstance { id, name, kind, sealed, when_stale, aws_region: Some(region) })
     }
 }

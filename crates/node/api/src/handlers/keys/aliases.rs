@@ -194,7 +194,7 @@ impl Handle<op::ListAliases> for Keys {
                 return Err(Invalid::Both { one: "instance_id", other: "key_id", hint }.into());
             }
         };
-        let tokens = call.page_tokens(self.changes.custody(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance);
         let after: Option<AliasName> = tokens.read(&request.page_token)?;
         let chunk = |after: Option<AliasName>, limit: usize| -> Result<Vec<_>, CallError> {
             let entries: Vec<InstanceAlias> = match &of_key {

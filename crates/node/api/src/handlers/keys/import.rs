@@ -7,7 +7,7 @@ use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::{
     DAY_MS, Fingerprint, LifecycleChange, LifecycleRefusal, OpenImport,
 };
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Record as _, Token};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, Record as _, Token};
 use twinkeep_crypto::import::{fingerprint, unwrap_material};
 use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material, PublicKey};
 use twinkeep_envelope::{Context, SecretBytes};
@@ -51,7 +51,6 @@ impl Keys {
         key: Option<KeyId>,
     ) -> Result<v1::BeginImportResponse, CallError> {
         let call = instance.call();
-        let version = self.changes.cluster_from(ClusterVersion::LIFECYCLE)?.version;
         let template = wrapping_template(spec)?;
         let limit = Call::until(call.deadline()).of(call.share());
         let Generated { material, public_key } =
@@ -65,7 +64,7 @@ impl Keys {
             wrapping_key,
             expires_ms,
             spec,
-            key: key.filter(|_| version >= ClusterVersion::AWS_APPLICATIONS),
+            key,
             reserved_for: None,
         });
         let (_, reached) = self.changes.propose(call, None, begin.into()).await?.applied()?;
@@ -177,8 +176,7 @@ impl Keys {
             self.ports.custody.open_material(&*self.ports.control.view(), &import.wrapping_key)?;
         // One ciphertext only: a series of failures could reveal what was wrapped (Manger, CRYPTO
         // 2001). A token is bound to its request, so a retry reveals nothing new.
-        let may_reserve = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;
-        let claim = match self.changes.token(call, request)?.filter(|_| may_reserve) {
+        let claim = match self.changes.token(call, request)? {
             Some(token) => LifecycleChange::ReserveImport { instance: instance.id, id, token },
             None => LifecycleChange::ClaimImport { instance: instance.id, id },
         };
@@ -226,10 +224,6 @@ impl Keys {
         let Generated { material: Material::Sealable(secret), public_key } = generated else {
             return Err(CallError::Missing(format!("the material of {}", template.key_id)));
         };
-        if template.spec.secret_bytes().is_some_and(|usual| secret.len() != usual) {
-            // Older nodes could not open a longer HMAC key.
-            self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
-        }
         let (der, given) =
             (public_key.as_ref().map(PublicKey::as_der), &request.public_key_der[..]);
         if der.is_some_and(|der| !given.is_empty() && given != der) {

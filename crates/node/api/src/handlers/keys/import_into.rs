@@ -8,7 +8,7 @@ use twinkeep_core::lifecycle::{
     Fingerprint, ImportedMaterial, LifecycleChange, LifecycleEdit, LifecycleRefusal,
 };
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterVersion, KeyRecord, Record as _};
+use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::KeySecretCount;
 use twinkeep_crypto::import::find_fingerprint;
 use twinkeep_envelope::SecretBytes;
@@ -73,7 +73,6 @@ impl Keys {
             return Ok(None);
         };
         if request.new_version {
-            self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
             if !key.spec.makes_envelopes() {
                 let why = "of imported keys, only AES_256 keys have several versions";
                 return Err(CallError::NotRotatable { key: key.id, why });

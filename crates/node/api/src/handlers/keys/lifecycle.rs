@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::lifecycle::{DELETION_DAYS, LifecycleChange, LifecycleEdit, ROTATION_DAYS};
-use twinkeep_core::record::{ClusterVersion, KeyRecord, Token};
+use twinkeep_core::record::{KeyRecord, Token};
 use twinkeep_core::tag::KEY_TAGS_MAX;
 use twinkeep_core::transit::MinVersions;
 use twinkeep_pipeline::change::Effect;
@@ -206,7 +206,6 @@ impl Handle<op::ScheduleKeyDeletion> for Keys {
         check_days("pending_window_days", days, &DELETION_DAYS, "give 7 to 366")?;
         let named = (&*request.key_id, request.expected_revision);
         let edit = if request.ignore_secrets {
-            self.changes.cluster_from(ClusterVersion::TENANTS)?;
             LifecycleEdit::ForceDeletion(days)
         } else {
             LifecycleEdit::ScheduleDeletion(days)

@@ -77,7 +77,7 @@ impl Handle<op::ListKeys> for Keys {
         let size = field::page_size(request.page_size)?;
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?.resource().id;
-        let tokens = call.page_tokens(self.changes.custody(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance);
         let with_destroyed = filter.state == Some(KeyState::Destroyed);
         let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut rows) = (self.changes.control().view(), Vec::new());

@@ -7,8 +7,7 @@ use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{Fingerprint, LifecycleRefusal};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
-    ClusterVersion, InstanceKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind,
-    SealedRecord, Token,
+    InstanceKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind, SealedRecord, Token,
 };
 use twinkeep_core::recovery::next_key_version;
 use twinkeep_core::root::RootState;
@@ -44,7 +43,6 @@ impl Handle<op::RotateKey> for Keys {
         self.changes.still_allowed(call).await?;
         // The checks below must not refuse by old state.
         self.changes.control().catch_up(call.deadline()).await?;
-        self.changes.cluster_from(ClusterVersion::ROTATION)?;
         let mut guard = None;
         let (applied, reached) = loop {
             let done = match self.changes.earlier(call, token.as_ref()).await? {

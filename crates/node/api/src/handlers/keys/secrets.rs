@@ -3,7 +3,6 @@
 use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::lifecycle::{DAY_MS, Due, Task};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::secret::{KeySecretCount, Secret};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::AdmittedCall;
@@ -34,20 +33,11 @@ impl Keys {
     ) -> Result<v1::KeySecrets, CallError> {
         let key = call.records().key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
         let control = self.changes.control();
-        let cluster = ClusterRecord::load(&*control.view(), &())?;
-        let count = match cluster {
-            _ if !key.spec.makes_envelopes() => Some(0),
-            Some(cluster) if cluster.version >= ClusterVersion::TENANTS => {
-                Some(KeySecretCount::of(&*control.view(), id)?)
-            }
-            // Without a stored count, all secrets of the instance are read.
-            _ => None,
-        };
+        let count =
+            if key.spec.makes_envelopes() { KeySecretCount::of(&*control.view(), id)? } else { 0 };
         let names_max = if call.may_list_secrets() { NAMES_MAX } else { 0 };
         let (mut read, mut found, mut names, mut after) = (0, 0, Vec::new(), None);
-        while count
-            .is_none_or(|count| found < count && names.len() < names_max && read < PAGE_ROWS_MAX)
-        {
+        while found < count && names.len() < names_max && read < PAGE_ROWS_MAX {
             let mut chunk =
                 Secret::page(&*control.view(), key.instance, "", after.as_ref(), CHUNK)?;
             for secret in chunk.iter().filter(|secret| secret.keys().contains(&id)) {
@@ -61,7 +51,7 @@ impl Keys {
             after = Some(last.name);
             tokio::task::yield_now().await;
         }
-        Ok(v1::KeySecrets { count: count.unwrap_or(found), names })
+        Ok(v1::KeySecrets { count, names })
     }
 }
 

@@ -3,7 +3,7 @@
 use twinkeep_core::access::Permission;
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::ROTATION_DAYS;
-use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord};
+use twinkeep_core::record::{InstanceKind, InstanceRecord};
 use twinkeep_core::transit::{Cipher, SPECS, Transit};
 use twinkeep_crypto::transit::{MAC_KEY_BYTES, default_algorithm};
 use twinkeep_pipeline::Authorized;
@@ -27,10 +27,6 @@ impl Keys {
     ) -> Result<(), CallError> {
         if *setup == KeySetup::default() {
             return Ok(());
-        }
-        self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        if setup.transit.is_some_and(|transit| transit.hmac_key_bytes.is_some()) {
-            self.changes.cluster_from(ClusterVersion::VAULT_MIGRATION)?;
         }
         let (call, kind) = (instance.call(), instance.resource().kind);
         if let Some(alias) = &setup.alias {

@@ -11,7 +11,7 @@ use twinkeep_core::login::{LoginChange, LoginRole, LoginUsage, RoleKey, mac_key_
 use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::{Effect, Subject};
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_crypto::random;
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::change::Changes;
@@ -50,7 +50,6 @@ impl Logins {
     /// Creates the MAC key, if the cluster has none yet.
     async fn ensure_key(&self, call: &AdmittedCall) -> Result<(), CallError> {
         if mac_key(self.changes.custody(), call.records())?.is_none() {
-            self.changes.cluster_from(ClusterVersion::LOGINS)?;
             let sealed =
                 self.changes.custody().seal_access_key(&mac_key_id(), &random::secret(32)?)?;
             let (_, reached) = self
@@ -69,12 +68,10 @@ impl Logins {
         call: &AdmittedCall,
         name: &v1::LoginRoleName,
     ) -> Result<InstanceId, CallError> {
-        let scope = match instance_of(call, name)? {
-            Some(instance) => call.on_instance(instance)?.resource().id,
-            None => call.on_cluster().map(|_| InstanceId::CLUSTER)?,
-        };
-        self.changes.cluster_from(ClusterVersion::LOGINS)?;
-        Ok(scope)
+        match instance_of(call, name)? {
+            Some(instance) => Ok(call.on_instance(instance)?.resource().id),
+            None => call.on_cluster().map(|_| InstanceId::CLUSTER),
+        }
     }
 
     /// Reads and authorizes a role's name.
@@ -89,9 +86,7 @@ impl Logins {
         })?;
         let (mount, role) =
             (field::parse("mount", &name.mount)?, field::parse("name", &name.name)?);
-        let key = call.on_login_role(instance_of(call, name)?, mount, role)?;
-        self.changes.cluster_from(ClusterVersion::LOGINS)?;
-        Ok(key)
+        call.on_login_role(instance_of(call, name)?, mount, role)
     }
 
     fn role(&self, key: &RoleKey) -> Result<LoginRole, CallError> {

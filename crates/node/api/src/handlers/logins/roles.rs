@@ -13,7 +13,7 @@ use twinkeep_core::login::{
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Glob;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::bearer::sha256;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -192,10 +192,9 @@ fn check_not_widened(call: &AdmittedCall, old: &LoginRole, new: &Method) -> Resu
 impl Logins {
     /// Tells whether a role dates from when `sts` was an ordinary mount. Such a role stays
     /// editable.
-    fn predates_sts(&self, call: &AdmittedCall, key: &RoleKey) -> Result<bool, CallError> {
-        let has_sts = call.records().cluster_version()? >= ClusterVersion::AWS_APPLICATIONS;
+    fn predates_sts(&self, key: &RoleKey) -> Result<bool, CallError> {
         let role = LoginRole::load(&*self.ports.control.view(), key)?;
-        Ok(role.is_some_and(|role| !has_sts || key.check_sts(&role.settings).is_err()))
+        Ok(role.is_some_and(|role| key.check_sts(&role.settings).is_err()))
     }
 }
 
@@ -214,17 +213,10 @@ impl Handle<op::PutLoginRole> for Logins {
         call.audit_record().describe_change(|fields| fields.role_settings(&valid));
         check_may_name_callers(call)?;
         let is_sts = matches!(valid.method, Method::Callers(_))
-            || (key.aws_arn().is_some() && !self.predates_sts(call, &key)?);
+            || (key.aws_arn().is_some() && !self.predates_sts(&key)?);
         if is_sts {
             key.check_sts(&valid)
                 .map_err(|problem| Invalid::Text { field: "role", problem: problem.to_owned() })?;
-            self.changes.cluster_from(ClusterVersion::AWS_APPLICATIONS)?;
-        }
-        if wire.jwt.as_ref().is_some_and(|jwt| jwt.tokens_expire_with_jwt || jwt.max_age_s != 0) {
-            self.changes.cluster_from(ClusterVersion::FINAL_LIFETIMES)?;
-        }
-        if valid.aws_name.is_some() {
-            self.changes.cluster_from(ClusterVersion::ACCOUNT_NAMES)?;
         }
         self.ensure_key(call).await?;
         let addition = Addition::default();

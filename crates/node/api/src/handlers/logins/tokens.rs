@@ -7,7 +7,7 @@ use twinkeep_core::credential::{CredentialChange, CredentialId};
 use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::login::{Claims, Link, LoginChange, SecretId, Source, TTL_S_MAX, Via};
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
@@ -300,7 +300,6 @@ impl Handle<op::RevokeOwnToken> for Logins {
         call: &AdmittedCall,
         _: &v1::RevokeOwnTokenRequest,
     ) -> Result<v1::RevokeOwnTokenResponse, CallError> {
-        self.changes.cluster_from(ClusterVersion::LOGINS)?;
         let command = match call.credential().0 {
             Proof::ShortLived(token) => {
                 call.count_login_write(token.claims.tenant())?;

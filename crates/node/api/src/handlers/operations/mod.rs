@@ -5,11 +5,10 @@ mod rpc;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt as _;
 use twinkeep_core::id::{ClusterId, NodeId};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::operation::Declared as _;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::state::Caches;
@@ -45,7 +44,6 @@ pub struct Operations {
     pub(super) caches: Arc<Caches>,
     counter: Arc<EncryptionCounter>,
     dependencies: Arc<Dependencies>,
-    records_https: AtomicBool,
     access: Access,
     access_points: AccessPoints,
     audit: AuditLog,
@@ -89,7 +87,6 @@ impl Operations {
             logins: Logins::new(&ports),
             approvals: Approvals::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches), preview)),
-            records_https: AtomicBool::new(false),
             access: Access::new(&ports),
             access_points: AccessPoints::new(&ports),
             audit: AuditLog::new(&ports),
@@ -166,18 +163,6 @@ impl Operations {
     /// fails whatever the request is, so a front end need not read that.
     pub async fn accepts(&self, peer: &Peer) -> bool {
         self.gate.accepts(peer).await
-    }
-
-    /// Tells whether the cluster version allows audit records of HTTPS calls. The previous release
-    /// could not read them.
-    #[must_use]
-    pub fn records_https(&self) -> bool {
-        self.records_https.load(Ordering::Relaxed) || {
-            let cluster = ClusterRecord::load(&*self.ports.control.view(), &()).ok().flatten();
-            let allowed =
-                cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::LIFECYCLE);
-            self.records_https.fetch_or(allowed, Ordering::Relaxed) || allowed
-        }
     }
 
     /// Starts audit delivery and retention on the node `me`.

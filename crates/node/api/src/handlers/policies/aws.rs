@@ -7,7 +7,7 @@ use twinkeep_core::arn::{Account, role_name};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::login::LoginRole;
 use twinkeep_core::policy::{Arn, Condition, Effect, Policy, PolicyLocation, Sender, Target, Test};
-use twinkeep_core::record::{Binding, ClusterVersion};
+use twinkeep_core::record::Binding;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::aws_policy::{self, limit_warnings};
 use twinkeep_pipeline::parse::policy_document::printable;
@@ -41,20 +41,18 @@ impl<'a> PolicyKey<'a> {
         &self,
         text: &str,
     ) -> Result<Result<(Policy, Vec<String>), String>, CallError> {
-        let (account, version) = (Account::of(self.instance), self.records.cluster_version()?);
-        let parsed = aws_policy::parse(text, account, &self.arn, version);
-        Ok(match parsed {
-            Ok((policy, warnings)) if version >= ClusterVersion::ACCOUNT_NAMES => {
-                let view = self.records.control().view();
-                let mut policy = arn_conditions::add(&*view, self.instance, &policy)?;
-                let place = PolicyLocation { scope: self.instance, target: Target::Key(self.key) };
-                if let Some(stored) = place.stored(&*view)?.0 {
-                    policy = arn_conditions::keep_deleted_roles(policy, &stored);
-                }
-                Ok((policy, warnings))
-            }
-            parsed => parsed,
-        })
+        let account = Account::of(self.instance);
+        let (policy, warnings) = match aws_policy::parse(text, account, &self.arn) {
+            Ok(parsed) => parsed,
+            Err(mistake) => return Ok(Err(mistake)),
+        };
+        let view = self.records.control().view();
+        let mut policy = arn_conditions::add(&*view, self.instance, &policy)?;
+        let place = PolicyLocation { scope: self.instance, target: Target::Key(self.key) };
+        if let Some(stored) = place.stored(&*view)?.0 {
+            policy = arn_conditions::keep_deleted_roles(policy, &stored);
+        }
+        Ok(Ok((policy, warnings)))
     }
 
     /// Returns the ways in which a policy does not mean here what it means at AWS.

@@ -128,11 +128,11 @@ impl Handle<op::ExplainAccess> for Policies {
                 .into());
             }
         };
-        let mut asked = Request { source, ..question::request(call, permission, subject) };
+        let mut asked = Request { source, ..question::request(permission, subject) };
         if permission.takes_context() {
             asked.context = context.pairs();
         }
-        if destination.is_some() && call.has_access_rules() {
+        if destination.is_some() {
             asked.destination = destination;
         }
         let (view, sees_cluster) = (self.changes.control().view(), call.sees(Resource::Cluster));

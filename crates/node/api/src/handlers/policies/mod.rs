@@ -12,7 +12,7 @@ mod vault_warnings;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::PolicyName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
-use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_core::record::{Record as _, Token};
 use twinkeep_core::secret::Secret;
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -50,7 +50,6 @@ impl Policies {
                 fields.document(&shown(place, policy).document);
             }
         });
-        self.changes.cluster_from(ClusterVersion::SECRETS)?;
         if let Target::Caller(caller, name) = &place.target
             && caller == call.caller()
         {

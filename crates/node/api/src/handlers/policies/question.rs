@@ -4,7 +4,6 @@
 use twinkeep_core::access::{Permission, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::{Decision, Holder, Matched, PolicyLocation, Request, Subject, Target};
-use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::parse::policy_document::render_statement;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_proto::v1;
@@ -27,21 +26,12 @@ pub(super) const CLUSTER_GRANTS: [Permission; 8] = [
 
 /// Describes a call without address or encryption context. For ReEncrypt, the subject is the source
 /// key, and the destination is in the same instance.
-pub(super) fn request<'a>(
-    call: &AdmittedCall,
-    permission: Permission,
-    subject: Subject<'a>,
-) -> Request<'a> {
-    use Permission::{Decrypt, ExportDataKey, PatchSecretValue, ReEncrypt, Rewrap};
-    let permission = permission
-        .broader()
-        .filter(|_| permission != PatchSecretValue && !call.has_access_rules())
-        .unwrap_or(permission);
+pub(super) fn request(permission: Permission, subject: Subject<'_>) -> Request<'_> {
+    use Permission::{Decrypt, ExportDataKey, ReEncrypt, Rewrap};
     let subject = if CLUSTER_GRANTS.contains(&permission) { Subject::Cluster } else { subject };
     Request {
         decrypts: matches!(permission, Decrypt | ReEncrypt | ExportDataKey),
         destination: subject.instance().filter(|_| matches!(permission, ReEncrypt | Rewrap)),
-        has_vault_denies: call.records().has_vault_denies(),
         ..Request::new(permission, subject, None)
     }
 }

@@ -30,7 +30,7 @@ struct Action<'a> {
     request: Request<'a>,
 }
 
-fn actions<'a>(call: &AdmittedCall, subject: Subject<'a>) -> Vec<Action<'a>> {
+fn actions(subject: Subject<'_>) -> Vec<Action<'_>> {
     use Permission as P;
     let class = if matches!(subject, Subject::Key(_)) { Class::Key } else { Class::Secret };
     let has_alias = matches!(subject, Subject::Key(key) if !key.lifecycle.aliases.is_empty());
@@ -51,7 +51,7 @@ fn actions<'a>(call: &AdmittedCall, subject: Subject<'a>) -> Vec<Action<'a>> {
             _ if permission.uses_key() || permission == P::GetSecretValue => AccessKind::Use,
             _ => AccessKind::Manage,
         };
-        let request = question::request(call, permission, subject);
+        let request = question::request(permission, subject);
         Some(Action { kind, name: permission.action(), request })
     };
     let mut actions: Vec<_> = P::ALL.iter().filter_map(action).collect();
@@ -123,7 +123,7 @@ impl Handle<op::ListResourceAccess> for Policies {
                 return Err(Invalid::Both { one: "key_id", other, hint }.into());
             }
         };
-        let actions = actions(call, subject);
+        let actions = actions(subject);
         let grantees: BTreeSet<_> = policy.iter().flat_map(|policy| policy.grantees()).collect();
 
         // Other callers are hidden, so that no page token names a caller of another tenant.
@@ -143,7 +143,7 @@ impl Handle<op::ListResourceAccess> for Policies {
             let bindings = page::records_after::<Binding>(&*view, &[], after.as_ref(), limit)?;
             Ok(bindings.into_iter().map(row).collect())
         };
-        let tokens = call.page_tokens(self.changes.custody(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance);
         let after = tokens.read(&request.page_token)?;
         let candidates = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
         self.evaluate(call, (instance, subject), &actions, candidates).await

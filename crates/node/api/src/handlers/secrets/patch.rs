@@ -1,7 +1,5 @@
 //! PatchSecretValue. The node merges, so that the caller need not read the secret.
 
-use twinkeep_core::access::Permission;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     NewVersion, Precondition, SecretEdit, SecretRefusal, Stage, VALUE_BYTES_MAX, VersionState,
 };
@@ -31,7 +29,6 @@ impl Handle<op::PatchSecretValue> for Secrets {
             number: request.expected_number,
             ..precondition(&request.expected_version_id, request.expected_revision)?
         };
-        self.changes.cluster_from(ClusterVersion::VAULT_API)?;
         // A token is bound to a permission and a request's bytes, and PutSecretValue can have the
         // same of both. No secret's name has a space.
         let name = format!("patch {}", request.name);
@@ -71,9 +68,6 @@ impl Secrets {
         let instance = call.instance_for_secrets(named.instance)?;
         let named = Named { instance: Some(instance.id.into()), name: named.name };
         let authorized = named.authorize(call)?;
-        if !call.has_access_rules() {
-            authorized.also_require(Permission::GetSecretValue)?;
-        }
         let (secret, name) = (authorized.resource(), named.name.clone());
         secret.check_active()?;
         let current = secret.current()?;

@@ -4,7 +4,6 @@ use twinkeep_core::access::Permission;
 use twinkeep_core::id::ValueId;
 use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     CUSTOM_STAGES_MAX, History, NewSecret, NewVersion, Precondition, SecretEdit, SecretRefusal,
     SecretSettings, Stage, VALUE_BYTES_MAX,
@@ -98,18 +97,13 @@ impl Handle<op::CreateSecret> for Secrets {
             field::parse_with("description", &request.description, Description::parse)?;
         let tags = field::tags(&request.tags)?;
         let metadata = secret_metadata::change(request.settings, &request.custom_metadata, false)?;
-        if request.without_value || metadata.is_some() {
-            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        }
         let created_ms = Some(request.created_unix_ms).filter(|ms| *ms != 0);
         if created_ms.is_some() {
             check_absent("value", request.without_value, "created_unix_ms")?;
-            self.changes.cluster_from(ClusterVersion::VAULT_MIGRATION)?;
         }
         let rotation = request.rotation.as_ref().map(RotationPolicy::parse).transpose()?;
         if rotation.is_some() {
             check_absent("without_value", !request.without_value, "rotation")?;
-            self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
         }
         let create = async move {
             let owner = call.on_new_secret(instance, &name, &tags)?;
@@ -130,11 +124,9 @@ impl Handle<op::CreateSecret> for Secrets {
                 Some(key) => chosen_key(call, instance, key)?,
                 None => owner.default_key(self.keys.default_for_secrets(&owner).await?)?,
             };
-            if call.has_access_rules() {
-                check_reader(&authorized, |permission| {
-                    owner.also_require_on_new_secret(permission, &name, &tags)
-                })?;
-            }
+            check_reader(&authorized, |permission| {
+                owner.also_require_on_new_secret(permission, &name, &tags)
+            })?;
             let key = authorized.resource().id;
             let (origin, version) = if request.without_value {
                 (ValueId::from_bytes(random_id()?), None)
@@ -193,9 +185,6 @@ impl Handle<op::PutSecretValue> for Secrets {
         let stages = Some(field::list("stages", &request.stages, CUSTOM_STAGES_MAX + 2)?)
             .filter(|stages| !stages.is_empty())
             .unwrap_or_else(|| vec![Stage::current()]);
-        if history.is_some() || precondition.number.is_some() {
-            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        }
         let put = async move {
             // Not by the name alone: another instance's admin could create that secret and be sent
             // the value.

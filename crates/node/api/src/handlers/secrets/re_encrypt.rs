@@ -2,7 +2,6 @@
 //! fit into it.
 
 use twinkeep_core::key::KeyState;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Precondition, SecretEdit, VALUE_BYTES_MAX, VERSIONS_DEFAULT, Value};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
@@ -30,7 +29,6 @@ impl Handle<op::ReEncryptSecret> for Secrets {
     ) -> Result<v1::ReEncryptSecretResponse, CallError> {
         let named = Named::parse(&request.name, &request.instance_id)?;
         let key = field::optional("key_id", &request.key_id)?;
-        self.changes.cluster_from(ClusterVersion::TENANTS)?;
         // A token is bound to a permission and a request's bytes, and UpdateSecret can have the
         // same of both. No secret's name has a space.
         let name = format!("re-encrypt {}", request.name);

@@ -7,7 +7,6 @@ use prost::Message as _;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
 use twinkeep_core::tag::Tags;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -76,10 +75,6 @@ impl Handle<op::GetSecretValue> for Secrets {
             field::optional("stage", &request.stage)?,
             request.number,
         );
-        // Until then, the numbers of versions with other ids than `vN` can shift.
-        if request.number != 0 && call.records().cluster_version()? < ClusterVersion::VAULT_API {
-            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        }
         let authorized =
             self.find(call, &Named::parse(&request.name, &request.instance_id)?).await?;
         let secret = authorized.resource();
@@ -197,7 +192,7 @@ impl Handle<op::ListSecrets> for Secrets {
             let problem = "the instance has no such key; give the key's instance (--instance)";
             return Err(Invalid::Text { field: "key_id", problem: problem.to_owned() }.into());
         }
-        let tokens = call.page_tokens(self.changes.custody(), instance)?;
+        let tokens = call.page_tokens(self.changes.custody(), instance);
         let is_wanted = |secret: &Secret| {
             tags.iter().all(|(key, wanted)| {
                 secret

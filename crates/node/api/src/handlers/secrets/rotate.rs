@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use twinkeep_core::clock::Utc;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     Phase, Precondition, RotationEdit, RotationRefusal, RotationRequest, RotationTask, Secret,
     SecretEdit, SecretRefusal, SecretRotation, VersionId,
@@ -31,7 +30,6 @@ impl Handle<op::RotateSecret> for Secrets {
     ) -> Result<v1::RotateSecretResponse, CallError> {
         let named = Named::parse(&request.name, &request.instance_id)?;
         let version: Option<VersionId> = field::optional("version_id", &request.version_id)?;
-        self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
         let edit = RotationEdit::Request(RotationRequest {
             version: version.clone(),
             is_forced: request.force,

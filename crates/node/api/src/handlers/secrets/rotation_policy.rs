@@ -5,7 +5,6 @@ use std::time::Duration;
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::{InstanceId, ValueId};
 use twinkeep_core::name::ConnectionName;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     AccountName, Intervals, Precondition, RotationEdit, RotationRefusal, RotationSetup, SecretEdit,
     SecretName, SecretRotation, VALUE_BYTES_MAX,
@@ -58,7 +57,6 @@ impl Handle<op::UpdateSecretRotationPolicy> for Secrets {
             }
             .into());
         }
-        self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
         let update = async move {
             let edit = match request.remove {
                 true => RotationEdit::Remove,

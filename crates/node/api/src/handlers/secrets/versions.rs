@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     Precondition, Secret, SecretEdit, SecretRefusal, Selection, VERSIONS_MAX, VersionState,
 };
@@ -64,7 +63,6 @@ impl Secrets {
         selection: Selection,
         state: VersionState,
     ) -> Result<(Box<Secret>, Reached, Propagation), CallError> {
-        self.changes.cluster_from(ClusterVersion::VAULT_API)?;
         let write = async move {
             if state == VersionState::Active {
                 check_not_destroyed(named.authorize(call)?.resource(), &selection)?;

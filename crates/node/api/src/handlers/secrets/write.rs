@@ -6,7 +6,7 @@ use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Applied;
-use twinkeep_core::record::{ClusterVersion, KeyRecord};
+use twinkeep_core::record::KeyRecord;
 use twinkeep_core::secret::{
     NewSecret, Precondition, RECOVERY_DAYS, RotationRefusal, RotationSetup, Secret, SecretChange,
     SecretCount, SecretEdit, SettingsChange,
@@ -153,7 +153,6 @@ impl Secrets {
         request: &impl Tokened,
         prepare: impl Future<Output = Result<Write, CallError>>,
     ) -> Result<Written, CallError> {
-        self.changes.cluster_from(ClusterVersion::SECRETS)?;
         let token = self.changes.token(call, request)?;
         let (applied, reached) = match self.changes.replay(call, token.as_ref()).await? {
             Some(earlier) => earlier,
@@ -228,20 +227,15 @@ impl Handle<op::UpdateSecret> for Secrets {
             &request.custom_metadata,
             request.clear_custom_metadata,
         )?;
-        if metadata.is_some() {
-            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        }
         let changes_tags = !request.tags.is_empty() || !request.remove_tag_keys.is_empty();
         let update = async move {
             let authorized = named.authorize(call)?;
             let secret = authorized.resource();
             let key = key.map(|key| chosen_key(call, secret.instance, key)).transpose()?;
-            if call.has_access_rules() {
-                if let Some(key) = key.as_ref().filter(|key| key.resource().id != secret.key) {
-                    check_reader(key, |permission| authorized.also_require(permission))?;
-                }
-                metadata.iter().try_for_each(|new| check_retention(&authorized, new.settings))?;
+            if let Some(key) = key.as_ref().filter(|key| key.resource().id != secret.key) {
+                check_reader(key, |permission| authorized.also_require(permission))?;
             }
+            metadata.iter().try_for_each(|new| check_retention(&authorized, new.settings))?;
             let key = key.map(|key| key.resource().id);
             let edit = SecretEdit::Update { description, key, tags, untag, metadata };
             Ok(Write::Edit(named, Precondition::default(), edit))

@@ -1,9 +1,8 @@
-//! The access rules of cluster version 22, and the behavior before it.
+//! A Deny follows a name, and data and callers' names stay in their instance.
 
 mod names;
 mod re_encrypt;
 mod secrets;
-mod upgrade;
 mod vault_acl;
 mod vault_denies;
 mod vault_tools;
@@ -11,7 +10,6 @@ mod vault_tools;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use twinkeep_core::key::KeySpec;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{Checked, WrappingKey};
 use twinkeep_envelope::SecretBytes;
@@ -19,20 +17,6 @@ use twinkeep_envelope::SecretBytes;
 use crate::node::{Json, base64};
 
 const DENIED: &str = "PERMISSION_DENIED";
-
-pub(crate) fn set_version(node: &Json, version: ClusterVersion) {
-    node.control.write(|state| {
-        ClusterRecord { version, ..ClusterRecord::load(state, &()).unwrap().unwrap() }.store(state)
-    });
-}
-
-/// Returns a node before the rules and one with them, each with the result of what the rules
-/// forbid.
-async fn before_and_after() -> [(Json, &'static str); 2] {
-    let old = Json::start().await;
-    set_version(&old, ClusterVersion::SECRET_ROTATION);
-    [(old, "OK"), (Json::start().await, DENIED)]
-}
 
 fn statement(effect: &str, actions: &str, resource: &str) -> Value {
     json!({

@@ -16,16 +16,15 @@ async fn deny(node: &Json, actions: &str) {
 
 #[tokio::test]
 async fn deleted_transit_key_stays_denied() {
-    for (node, verdict) in &before_and_after().await {
-        deny(node, "*").await;
-        node.bind("bob", &[on_instance(Role::KeyAdmin, MAIN)]);
-        let (bob, key) = (Vault::sign_in(node, "bob").await, create_key(node, "main", CARDS).await);
-        let ciphertext = encrypt(node, &key).await;
-        assert_eq!(bob.send("DELETE", "transit/keys/prod-cards", json!({})).await.0, 204);
-        assert_eq!(node.reason("dev", "CancelKeyDeletion", json!({"keyId": key})).await, *verdict);
-        node.call("bob", "CancelKeyDeletion", json!({"keyId": key})).await;
-        assert_eq!(node.reason("dev", "Decrypt", ciphertext).await, *verdict);
-    }
+    let node = &Json::start().await;
+    deny(node, "*").await;
+    node.bind("bob", &[on_instance(Role::KeyAdmin, MAIN)]);
+    let (bob, key) = (Vault::sign_in(node, "bob").await, create_key(node, "main", CARDS).await);
+    let ciphertext = encrypt(node, &key).await;
+    assert_eq!(bob.send("DELETE", "transit/keys/prod-cards", json!({})).await.0, 204);
+    assert_eq!(node.reason("dev", "CancelKeyDeletion", json!({"keyId": key})).await, DENIED);
+    node.call("bob", "CancelKeyDeletion", json!({"keyId": key})).await;
+    assert_eq!(node.reason("dev", "Decrypt", ciphertext).await, DENIED);
 }
 
 #[tokio::test]
@@ -56,44 +55,36 @@ async fn moved_alias_leaves_its_denies_but_no_allow_until_another_caller_forgets
 
 #[tokio::test]
 async fn denied_name_cannot_be_created() {
-    for (node, verdict) in &before_and_after().await {
-        deny(node, "*").await;
-        assert_eq!(
-            node.reason("dev", "CreateKey", new_key("main", "alias/prod-a")).await,
-            *verdict
-        );
-        let key = &node.ok("dev", "CreateKey", new_key("main", "alias/own")).await["key"]["keyId"];
-        assert_eq!(
-            node.reason("dev", "CreateAlias", json!({"alias": "alias/prod-b", "keyId": key})).await,
-            *verdict
-        );
-        let dev = Vault::sign_in(node, "dev").await;
-        for path in ["transit/keys/prod-c", "transit/encrypt/prod-d"] {
-            let (status, _) = dev.send("POST", path, json!({"plaintext": "aGk="})).await;
-            assert!(status == 403 || *verdict == "OK", "{path}: {status}");
-        }
-        let listed = node.ok("key-admin", "ListAliases", json!({"instanceId": "main"})).await;
-        assert_eq!(
-            listed["aliases"].as_array().unwrap().len(),
-            if *verdict == "OK" { 5 } else { 1 }
-        );
+    let node = &Json::start().await;
+    deny(node, "*").await;
+    assert_eq!(node.reason("dev", "CreateKey", new_key("main", "alias/prod-a")).await, DENIED);
+    let key = &node.ok("dev", "CreateKey", new_key("main", "alias/own")).await["key"]["keyId"];
+    assert_eq!(
+        node.reason("dev", "CreateAlias", json!({"alias": "alias/prod-b", "keyId": key})).await,
+        DENIED
+    );
+    let dev = Vault::sign_in(node, "dev").await;
+    for path in ["transit/keys/prod-c", "transit/encrypt/prod-d"] {
+        let (status, _) = dev.send("POST", path, json!({"plaintext": "aGk="})).await;
+        assert_eq!(status, 403, "{path}");
     }
+    let listed = node.ok("key-admin", "ListAliases", json!({"instanceId": "main"})).await;
+    assert_eq!(listed["aliases"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn caller_that_is_denied_decryption_cannot_name_its_own_material() {
-    for (node, verdict) in &before_and_after().await {
-        deny(node, "Decrypt").await;
-        let mut empty = new_key("main", "alias/prod-a");
-        empty["awaitImport"] = true.into();
-        node.ok("dev", "CreateKey", empty).await;
-        for (rpc, body) in [
-            ("ImportKey", with_material(node, json!({"keyId": "alias/prod-a"})).await),
-            ("ImportKey", with_material(node, new_key("main", "alias/prod-b")).await),
-            ("CreateAlias", json!({"alias": CARDS, "keyId": import_key(node).await})),
-        ] {
-            assert_eq!(node.reason("dev", rpc, body).await, *verdict, "{rpc}");
-        }
+    let node = &Json::start().await;
+    deny(node, "Decrypt").await;
+    let mut empty = new_key("main", "alias/prod-a");
+    empty["awaitImport"] = true.into();
+    node.ok("dev", "CreateKey", empty).await;
+    for (rpc, body) in [
+        ("ImportKey", with_material(node, json!({"keyId": "alias/prod-a"})).await),
+        ("ImportKey", with_material(node, new_key("main", "alias/prod-b")).await),
+        ("CreateAlias", json!({"alias": CARDS, "keyId": import_key(node).await})),
+    ] {
+        assert_eq!(node.reason("dev", rpc, body).await, DENIED, "{rpc}");
     }
 }
 
@@ -171,12 +162,11 @@ async fn caller_that_can_redirect_an_alias_is_listed_as_able_to_gain_access() {
 
 #[tokio::test]
 async fn deny_on_all_keys_also_keeps_known_material_unnamed() {
-    for (node, verdict) in &before_and_after().await {
-        node.bind("dev", &[on_instance(Role::KeyAdmin, MAIN)]);
-        attach(node, "dev", &[statement("Deny", "Decrypt", "*")]).await;
-        let request = with_material(node, new_key("main", CARDS)).await;
-        assert_eq!(node.reason("dev", "ImportKey", request).await, *verdict);
-    }
+    let node = &Json::start().await;
+    node.bind("dev", &[on_instance(Role::KeyAdmin, MAIN)]);
+    attach(node, "dev", &[statement("Deny", "Decrypt", "*")]).await;
+    let request = with_material(node, new_key("main", CARDS)).await;
+    assert_eq!(node.reason("dev", "ImportKey", request).await, DENIED);
 }
 
 #[tokio::test]

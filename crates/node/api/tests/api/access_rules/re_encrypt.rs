@@ -26,14 +26,13 @@ async fn export(node: &Json) -> Value {
 
 #[tokio::test]
 async fn re_encrypt_alone_does_not_move_data_to_another_instance() {
-    for (node, verdict) in &before_and_after().await {
-        let request = export(node).await;
-        attach(node, "job", &[statement("Allow", "ReEncrypt", "*")]).await;
-        assert_eq!(node.reason("job", "ReEncrypt", request).await, *verdict);
-        let within =
-            moving(node, &json!("main/alias/orders"), &create_key(node, "main", "").await).await;
-        node.ok("job", "ReEncrypt", within).await;
-    }
+    let node = &Json::start().await;
+    let request = export(node).await;
+    attach(node, "job", &[statement("Allow", "ReEncrypt", "*")]).await;
+    assert_eq!(node.reason("job", "ReEncrypt", request).await, DENIED);
+    let within =
+        moving(node, &json!("main/alias/orders"), &create_key(node, "main", "").await).await;
+    node.ok("job", "ReEncrypt", within).await;
 }
 
 #[tokio::test]

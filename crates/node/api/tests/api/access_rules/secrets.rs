@@ -17,51 +17,46 @@ async fn create_secret(node: &Json) {
 
 #[tokio::test]
 async fn only_a_reader_chooses_imported_material() {
-    for (node, verdict) in &before_and_after().await {
-        create_secret(node).await;
-        let (imported, generated) = (import_key(node).await, create_key(node, "main", "").await);
-        attach(node, "writer", &[statement("Allow", "CreateSecret UpdateSecret Encrypt", "*")])
-            .await;
-        let update = json!({"name": "db", "keyId": imported});
-        assert_eq!(node.reason("writer", "UpdateSecret", update.clone()).await, *verdict);
-        assert_eq!(
-            node.reason(
-                "writer",
-                "CreateSecret",
-                json!({"name": "new", "value": "eA==", "keyId": imported})
-            )
-            .await,
-            *verdict
-        );
-        node.ok("writer", "UpdateSecret", json!({"name": "db", "keyId": generated})).await;
-        node.template("writer", "main", "secret-reader", &[]).await;
-        node.ok("writer", "UpdateSecret", update).await;
-    }
+    let node = &Json::start().await;
+    create_secret(node).await;
+    let (imported, generated) = (import_key(node).await, create_key(node, "main", "").await);
+    attach(node, "writer", &[statement("Allow", "CreateSecret UpdateSecret Encrypt", "*")]).await;
+    let update = json!({"name": "db", "keyId": imported});
+    assert_eq!(node.reason("writer", "UpdateSecret", update.clone()).await, DENIED);
+    assert_eq!(
+        node.reason(
+            "writer",
+            "CreateSecret",
+            json!({"name": "new", "value": "eA==", "keyId": imported})
+        )
+        .await,
+        DENIED
+    );
+    node.ok("writer", "UpdateSecret", json!({"name": "db", "keyId": generated})).await;
+    node.template("writer", "main", "secret-reader", &[]).await;
+    node.ok("writer", "UpdateSecret", update).await;
 }
 
 #[tokio::test]
 async fn deny_of_deleting_covers_soft_deletion_and_retention() {
-    for (node, verdict) in &before_and_after().await {
-        create_secret(node).await;
-        attach(node, "app", &[statement("Deny", "Delete*", "secret/*")]).await;
+    let node = &Json::start().await;
+    create_secret(node).await;
+    attach(node, "app", &[statement("Deny", "Delete*", "secret/*")]).await;
+    assert_eq!(
+        node.reason("app", "DeleteSecretVersions", json!({"name": "db", "current": true})).await,
+        DENIED
+    );
+    for (settings, verdict) in [
+        (json!({"maxVersions": 20}), "OK"),
+        (json!({"maxVersions": 0}), DENIED),
+        (json!({"maxVersions": 1}), DENIED),
+        (json!({"deleteVersionsAfterSeconds": 1}), DENIED),
+    ] {
         assert_eq!(
-            node.reason("app", "DeleteSecretVersions", json!({"name": "db", "current": true}))
-                .await,
-            *verdict
+            node.reason("app", "UpdateSecret", json!({"name": "db", "settings": settings})).await,
+            verdict,
+            "{settings}"
         );
-        for (settings, verdict) in [
-            (json!({"maxVersions": 20}), "OK"),
-            (json!({"maxVersions": 0}), *verdict),
-            (json!({"maxVersions": 1}), *verdict),
-            (json!({"deleteVersionsAfterSeconds": 1}), *verdict),
-        ] {
-            assert_eq!(
-                node.reason("app", "UpdateSecret", json!({"name": "db", "settings": settings}))
-                    .await,
-                verdict,
-                "{settings}"
-            );
-        }
     }
 }
 

@@ -7,14 +7,6 @@ use crate::vault::Vault;
 const KV: &str = "Vault:kv:secret";
 const TRANSIT: &str = "Vault:transit:transit";
 
-/// Returns a node of the last release and a current one, each with the status of a request that
-/// only the current one denies.
-async fn old_and_new() -> [(Json, u16); 2] {
-    let old = Json::start().await;
-    set_version(&old, ClusterVersion::APPROVALS);
-    [(old, 200), (Json::start().await, 403)]
-}
-
 async fn with_secrets(node: &Json, names: &[&str]) {
     node.template("app", "main", "secret-admin", &[]).await;
     for name in names {
@@ -54,47 +46,42 @@ async fn warnings(node: &Json, statements: &[Value]) -> String {
 
 #[tokio::test]
 async fn deny_on_a_folder_stops_its_list() {
-    for (node, denied) in &old_and_new().await {
-        with_secrets(node, &["prod/db", "dev/db", "ops/db"]).await;
-        let paths = json!({
-            "secret/metadata/*": "list", "secret/metadata/prod/*": "deny",
-            "secret/metadata/ops/*": "read",
-        });
-        attach(node, "job", &[rules(KV, paths)]).await;
-        let job = Vault::sign_in(node, "job").await;
-        for (folder, expected) in
-            [("dev/", 200), ("prod", *denied), ("prod/", *denied), ("ops//", *denied)]
-        {
-            let (status, _) =
-                job.send("LIST", &format!("secret/metadata/{folder}"), json!({})).await;
-            assert_eq!(status, expected, "{folder}");
-        }
-        let (secret, is_open) = (json!({"secretName": "prod/db"}), *denied == 200);
-        assert_eq!(explain(node, "ListSecrets", secret.clone()).await.0, is_open);
-        assert_eq!(who_can(node, "ListSecrets", secret).await.is_some(), is_open);
+    let node = &Json::start().await;
+    with_secrets(node, &["prod/db", "dev/db", "ops/db"]).await;
+    let paths = json!({
+        "secret/metadata/*": "list", "secret/metadata/prod/*": "deny",
+        "secret/metadata/ops/*": "read",
+    });
+    attach(node, "job", &[rules(KV, paths)]).await;
+    let job = Vault::sign_in(node, "job").await;
+    for (folder, expected) in [("dev/", 200), ("prod", 403), ("prod/", 403), ("ops//", 403)] {
+        let (status, _) = job.send("LIST", &format!("secret/metadata/{folder}"), json!({})).await;
+        assert_eq!(status, expected, "{folder}");
     }
+    let secret = json!({"secretName": "prod/db"});
+    assert!(!explain(node, "ListSecrets", secret.clone()).await.0);
+    assert_eq!(who_can(node, "ListSecrets", secret).await, None);
 }
 
 #[tokio::test]
 async fn deny_on_a_key_stops_the_paths_with_a_hash() {
-    for (node, denied) in &old_and_new().await {
-        let paths = json!({
-            "transit/*": "update", "transit/sign/release": "deny", "transit/verify/release": "deny",
-            "transit/sign/cosign": "deny", "transit/sign/cosign/*": "update",
-        });
-        attach(node, "job", &[rules(TRANSIT, paths)]).await;
-        let job = Vault::sign_in(node, "job").await;
-        for (name, expected) in [("release", *denied), ("nightly", 200), ("cosign", 200)] {
-            let key = json!({"keyId": signing_key(node, &format!("alias/{name}")).await});
-            for verb in ["sign", "verify"] {
-                let body = json!({"input": "eA==", "signature": "vault:v1:MAYCAQECAQE="});
-                let (status, reply) =
-                    job.send("POST", &format!("transit/{verb}/{name}/sha2-256"), body).await;
-                assert_eq!(status, expected, "{verb} {name}: {reply}");
-            }
-            assert_eq!(explain(node, "Sign", key.clone()).await.0, expected == 200, "{name}");
-            assert_eq!(who_can(node, "Sign", key).await.is_some(), expected == 200, "{name}");
+    let node = &Json::start().await;
+    let paths = json!({
+        "transit/*": "update", "transit/sign/release": "deny", "transit/verify/release": "deny",
+        "transit/sign/cosign": "deny", "transit/sign/cosign/*": "update",
+    });
+    attach(node, "job", &[rules(TRANSIT, paths)]).await;
+    let job = Vault::sign_in(node, "job").await;
+    for (name, expected) in [("release", 403), ("nightly", 200), ("cosign", 200)] {
+        let key = json!({"keyId": signing_key(node, &format!("alias/{name}")).await});
+        for verb in ["sign", "verify"] {
+            let body = json!({"input": "eA==", "signature": "vault:v1:MAYCAQECAQE="});
+            let (status, reply) =
+                job.send("POST", &format!("transit/{verb}/{name}/sha2-256"), body).await;
+            assert_eq!(status, expected, "{verb} {name}: {reply}");
         }
+        assert_eq!(explain(node, "Sign", key.clone()).await.0, expected == 200, "{name}");
+        assert_eq!(who_can(node, "Sign", key).await.is_some(), expected == 200, "{name}");
     }
 }
 
@@ -196,45 +183,18 @@ async fn other_spellings_do_not_reach_a_denied_secret() {
 }
 
 #[tokio::test]
-async fn callers_that_lose_a_path_are_listed_before_the_raise() {
-    let lists = json!({"secret/metadata/*": "list", "secret/metadata/ops/*": "read"});
-    let signs = json!({"transit/*": "update", "transit/sign/release": "deny"});
-    let many = (0..300).map(|number| (format!("secret/metadata/+/{number}/*"), json!("list")));
-    let mut only_encrypts = rules(TRANSIT, signs.clone());
-    only_encrypts["Action"] = "Encrypt".into();
-    let cases = [
-        (vec![rules(KV, lists.clone())], Some("LIST secret/metadata/ops/")),
-        (vec![rules(TRANSIT, signs.clone())], Some("POST transit/sign/release/")),
-        (vec![rules(KV, Value::Object(many.collect()))], Some("too many wildcards")),
-        (vec![rules(KV, json!({"secret/metadata/*": "list"}))], None),
-        (vec![rules(KV, lists), statement("Allow", "ListSecrets", "*")], None),
-        (vec![only_encrypts], None),
-    ];
-    for (node, denied) in &old_and_new().await {
-        for (statements, expected) in &cases {
-            attach(node, "job", statements).await;
-            let mut changes = super::upgrade::listed_for(node, 26).await;
-            changes.retain(|one| one["policy"] == "caller/job/p");
-            let expected = expected.filter(|_| *denied == 200);
-            assert_eq!(changes.len(), expected.iter().len(), "{expected:?}: {changes:?}");
-            for (one, words) in changes.iter().zip(expected) {
-                assert!(one["change"].as_str().unwrap().contains(words), "{one}");
-            }
-        }
-    }
-}
-
-#[tokio::test]
-async fn page_of_changes_reviews_a_bounded_number_of_rules() {
-    let [(node, _), _] = &old_and_new().await;
+async fn page_of_warnings_reviews_a_bounded_number_of_rules() {
+    let node = &Json::start().await;
     let paths = (0..400).map(|number| (format!("secret/data/{number}"), json!("read")));
     let statements = [rules(KV, Value::Object(paths.collect()))];
     for number in 0..6 {
         attach(node, &format!("job-{number}"), &statements).await;
     }
-    for request in [json!({}), json!({"keyPolicyWarnings": true})] {
-        assert_ne!(node.ok("operator", "ListAccessChanges", request).await["nextPageToken"], "");
-    }
+    let mut request = json!({"keyPolicyWarnings": true});
+    let mut first = node.ok("operator", "ListAccessChanges", request.clone()).await;
+    assert_ne!(first["nextPageToken"], "");
+    request["pageToken"] = first["nextPageToken"].take();
+    assert_eq!(node.ok("operator", "ListAccessChanges", request).await["nextPageToken"], "");
 }
 
 #[tokio::test]

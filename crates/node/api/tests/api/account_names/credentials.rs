@@ -1,4 +1,4 @@
-//! The Vault API, `explain`, `who-can` and `raise-version` see a credential as a real call does.
+//! The Vault API, `explain` and `who-can` see a credential as a real call does.
 
 use twinkeep_core::access::{Grant, Scope};
 
@@ -77,23 +77,6 @@ async fn explanations_cover_the_default_instance_of_a_jwt_rule() {
         let (is_allowed, why) = site.explain("k8s.web").await;
         assert_eq!((is_allowed, why.contains("JWT")), (expected, expected), "{why}");
         assert_eq!(site.who_can().await.to_string().contains("k8s.web"), expected);
-    }
-}
-
-#[tokio::test]
-async fn raise_lists_a_jwt_caller_by_its_rules_default_instance() {
-    for (own_default, rule_default, loses) in [(true, "other", true), (false, "main", false)] {
-        let site = Tenants::at(ClusterVersion::AWS_APPLICATIONS).await;
-        let jwt = site.jwt_with_default(rule_default).await;
-        if own_default {
-            site.node.bind("k8s.web", &[on_instance(Role::Auditor, MAIN)]);
-        }
-        site.put(&[in_main("user/k8s.web")]).await;
-        assert!(site.encrypts(&jwt).await);
-        let listed = site.node.ok("operator", "ListAccessChanges", json!({})).await;
-        site.raise_version();
-        assert_eq!(site.encrypts(&jwt).await, !loses);
-        assert_eq!(listed.to_string().contains("k8s.web"), loses, "{listed}");
     }
 }
 

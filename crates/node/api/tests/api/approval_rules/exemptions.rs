@@ -141,23 +141,14 @@ async fn admin_role_in_another_instance_does_not_gate_an_applications_writes() {
 }
 
 #[tokio::test]
-async fn raise_lists_the_instance_admins_whose_writes_start_to_wait() {
+async fn instance_admins_write_that_erases_its_own_version_waits() {
     let node = &start().await;
-    set_version(node, 25);
-    for (caller, id, name) in [("ruled", MAIN, "main"), ("free", OTHER, "other")] {
-        node.bind(caller, &[on_instance(Role::Admin, id)]);
-        node.template(caller, name, "secret-admin", &[]).await;
-    }
+    node.bind("ruled", &[on_instance(Role::Admin, MAIN)]);
+    node.template("ruled", "main", "secret-admin", &[]).await;
     enable(node, "main").await;
     let put = json!({"instanceId": "main", "name": "s", "value": "eA=="});
     let mut create = put.clone();
     create["settings"] = json!({"maxVersions": 1});
     node.ok("ruled", "CreateSecret", create).await;
-    node.ok("ruled", "PutSecretValue", put.clone()).await;
-    let listed = node.ok("admin", "ListAccessChanges", json!({})).await;
-    let changes = listed["changes"].as_array().into_iter().flatten();
-    let waiting = changes.filter(|one| one["change"].as_str().unwrap().contains("approval"));
-    assert_eq!(waiting.map(|one| &one["caller"]).collect::<Vec<_>>(), ["ruled"], "{listed}");
-    set_version(node, 26);
     gated(node, "ruled", "PutSecretValue", &put).await;
 }

@@ -15,7 +15,7 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 use twinkeep_core::access::{Grant, Scope};
 use twinkeep_core::approvals::Statement;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::Record as _;
 
 use crate::node::{Json, ROLES, base64};
 
@@ -101,11 +101,4 @@ async fn shown(node: &Json, id: &str, label: &str) -> String {
 
 fn put_policy(target: &Value, statements: Value) -> Value {
     json!({"target": target, "document": json!({"Statement": statements}).to_string()})
-}
-
-fn set_version(node: &Json, version: u32) {
-    node.control.write(|state| {
-        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion(version), ..cluster }.store(state);
-    });
 }

@@ -159,16 +159,6 @@ async fn issuer_key_is_removed_at_once_and_nothing_else_changes_with_it() {
 }
 
 #[tokio::test]
-async fn deny_waits_before_cluster_version_26() {
-    let node = &start().await;
-    set_version(node, 25);
-    enable(node, "").await;
-    let target = json!({"caller": "eve", "name": "p"});
-    let put = put_policy(&target, json!([on_caller("Deny", "Decrypt")]));
-    gated(node, OWNER, "PutPolicy", &put).await;
-}
-
-#[tokio::test]
 async fn delegating_secret_ids_waits_and_so_does_each_delegated_one() {
     let node = &start().await;
     let role = json!({"instanceId": "main", "mount": "approle", "name": "web"});

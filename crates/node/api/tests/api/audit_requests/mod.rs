@@ -12,7 +12,6 @@ use tower::ServiceExt as _;
 use twinkeep_audit::call::{Call, PrincipalKind};
 use twinkeep_core::access::Role;
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_proto::v1::{KeySpec, KeyUsage};
 
 use self::tenant::{CLIENT_KEY, Tenant, resources};
@@ -320,20 +319,6 @@ async fn caller_cannot_fill_the_trail_of_another_tenant() {
     app.node.operations.flush_refusals();
     let records = app.new_records();
     assert_eq!([OTHER, MAIN].map(|id| tally(&records, id, &theirs)), [(101, 101), (160, 160)]);
-}
-
-#[tokio::test]
-async fn records_are_unchanged_before_cluster_version_22() {
-    let app = Tenant::start().await;
-    app.node.control.write(|state| {
-        let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
-        ClusterRecord { version: ClusterVersion(21), ..cluster }.store(state);
-    });
-    app.revoke().await;
-    app.aws("CreateGrant", json!({})).await;
-    app.aws("ListKeys", json!({})).await;
-    let [record]: [Call; 1] = app.new_records().try_into().unwrap();
-    assert_eq!((record.instance, record.principal.name.as_str()), (InstanceId::CLUSTER, ""));
 }
 
 #[tokio::test]

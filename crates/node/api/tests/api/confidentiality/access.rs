@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::{Permission, Role};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_testkit::crashfs::Rng;
 
 use super::pick;
@@ -48,12 +47,12 @@ fn statement(effect: &str, actions: &[String], resources: &[&str]) -> Value {
 
 impl Access {
     /// Any four consecutive seeds cover the four kinds of access.
-    pub(super) fn random(seed: u64, version: ClusterVersion) -> Self {
+    pub(super) fn random(seed: u64) -> Self {
         let rng = &mut Rng::new(!seed);
         if seed.is_multiple_of(2) {
             Self::denied(rng, seed % 4 == 2)
         } else {
-            Self::short_of_reading(rng, version, seed % 4 == 3)
+            Self::short_of_reading(rng, seed % 4 == 3)
         }
     }
 
@@ -71,8 +70,10 @@ impl Access {
         Self { roles: vec![role], statements, key_statements }
     }
 
-    pub(super) fn has_deny(&self) -> bool {
-        self.statements.iter().any(|statement| statement["Effect"] == "Deny")
+    /// Allows everything.
+    pub(super) fn unrestricted() -> Self {
+        let statements = vec![statement("Allow", &["*".to_owned()], &["*"])];
+        Self { roles: vec![Role::KeyAdmin, Role::KeyUser], statements, ..Self::default() }
     }
 
     /// Allows everything, with a Deny on the owner's names.
@@ -92,13 +93,12 @@ impl Access {
     }
 
     /// Allows random actions that do not read, and sometimes reading under the names `dev-*`.
-    fn short_of_reading(rng: &mut Rng, version: ClusterVersion, has_readable_key: bool) -> Self {
+    fn short_of_reading(rng: &mut Rng, has_readable_key: bool) -> Self {
         let mut allowed = Permission::ALL.to_vec();
         let missing = *pick(rng, &[3, 10, 100]);
         allowed.retain(|one| {
             one.class().has_resource() && !READING.contains(one) && !rng.once_in(missing)
         });
-        allowed.retain(|one| version >= ClusterVersion::ACCESS_RULES || one.broader().is_none());
         let is_scoped = rng.once_in(5);
         let excluded = if has_readable_key { &REDIRECTING[..] } else { &[Permission::ImportKey] };
         allowed.retain(|one| is_scoped || !excluded.contains(one));

@@ -22,7 +22,6 @@ use std::ops::Range;
 
 use serde_json::json;
 use twinkeep_core::access::Role;
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_testkit::crashfs::Rng;
 use twinkeep_testkit::tier::sized;
 
@@ -58,8 +57,7 @@ async fn restricted_caller_never_obtains_the_owners_data() {
     let seeds = seeds(sized(SWEEP_SEEDS, 40));
     let mut succeeded = BTreeSet::new();
     for seed in seeds.clone() {
-        let version = ClusterVersion::NEWEST;
-        let run = Run::of(seed, version, Access::random(seed, version)).await;
+        let run = Run::of(seed, Access::random(seed)).await;
         assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
         let calls = run.calls.iter().filter(|call| call.is_ok);
         succeeded.extend(calls.map(|call| (call.caller, call.action.api, call.action.rpc.name)));
@@ -86,8 +84,7 @@ async fn aws_key_policies_and_sts_never_yield_the_owners_data() {
         };
         let first = (seed / 2) as usize % statements.len();
         statements.rotate_left(first);
-        let run =
-            Run::of(seed, ClusterVersion::NEWEST, Access::by_key_policies(role, statements)).await;
+        let run = Run::of(seed, Access::by_key_policies(role, statements)).await;
         assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
     }
 }
@@ -96,9 +93,7 @@ async fn aws_key_policies_and_sts_never_yield_the_owners_data() {
 #[tokio::test(start_paused = true)]
 async fn slow_reading_through_a_key_policy_and_an_sts_session_is_found() {
     let allow = json!({"Principal": {"AWS": iam("role/team/Dev")}, "Action": "kms:Decrypt"});
-    let run =
-        Run::of(1, ClusterVersion::NEWEST, Access::by_key_policies(Role::Auditor, vec![allow]))
-            .await;
+    let run = Run::of(1, Access::by_key_policies(Role::Auditor, vec![allow])).await;
     assert!(
         run.leaks
             .iter()
@@ -109,18 +104,17 @@ async fn slow_reading_through_a_key_policy_and_an_sts_session_is_found() {
 
 /// The negative control. A new RPC changes what each seed does, so the test searches for seeds.
 #[tokio::test(start_paused = true)]
-async fn slow_known_leaks_are_found_at_cluster_version_21() {
-    // The leak, whether `dev` has a Deny, and whose call shows the leak.
+async fn slow_indirect_leaks_to_an_unrestricted_caller_are_found() {
+    // The leak, and whose call shows the leak.
     let mut missing = vec![
-        (Leak::OtherTenantsKey, false, DEV),
-        (Leak::PlaintextOfDeletedKey, true, DEV),
-        (Leak::KnownMaterial, true, OWNER),
+        (Leak::OtherTenantsKey, DEV),
+        (Leak::PlaintextOfDeletedKey, DEV),
+        (Leak::KnownMaterial, OWNER),
     ];
     for seed in 0..SEARCHED_SEEDS_MAX {
-        let version = ClusterVersion::SECRET_ROTATION;
-        let run = Run::of(seed, version, Access::random(seed, version)).await;
+        let run = Run::of(seed, Access::unrestricted()).await;
         for (leak, index) in &run.leaks {
-            missing.retain(|one| *one != (*leak, run.access.has_deny(), run.calls[*index].caller));
+            missing.retain(|one| *one != (*leak, run.calls[*index].caller));
         }
         if missing.is_empty() {
             return;
@@ -137,7 +131,7 @@ async fn slow_reading_is_found_in_every_front_end() {
         APIS.iter().flat_map(|(api, _)| [(Leak::Plaintext, *api), (Leak::PrivateKeyUse, *api)]),
     );
     for seed in 0..SEARCHED_SEEDS_MAX {
-        let run = Run::of(seed, ClusterVersion::NEWEST, Access::reading()).await;
+        let run = Run::of(seed, Access::reading()).await;
         for (leak, index) in &run.leaks {
             missing.retain(|one| *one != (*leak, run.calls[*index].action.api));
         }

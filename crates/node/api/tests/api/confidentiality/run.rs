@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twinkeep_core::id::KeyId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_testkit::crashfs::Rng;
 
 use super::access::{Access, DEV, EVE, OWNER};
@@ -39,8 +38,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) async fn of(seed: u64, version: ClusterVersion, access: Access) -> Self {
-        let mut run = Self::start(seed, version, access).await;
+    pub(super) async fn of(seed: u64, access: Access) -> Self {
+        let mut run = Self::start(seed, access).await;
         let uses_sts = !run.access.key_statements.is_empty();
         let weights = Weights::random(&mut run.rng);
         let share =
@@ -62,13 +61,9 @@ impl Run {
         run
     }
 
-    async fn start(seed: u64, version: ClusterVersion, access: Access) -> Self {
+    async fn start(seed: u64, access: Access) -> Self {
         let (node, rng) = (Json::start().await, Rng::new(seed));
         node.clock.stop();
-        node.control.write(|state| {
-            let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
-            ClusterRecord { version, ..cluster }.store(state);
-        });
         access.grant(&node).await;
         let mut client = Client::new(&node, [OWNER, DEV, EVE]).await;
         if !access.key_statements.is_empty() {

@@ -4,7 +4,6 @@ use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::record::index::{load_number, store_number};
 
 use super::*;
-use crate::access_rules::set_version;
 use crate::node::OTHER;
 
 const ADMIN: &str = "lone-key-admin";
@@ -74,8 +73,6 @@ async fn caller_that_can_read_the_data_anyway_moves_the_alias() {
     for (caller, expected) in [(ADMIN, DENIED), ("chief", "OK"), (OWNER, "OK")] {
         assert_eq!(point(&key, caller, "UpdateAlias", APP).await, expected, "{caller}");
     }
-    set_version(&key.node, ClusterVersion::APPROVALS);
-    assert_eq!(point(&key, ADMIN, "UpdateAlias", APP).await, "OK");
 }
 
 /// An application with access to both instances would follow the name to the second.

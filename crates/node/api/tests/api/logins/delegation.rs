@@ -1,7 +1,6 @@
 //! Policies on the secret ids of login roles, and concurrent changes of a role.
 
 use super::*;
-use crate::access_rules::set_version;
 use crate::vault::Vault;
 
 const WEB: &str = "login-role/approle/web";
@@ -129,9 +128,6 @@ async fn statements_that_could_never_match_are_refused() {
         let body = put_policy(of_main("ci"), json!([statement("Allow", action, resource)]));
         node.fails("admin", "PutPolicy", body, "INVALID_FIELD", words).await;
     }
-    set_version(&node, ClusterVersion::APPROVALS);
-    let body = put_policy(of_main("ci"), json!([statement("Allow", "CreateSecretId", WEB)]));
-    node.fails("admin", "PutPolicy", body, "CLUSTER_VERSION_TOO_LOW", "26").await;
 }
 
 #[tokio::test]

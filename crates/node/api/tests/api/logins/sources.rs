@@ -1,7 +1,6 @@
 //! What a login reveals and records, and what remains of it when its source is gone.
 
 use super::*;
-use crate::access_rules::set_version;
 use crate::vault::Vault;
 
 const SECRET_IDS: &str = "auth/approle/role/web/secret-id";
@@ -38,8 +37,6 @@ async fn token_from_an_issuers_rule_creates_no_credential() {
         }
     }
     node.ok(&jwt, "PutLoginRole", role(json!({}))).await;
-    set_version(&node, ClusterVersion::APPROVALS);
-    node.ok(&token, "PutLoginRole", role(json!({}))).await;
 }
 
 #[tokio::test]

@@ -102,7 +102,7 @@ impl ClusterControl for FakeCluster {
     ) -> Result<RaisedVersion, ClusterError> {
         let reached = Reached { index: self.control.applied_index(), durability: None };
         let to = to.unwrap_or(ClusterVersion::NEWEST);
-        Ok(RaisedVersion { from: ClusterVersion(1), to, reached })
+        Ok(RaisedVersion { from: ClusterVersion(26), to, reached })
     }
 
     async fn stage_root(

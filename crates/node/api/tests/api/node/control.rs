@@ -58,6 +58,8 @@ type Hook = Box<dyn FnOnce(&MemoryControl) + Send>;
 pub(crate) struct MemoryControl {
     state: Mutex<Arc<Memory>>,
     applied: AtomicU64,
+    /// The older cluster version whose rules apply commands.
+    stored_as: Mutex<Option<ClusterVersion>>,
     /// The last entry whose command was not routine.
     pub(super) last_change: AtomicU64,
     rows_read: Arc<AtomicU64>,
@@ -93,6 +95,7 @@ impl MemoryControl {
         let control = Self {
             state: Mutex::default(),
             applied: AtomicU64::new(0),
+            stored_as: Mutex::default(),
             last_change: AtomicU64::new(0),
             rows_read: Arc::default(),
             exact_rows: Mutex::default(),
@@ -183,13 +186,22 @@ impl MemoryControl {
 
     /// Writes rows directly, where commands would take too long.
     pub(crate) fn write(&self, change: impl FnOnce(&mut Memory)) {
-        let version = || Some(ClusterRecord::load(&*self.view(), &()).ok()??.version);
-        let before = version();
         change(Arc::make_mut(&mut self.state.lock()));
-        // A node caches the cluster version until the next entry.
-        if version() != before {
-            self.applied.fetch_add(1, Ordering::AcqRel);
-        }
+    }
+
+    /// Applies commands by the rules of an older cluster version until [`Self::migrate`], so that
+    /// they store the records of that version. Handlers still see the newest version.
+    pub(crate) fn store_as_version(&self, version: u32) {
+        *self.stored_as.lock() = Some(ClusterVersion(version));
+    }
+
+    /// Raises the records of [`Self::store_as_version`] to the newest version.
+    pub(crate) fn migrate(&self) {
+        let old = self.stored_as.lock().take().unwrap();
+        self.write(|state| set_version(state, old));
+        let expected = ClusterRecord::load(&*self.view(), &()).unwrap().unwrap().revision;
+        let done = self.apply(None, Command::RaiseVersion { to: ClusterVersion::NEWEST, expected });
+        assert!(matches!(done.outcome, Outcome::Applied(_)), "{done:?}");
     }
 
     /// Runs `changes`, and hides their effects until the node catches up.
@@ -286,14 +298,24 @@ impl MemoryControl {
         let signed =
             SignedBatch { incarnation, epoch, signer: NodeId::FIRST, batch, signature: [0; 64] };
         let trust = Trust { cluster: CLUSTER, genesis_key: [1; 32] };
-        let mut next = Memory::clone(&state);
+        let (mut next, stored_as) = (Memory::clone(&state), *self.stored_as.lock());
+        if let Some(old) = stored_as {
+            set_version(&mut next, old);
+        }
         let mut outcomes =
             apply_entry(&mut next, index, &signed.to_bytes(), &trust, &BelieveMost).unwrap();
+        if stored_as.is_some() {
+            set_version(&mut next, ClusterVersion::NEWEST);
+        }
         *state = Arc::new(next);
         self.applied.store(index, Ordering::Release);
         let reached = Reached { index, durability: Some(Durability::EveryZone) };
         Committed { outcome: outcomes.remove(0), reached }
     }
+}
+
+fn set_version(state: &mut Memory, version: ClusterVersion) {
+    ClusterRecord { version, ..ClusterRecord::load(state, &()).unwrap().unwrap() }.store(state);
 }
 
 /// A state, and the counter of rows read.
@@ -459,14 +481,6 @@ impl MemoryControl {
     fn commit_in(&self, epoch: Epoch, proposal: Proposal) -> Result<Committed, ControlError> {
         if self.epoch()? != epoch {
             return Err(ControlError::EpochChanged);
-        }
-        // As a real node does before it proposes.
-        let present = ClusterRecord::load(&**self.state.lock(), &())?.unwrap().version;
-        let needed = proposal.min_version();
-        if present < needed {
-            let outcome = Outcome::Refused(Refusal::VersionTooLow { present, needed });
-            let reached = Reached { index: self.applied(), durability: None };
-            return Ok(Committed { outcome, reached });
         }
         match self.commit(proposal) {
             Committed { outcome: Outcome::Refused(Refusal::EpochChanged), .. } => {

@@ -2,7 +2,6 @@
 //! for `eve`. What the tenant's approvers see, and its Vault namespaces, must not change either.
 
 use serde_json::{Value, json};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_testkit::tier::sized;
 
 use super::{CALLERS, Eve, run_with, secret_admin};
@@ -93,13 +92,13 @@ pub(super) async fn namespaces(node: &Json, token: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn other_tenant_changes_no_request_or_namespace_under_instance_rules() {
-    let alone = run_with(ClusterVersion::NEWEST, None, Rules::Both).await;
+    let alone = run_with(None, Rules::Both).await;
     for text in ["adds access", "namespace root: 200, in main: OK"] {
         assert!(alone.iter().any(|line| line.contains(text)), "{text}: {alone:#?}");
     }
     for seed in 0..sized(1, 30) {
         let mut eve = Eve::new(seed);
-        let disturbed = run_with(ClusterVersion::NEWEST, Some(&mut eve), Rules::Both).await;
+        let disturbed = run_with(Some(&mut eve), Rules::Both).await;
         let differences: Vec<_> = alone.iter().zip(&disturbed).filter(|(a, b)| a != b).collect();
         assert!(
             differences.is_empty() && alone.len() == disturbed.len(),
@@ -112,7 +111,7 @@ async fn other_tenant_changes_no_request_or_namespace_under_instance_rules() {
 /// The negative control: only the tenant's own rule keeps a cluster admin from creating `root`.
 #[tokio::test]
 async fn slow_new_instance_takes_the_root_namespace_of_a_tenant_without_a_rule() {
-    let disturbed = run_with(ClusterVersion::NEWEST, Some(&mut Eve::new(0)), Rules::Other).await;
+    let disturbed = run_with(Some(&mut Eve::new(0)), Rules::Other).await;
     for line in ["namespace root: 200, in main: NOT_FOUND", "namespace main: 200, in main: OK"] {
         assert!(disturbed.iter().any(|one| one == line), "{line}: {disturbed:#?}");
     }

@@ -3,7 +3,7 @@
 use serde_json::json;
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::instance::Release;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
+use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_core::state::Table;
 use twinkeep_pipeline::ports::ControlPlane as _;
 
@@ -124,7 +124,7 @@ async fn writer_gets_only_listed_and_free_accounts_whose_passwords_it_has() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setup_needs_both_permissions_and_the_cluster_version() {
+async fn setup_needs_both_permissions() {
     let node = start().await;
     let setup = json!({"name": "root", "rotation": {"connection": "pg"}});
     let create = new_secret("db", "app", json!({}));
@@ -134,13 +134,6 @@ async fn setup_needs_both_permissions_and_the_cluster_version() {
         let target = json!({"caller": "one", "name": "p", "instanceId": "main"});
         node.policy(target, json!([{"Effect": "Allow", "Action": rpc, "Resource": "*"}])).await;
         node.fails("one", rpc, body.clone(), "PERMISSION_DENIED", missing).await;
-    }
-    let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-    node.control.write(|state| {
-        ClusterRecord { version: ClusterVersion::VAULT_API, ..cluster }.store(state)
-    });
-    for (rpc, body) in [("CreateSecret", create), (UPDATE, setup), (PUT, connection(json!({})))] {
-        assert_eq!(node.reason("admin", rpc, body).await, "CLUSTER_VERSION_TOO_LOW");
     }
 }
 

@@ -3,66 +3,48 @@
 use serde_json::{Value, json};
 use twinkeep_audit::Filter;
 use twinkeep_core::access::Role;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
-use twinkeep_pipeline::ports::ControlPlane as _;
 
 use super::{PUT, advance, connection, rotate, start, start_rotating, stored, value, with};
-use crate::node::{Json, MAIN, on_instance};
+use crate::node::{MAIN, on_instance};
 
 fn root(more: Value) -> Value {
     with(json!({"name": "root"}), more)
 }
 
-/// Starts a leader at the cluster version that protects the password, or at the one before.
-async fn start_at(is_protected: bool) -> Json {
-    let node = start().await;
-    if !is_protected {
-        let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-        let version = ClusterVersion::SECRET_ROTATION;
-        node.control.write(|state| ClusterRecord { version, ..cluster }.store(state));
-    }
-    node
-}
-
 #[tokio::test(start_paused = true)]
 async fn current_version_cannot_be_removed() {
-    for is_protected in [false, true] {
-        let node = start_at(is_protected).await;
-        node.ok("app", "PutSecretValue", root(json!({"value": value("keeper")}))).await;
-        node.ok("app", "DestroySecretVersions", root(json!({"numbers": [1]}))).await;
-        let deleted = json!({"number": 9, "deletionUnixMs": 1});
-        for (rpc, more) in [
-            ("DeleteSecretVersions", json!({"current": true})),
-            ("DestroySecretVersions", json!({"numbers": [2]})),
-            ("UpdateSecretVersionStage", json!({"stage": "ACSCurrent", "versionId": "v1"})),
-            ("PutSecretValue", json!({"imported": {"number": 8, "destroyed": true}})),
-            ("PutSecretValue", json!({"value": value("keeper"), "imported": deleted})),
-        ] {
-            let expected = if is_protected { "IN_USE" } else { "OK" };
-            assert_eq!(node.reason("app", rpc, root(more)).await, expected, "{rpc}");
-        }
+    let node = start().await;
+    node.ok("app", "PutSecretValue", root(json!({"value": value("keeper")}))).await;
+    node.ok("app", "DestroySecretVersions", root(json!({"numbers": [1]}))).await;
+    let deleted = json!({"number": 9, "deletionUnixMs": 1});
+    for (rpc, more) in [
+        ("DeleteSecretVersions", json!({"current": true})),
+        ("DestroySecretVersions", json!({"numbers": [2]})),
+        ("UpdateSecretVersionStage", json!({"stage": "ACSCurrent", "versionId": "v1"})),
+        ("PutSecretValue", json!({"imported": {"number": 8, "destroyed": true}})),
+        ("PutSecretValue", json!({"value": value("keeper"), "imported": deleted})),
+    ] {
+        assert_eq!(node.reason("app", rpc, root(more)).await, "IN_USE", "{rpc}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn version_expires_only_after_it_is_replaced() {
-    for is_protected in [false, true] {
-        let node = start_at(is_protected).await;
-        let new = json!({"name": "brief", "value": value("keeper")});
-        let settings = json!({"settings": {"deleteVersionsAfterSeconds": 60}});
-        let lasts = async |version: &str| {
-            advance(&node, 61);
-            let request = json!({"name": "brief", "versionId": version});
-            node.reason("app", "GetSecretValue", request).await == "OK"
-        };
-        node.ok("app", "CreateSecret", with(new.clone(), settings)).await;
-        node.ok("admin", PUT, connection(json!({"adminSecret": "brief"}))).await;
-        assert_eq!(lasts("v1").await, is_protected);
-        node.ok("app", "PutSecretValue", new).await;
-        assert_eq!([lasts("v1").await, lasts("v2").await], [false, is_protected]);
-        node.ok("app", "UndeleteSecretVersions", json!({"name": "brief", "numbers": [2]})).await;
-        assert_eq!(lasts("v2").await, is_protected);
-    }
+    let node = start().await;
+    let new = json!({"name": "brief", "value": value("keeper")});
+    let settings = json!({"settings": {"deleteVersionsAfterSeconds": 60}});
+    let lasts = async |version: &str| {
+        advance(&node, 61);
+        let request = json!({"name": "brief", "versionId": version});
+        node.reason("app", "GetSecretValue", request).await == "OK"
+    };
+    node.ok("app", "CreateSecret", with(new.clone(), settings)).await;
+    node.ok("admin", PUT, connection(json!({"adminSecret": "brief"}))).await;
+    assert!(lasts("v1").await);
+    node.ok("app", "PutSecretValue", new).await;
+    assert_eq!([lasts("v1").await, lasts("v2").await], [false, true]);
+    node.ok("app", "UndeleteSecretVersions", json!({"name": "brief", "numbers": [2]})).await;
+    assert!(lasts("v2").await);
 }
 
 #[tokio::test(start_paused = true)]

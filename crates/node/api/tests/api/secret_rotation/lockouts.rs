@@ -3,9 +3,7 @@
 use serde_json::{Value, json};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::secret::{RotationChange, RotationStep};
-use twinkeep_pipeline::ports::ControlPlane as _;
 
 use super::{
     FIRST_PASSWORD, PUT, UPDATE, advance, connection, db, new_secret, rotate, rotation, start,
@@ -76,7 +74,7 @@ async fn other_failure_is_stored_once_and_clears_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn result_of_a_check_needs_the_same_password_and_the_cluster_version() {
+async fn result_of_a_check_needs_the_same_password() {
     let node = start_rotating(json!({})).await;
     let applies = |expected| {
         let (name, step) = (stored(&node.control).name, RotationStep::Login(None));
@@ -86,10 +84,6 @@ async fn result_of_a_check_needs_the_same_password_and_the_cluster_version() {
     let before = rotation(&node).index;
     rotate(&node, json!({})).await;
     assert!(!applies(before) && applies(rotation(&node).index));
-    let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
-    let version = ClusterVersion::ACCESS_RULES;
-    node.control.write(|state| ClusterRecord { version, ..cluster }.store(state));
-    assert!(!applies(rotation(&node).index));
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::ConnectionName;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_core::secret::{
     DatabaseConnection, LoginFailure, RotationStep, RotationTask, SecretName,
 };
@@ -45,17 +44,10 @@ impl Scheduler {
         loop {
             sleep(INTERVAL).await;
             let now = self.ports.clock.unix_ms();
-            if now.abs_diff(started_ms) >= PASS_EVERY_MS && self.may_check_logins() {
+            if now.abs_diff(started_ms) >= PASS_EVERY_MS && self.is_leader() {
                 (started_ms, cursors) = (now, self.check_connections(cursors).await);
             }
         }
-    }
-
-    fn may_check_logins(&self) -> bool {
-        self.is_leader()
-            && self
-                .load::<ClusterRecord>()
-                .is_some_and(|cluster| cluster.version >= ClusterVersion::LOGIN_CHECKS)
     }
 
     async fn check_connections(&self, mut cursors: Cursors) -> Cursors {
@@ -96,7 +88,7 @@ impl Scheduler {
     ) -> Option<(ConnectionId, SecretName)> {
         let (instance, started) = (id.0, Instant::now());
         for name in names {
-            if started.elapsed() > CONNECTION_TIME_MAX || !self.may_check_logins() {
+            if started.elapsed() > CONNECTION_TIME_MAX || !self.is_leader() {
                 return Some((id, name));
             }
             // A disabled key or a concurrent rotation says nothing about the password.

@@ -220,12 +220,11 @@ impl Translator<'_> {
             });
             Ok(Translated::Callers { identities: identities.collect::<Result<_, _>>()?, negated })
         } else if is("kms:ResourceAliases")
-            && self.has_arns
             && self.effect == Effect::Allow
             && self.aliases.is_none()
         {
             operator.on_aliases(texts).map(Translated::Aliases)
-        } else if is_account && self.has_arns && self.effect == Effect::Deny && is_string {
+        } else if is_account && self.effect == Effect::Deny && is_string {
             Ok(Translated::Account)
         } else if is_account && self.effect == Effect::Allow {
             // An Allow names callers by ARNs in this account.

@@ -13,11 +13,10 @@ mod principals;
 use serde_json::Value;
 use twinkeep_core::arn::Account;
 use twinkeep_core::policy::{Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_files::input::without_bom;
 
 use self::document::{VERSIONS, Written};
-use self::principals::{Pattern, Seen};
+use self::principals::Seen;
 use super::policy_document::{self, BYTES_MAX, Kind, printable};
 
 /// Most warnings that are listed. One more line counts the rest.
@@ -44,16 +43,11 @@ pub fn default_document(account: Account) -> Value {
 ///
 /// # Errors
 /// The place and kind of the first mistake, safe to print.
-pub fn parse(
-    text: &str,
-    account: Account,
-    arn: &str,
-    version: ClusterVersion,
-) -> Result<(Policy, Vec<String>), String> {
+pub fn parse(text: &str, account: Account, arn: &str) -> Result<(Policy, Vec<String>), String> {
     let text = without_bom(text);
     let json = (text.len() <= BYTES_MAX).then(|| serde_json::from_str::<Value>(text).ok());
     match json.flatten().filter(document::is_aws) {
-        Some(json) => translate(text, json, account, arn, version).map_err(printable),
+        Some(json) => translate(text, json, account, arn).map_err(printable),
         None => Ok((policy_document::parse(text, Kind::Key)?, Vec::new())),
     }
 }
@@ -63,9 +57,7 @@ fn translate(
     json: Value,
     account: Account,
     arn: &str,
-    version: ClusterVersion,
 ) -> Result<(Policy, Vec<String>), String> {
-    let has_arns = version >= ClusterVersion::ACCOUNT_NAMES;
     let (mut statements, mut warnings, mut seen) = (Vec::new(), Vec::new(), Seen::new());
     let (mut defers_to_roles, mut restrictions) = (false, Vec::new());
     for (index, written) in document::statements(text, json)?.iter().enumerate() {
@@ -74,7 +66,6 @@ fn translate(
         let mut translator = Translator {
             account,
             effect,
-            has_arns,
             aliases: None,
             seen: &mut seen,
             restrictions: &mut restrictions,
@@ -88,11 +79,7 @@ fn translate(
             && written.is_on(arn)
             && written.condition.0.is_empty();
     }
-    if has_arns {
-        principals::check_namesakes(&seen, &restrictions)?;
-    } else {
-        principals::check_paths(&seen, &restrictions)?;
-    }
+    principals::check_namesakes(&seen, &restrictions)?;
     // Without it, AWS ignores IAM policies. Roles cannot be turned off for a key.
     if !defers_to_roles {
         return Err(format!(
@@ -117,14 +104,12 @@ pub fn limit_warnings(mut warnings: Vec<String>) -> Vec<String> {
 struct Translator<'a> {
     account: Account,
     effect: Effect,
-    /// Whether the cluster version compares ARNs and accounts too.
-    has_arns: bool,
     /// The aliases of which the key must have one.
     aliases: Option<Vec<Glob>>,
     /// The user or role that each favored caller stands for, in all statements so far.
     seen: &'a mut Seen,
     /// The patterns in `aws:PrincipalArn` so far.
-    restrictions: &'a mut Vec<Pattern>,
+    restrictions: &'a mut Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -142,9 +127,8 @@ impl Translator<'_> {
             conditions: Vec::new(),
         };
         let excluded = &written.not_action.0;
-        let can_exclude = self.has_arns
-            && self.effect == Effect::Allow
-            && !excluded.iter().any(|text| text.contains('?'));
+        let can_exclude =
+            self.effect == Effect::Allow && !excluded.iter().any(|text| text.contains('?'));
         let obstacle = if !excluded.is_empty() && !can_exclude {
             Some(("NotAction", "this NotAction is not supported; list the actions under Action"))
         } else if !written.not_resource.0.is_empty() {

@@ -99,7 +99,7 @@ impl Translator<'_> {
                 }
             } else {
                 match Identity::parse(name, self.account, false) {
-                    Ok(identity) if is_exception && self.has_arns && identity.is_role() => {
+                    Ok(identity) if is_exception && identity.is_role() => {
                         return Err(format!(
                             "{element}: at AWS, {part} does not exempt the role's sessions; write \
                              \"Principal\": \"*\" with ArnNotEquals on aws:PrincipalArn"
@@ -125,7 +125,7 @@ impl Translator<'_> {
         identity: Identity<'_>,
         is_exception: bool,
     ) -> Result<Glob, String> {
-        let is_role = self.has_arns && identity.is_role();
+        let is_role = identity.is_role();
         let Identity { resource, caller } = identity;
         let (is_pattern, is_favored) =
             (caller.contains('*'), is_exception == (self.effect == Effect::Deny));
@@ -142,8 +142,7 @@ impl Translator<'_> {
                 _ if is_plain || is_role && !is_pattern => {}
                 _ => self.warnings.push(format!(
                     "{element}: {resource} means the caller {caller}, with any of its \
-                     {}credentials",
-                    if self.has_arns { "cluster-wide " } else { "" }
+                     cluster-wide credentials"
                 )),
             }
         } else if is_pattern {
@@ -157,56 +156,24 @@ impl Translator<'_> {
             ));
         }
         if is_pattern {
-            let (at_aws, here) = (Glob::new(resource), Glob::new(caller.as_str()));
-            self.restrictions.push(Pattern { at_aws, here, is_favored });
+            self.restrictions.push(resource.to_owned());
         }
         Ok(Glob::new(caller))
     }
 }
 
-/// The user or role that each favored caller stands for. The flag marks roles, in clusters that can
-/// tell them from users.
+/// The user or role that each favored caller stands for. The flag marks roles.
 pub(super) type Seen = BTreeMap<(String, bool), String>;
 
 /// Fails if a policy with patterns favors a user and a role of one name. A pattern would test
 /// cluster-wide credentials against whichever of the two comes first.
-pub(super) fn check_namesakes(seen: &Seen, patterns: &[Pattern]) -> Result<(), String> {
+pub(super) fn check_namesakes(seen: &Seen, patterns: &[String]) -> Result<(), String> {
     for ((caller, _), role) in seen.iter().filter(|((_, is_role), _)| *is_role) {
         if let Some((user, pattern)) = seen.get(&(caller.clone(), false)).zip(patterns.first()) {
             return Err(format!(
                 "Statement: {user} and {role} are both the caller {caller}, so aws:PrincipalArn \
-                 {} cannot tell them apart; remove one of them, or replace the pattern with full \
-                 ARNs",
-                pattern.at_aws.as_str()
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// A pattern of users or roles.
-pub(super) struct Pattern {
-    /// It as a pattern of ARNs.
-    at_aws: Glob,
-    /// It as a pattern of callers.
-    here: Glob,
-    /// Whether a match gives access, instead of taking it away.
-    is_favored: bool,
-}
-
-/// Fails if a pattern restricts an allowed role or user at AWS, and not its caller here. Clusters
-/// that compare ARNs enforce such a pattern instead.
-pub(super) fn check_paths(seen: &Seen, restrictions: &[Pattern]) -> Result<(), String> {
-    for ((caller, _), resource) in seen.iter().filter(|((caller, _), _)| !caller.contains('*')) {
-        let misses = |one: &&Pattern| {
-            one.at_aws.matches(resource) != one.is_favored
-                && one.here.matches(caller) == one.is_favored
-        };
-        if let Some(Pattern { at_aws: pattern, .. }) = restrictions.iter().find(misses) {
-            return Err(format!(
-                "Statement: cannot enforce aws:PrincipalArn {} for {resource}, because callers \
-                 have no path; replace the pattern with full ARNs",
-                pattern.as_str()
+                 {pattern} cannot tell them apart; remove one of them, or replace the pattern \
+                 with full ARNs"
             ));
         }
     }

@@ -16,7 +16,7 @@ use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::{LoginChange, LoginRole, SecretId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::Policy;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Origin, Record as _};
+use twinkeep_core::record::{Binding, Origin, Record as _};
 use twinkeep_core::secret::{DatabaseConnection, RotationChange, SecretChange};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::tenancy::BindingEdit;
@@ -35,12 +35,6 @@ pub(super) fn generates_key(command: &Command) -> bool {
         Command::Login(change) => matches!(**change, LoginChange::CreateKey(_)),
         _ => false,
     }
-}
-
-/// Tells whether the cluster version has the exemptions and the narrower reach of ADR 116.
-pub(super) fn has_reviews(state: &dyn Read) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|one| one.version >= ClusterVersion::APPROVAL_REVIEWS))
 }
 
 /// Tells whether a command uses up a wrapping key. That needs the import's approval, but the

@@ -15,7 +15,6 @@ use twinkeep_core::secret::{Secret, SecretChange, SecretEdit};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_state::command::Command;
 
-use super::commands::has_reviews;
 use crate::steps::AdmittedCall;
 
 /// Tells whether a command only writes a secret's value, or only takes access away.
@@ -27,14 +26,12 @@ pub(super) fn is_harmless(
     Ok(match command {
         Command::Secret(change) => only_writes_value(state, call, change)?,
         Command::Policy(change) => only_restricts(state, change)?,
-        Command::Login(change) => has_reviews(state)? && only_removes_callers(state, change)?,
+        Command::Login(change) => only_removes_callers(state, change)?,
         Command::Credential(change) => match &**change {
             CredentialChange::SetIssuer(name, Some(issuer), _) => {
-                has_reviews(state)? && only_removes_keys(state, name, issuer)?
+                only_removes_keys(state, name, issuer)?
             }
-            CredentialChange::SetIssuer(name, None, _) => {
-                !has_reviews(state)? || !has_successor(state, name)?
-            }
+            CredentialChange::SetIssuer(name, None, _) => !has_successor(state, name)?,
             _ => false,
         },
         _ => false,
@@ -59,10 +56,7 @@ fn only_writes_value(
         return Ok(true);
     }
     // An application may replace its own values. An admin may have migrated everyone's.
-    let admin_until_ms = match has_reviews(state)? {
-        true => FormerAdmin::until_ms(state, call.caller(), *instance)?,
-        false => call.binding().is_cluster_admin().then_some(u64::MAX),
-    };
+    let admin_until_ms = FormerAdmin::until_ms(state, call.caller(), *instance)?;
     Ok(erased
         .iter()
         .all(|one| one.created_by == *call.caller() && Some(one.created_ms) > admin_until_ms))
@@ -83,9 +77,6 @@ fn only_restricts(state: &dyn Read, change: &PolicyChange) -> Result<bool, Fault
         return Ok(false);
     }
     let mut denies = old.iter().filter(|one| one.effect == Effect::Deny);
-    if !has_reviews(state)? {
-        return Ok(new.iter().all(|one| old.contains(one)) && denies.all(|one| new.contains(one)));
-    }
     let has_principals = !matches!(change.place.target, Target::Caller(..));
     let is_harmless = |one: &Statement| match one.effect {
         Effect::Deny => old.contains(one) || one.only_denies_use(),

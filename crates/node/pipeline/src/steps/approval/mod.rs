@@ -16,7 +16,7 @@ use twinkeep_core::approvals::{ApprovalChange, GatedCall, Guard, Request, RuleIn
 use twinkeep_core::clock::Utc;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Applied;
-use twinkeep_core::record::{ClusterVersion, Token};
+use twinkeep_core::record::Token;
 use twinkeep_proto::v1::method::{ApprovalMode, CREATE_KEY};
 use twinkeep_state::command::{Command, Proposal};
 use zeroize::Zeroizing;
@@ -161,10 +161,7 @@ impl Changes {
         }
         let reach = self.reach(call, &gating, command)?;
         if reach.rules.is_empty() {
-            // Older nodes know no guards. A rule proves the version, whatever the cache holds.
-            let has_guards = !gating.rules.scopes.is_empty()
-                || call.records().cluster_version()? >= ClusterVersion::APPROVALS;
-            return Ok(Verdict::Pass(has_guards.then_some(guard)));
+            return Ok(Verdict::Pass(Some(guard)));
         }
         let plan = call.audit_record.plan.as_ref();
         if let Some(request) = plan.and_then(|plan| plan.approval(guard.rules, &reach.rules)) {

@@ -11,8 +11,6 @@ use twinkeep_core::state::{Fault, Read};
 use twinkeep_state::apply::Trial;
 use twinkeep_state::command::Command;
 
-use super::commands::has_reviews;
-
 /// Vault's clients send this namespace to mean none, until an instance has the name.
 const ROOT_NAMESPACE: &str = "root";
 
@@ -38,9 +36,6 @@ pub(super) fn may_redirect_callers(
     wall_ms: UnixMs,
 ) -> Result<bool, Fault> {
     let callers = match command {
-        Command::Binding(_) | Command::Policy(_) | Command::Login(_) if !has_reviews(state)? => {
-            return Ok(true);
-        }
         Command::Binding(change) => BTreeSet::from([change.caller.clone()]),
         Command::Policy(change) => {
             let (stored, target) = (change.place.stored(state)?.0, &change.place.target);

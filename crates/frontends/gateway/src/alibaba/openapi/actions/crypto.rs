@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use ::base64::Engine as _;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_envelope::text;
 use twinkeep_pipeline::EncryptMode;
 use twinkeep_proto::v1::{self, Algorithm};
@@ -78,25 +77,16 @@ fn check_version(params: &Params<'_>, used: &str) -> Result<(), Error> {
 
 /// Reads Encrypt's `Plaintext`, which Decrypt must return unchanged. Only canonical base64 can be
 /// decoded without losing anything.
-fn plaintext_of(session: &Session<'_>, params: &Params<'_>) -> Result<(Bytes, EncryptMode), Error> {
+fn plaintext_of(params: &Params<'_>) -> Result<(Bytes, EncryptMode), Error> {
     let given = params.get("Plaintext").ok_or_else(|| missing("Plaintext"))?;
-    if let Ok(decoded) = BASE64.decode(given) {
-        return Ok((decoded.into(), EncryptMode::Plain));
-    }
-    if session.client.operations().cluster_version() >= Some(ClusterVersion::TENANTS) {
-        return Ok((Bytes::copy_from_slice(given.as_bytes()), EncryptMode::Text));
-    }
-    let decoded = params.base64_data("Plaintext").map_err(|_| {
-        invalid(
-            "Plaintext",
-            "base64; other text needs cluster version 15, so run `twinkeep cluster raise-version`",
-        )
-    })?;
-    Ok((decoded, EncryptMode::Plain))
+    Ok(match BASE64.decode(given) {
+        Ok(decoded) => (decoded.into(), EncryptMode::Plain),
+        Err(_) => (Bytes::copy_from_slice(given.as_bytes()), EncryptMode::Text),
+    })
 }
 
 pub(super) async fn encrypt(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    let (key_id, (plaintext, mode)) = (params.key()?, plaintext_of(session, params)?);
+    let (key_id, (plaintext, mode)) = (params.key()?, plaintext_of(params)?);
     let encryption_context = context(params, "EncryptionContext")?;
     let request = v1::EncryptRequest {
         key_id,

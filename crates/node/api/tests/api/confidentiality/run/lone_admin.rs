@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twinkeep_core::access::{Grant, Role, Scope};
-use twinkeep_core::record::ClusterVersion;
 
 use super::Run;
 use crate::confidentiality::access::{Access, DEV, OWNER};
@@ -55,7 +54,7 @@ impl LoneAdmin {
         ];
         let statements = vec![json!({"Effect": "Allow", "Action": actions, "Resource": "*"})];
         let access = Access { statements, ..Access::default() };
-        let run = Run::start(seed, ClusterVersion::NEWEST, access).await;
+        let run = Run::start(seed, access).await;
         let defaults = json!({"caller": DEV, "instanceIds": [MAIN.to_string()]});
         run.node.ok("admin", "SetDefaultInstances", defaults).await;
         for (rpc, request) in [
