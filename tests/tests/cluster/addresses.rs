@@ -238,11 +238,11 @@ async fn slow_node_that_listens_on_all_interfaces_follows_its_name_while_running
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_without_names_move_unless_too_early_copied_or_onto_another() -> anyhow::Result<()> {
+async fn nodes_without_names_move_unless_copied_or_onto_another() -> anyhow::Result<()> {
     if !in_private_network(&[])? {
         return Ok(());
     }
-    let cluster = Cluster::start_with(&["--cluster-version", "13"]).await?;
+    let cluster = Cluster::start().await?;
     let copy_is_refused = |edit: &str, words: &str| -> anyhow::Result<()> {
         cluster.succeeds(
             "rm -rf copy; kill -STOP $(cat w/pid); cp -a w copy; kill -CONT $(cat w/pid)
@@ -255,9 +255,6 @@ async fn nodes_without_names_move_unless_too_early_copied_or_onto_another() -> a
     };
     cluster.until_caught_up().await?;
     let moved = "s/127.0.3.1:/127.0.3.51:/";
-    copy_is_refused(moved, "needs cluster version 14")?;
-    eventually(|| cluster.succeeds(&format!("{ADMIN} cluster raise-version --yes")))?;
-    cluster.until_caught_up().await?;
     let behind_nat = r#"/^address/d; s/^peer-address.*/&\npeer-listen-address = "0.0.0.0:7201"/"#;
     for edit in [moved, behind_nat] {
         eventually(|| copy_is_refused(edit, "is still running at 127.0.3.1:7101"))?;

@@ -25,15 +25,7 @@ async fn sdk_calls_every_action_and_shares_ciphertexts_with_grpc() -> anyhow::Re
     if !in_private_network(&[&python, "curl"])? {
         return Ok(());
     }
-    let cluster = Cluster::small_with(&["--cluster-version", "13", "--sdk-credentials"]).await?;
-    let address = cluster.node("a1")?.https_address.context("no HTTPS address")?;
-    let refusal = cluster.succeeds(&format!(
-        "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem https://{address}/"
-    ))?;
-    ensure!(refusal.contains("needs cluster version 14"), "{refusal}");
-    eventually(|| cluster.succeeds("twinkeep --as admin cluster raise-version --yes"))?;
-    cluster.until_caught_up().await?;
-    cluster.twinkeep(&["dev", "up", "--sdk-credentials"])?;
+    let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
     cluster.until_caught_up().await?;
     let run = |program: &str| {
         let ran = cluster.shell(&format!(

@@ -232,17 +232,10 @@ async fn slow_racing_enables_share_no_address_even_if_the_leader_is_killed() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn instances_of_an_older_cluster_serve_unchanged_and_can_then_be_managed()
--> anyhow::Result<()> {
-    let cluster = Cluster::small_with(&["--backend", "hsm", "--cluster-version", "7"]).await?;
+async fn instance_without_a_vpc_serves_and_can_be_managed_later() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--backend", "hsm"]).await?;
     cluster
         .succeeds("echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep key create")?;
-    cluster.fails(
-        &format!("{ADMIN} instance enable hardware {PLACE}"),
-        4,
-        "CLUSTER_VERSION_TOO_LOW",
-    )?;
-    eventually(|| cluster.succeeds("twinkeep cluster raise-version --yes"))?;
     cluster.until_caught_up().await?;
     let shown =
         field(&cluster, "hardware", "[.state, .vpc, .expires, .specification.keys, .usage.keys]")?;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use twinkeep_client::{Client, Error, v1};
-use twinkeep_tests::{Cluster, eventually};
+use twinkeep_tests::Cluster;
 
 async fn rotate(client: &Client, key_id: &str) -> anyhow::Result<u32> {
     let rotated = client
@@ -121,11 +121,8 @@ async fn node_that_missed_a_rotation_does_not_call_the_ciphertext_invalid() -> a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rotation_waits_for_the_cluster_version_and_files_are_rewrapped_whole_or_not_at_all()
--> anyhow::Result<()> {
-    let cluster = Cluster::small_with(&["--cluster-version", "7"]).await?;
-    cluster.fails("twinkeep key rotate $KEY", 4, "version")?;
-    eventually(|| cluster.succeeds("twinkeep cluster raise-version --yes"))?;
+async fn files_are_rewrapped_whole_or_not_at_all() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
     cluster.succeeds(
         "mkdir docs; head -c 3M /dev/urandom >big; chmod 640 big; : >empty
          for name in big empty; do twinkeep encrypt --key $KEY --encryption-context a=1 $name -o \

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, until};
 
-/// A version without forced recovery and without peer confirmation at startup.
-const OLDER: &str = "3";
+/// The oldest cluster version that nodes serve.
+const OLDER: u32 = 26;
 /// A little longer than a node's version report stays valid.
 const REPORT_EXPIRY: Duration = Duration::from_secs(6);
 /// Longest wait for the nodes to learn each other's versions.
@@ -29,12 +29,11 @@ fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart()
 -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(&["--cluster-version", OLDER]).await?;
-    ensure!(version(&cluster).await?.to_string() == OLDER);
+    let cluster = Cluster::start_with(&["--cluster-version", &OLDER.to_string()]).await?;
+    ensure!(version(&cluster).await? == OLDER);
     ensure!(codes(&cluster)?.contains(&"version-behind".to_owned()), "{:?}", codes(&cluster)?);
     let app = cluster.client("app")?;
     app.create_key(cluster.new_key()?).await.context("at the older version")?;
-    cluster.fails("twinkeep --as admin access grant ann --role UNSEALER", 4, "14")?;
 
     cluster.kill([cluster.node("b2")?])?;
     let raise = ["cluster", "raise-version", "--yes"];
@@ -43,7 +42,7 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
     let printed = String::from_utf8_lossy(&tried.stderr).into_owned();
     ensure!(!tried.status.success(), "the version was raised while a node was down");
     ensure!(printed.contains("node 4 is unreachable"), "{printed}");
-    ensure!(version(&cluster).await?.to_string() == OLDER, "a refusal raised the version");
+    ensure!(version(&cluster).await? == OLDER, "a refusal raised the version");
 
     cluster.start_all()?;
     let began = Instant::now();
@@ -54,7 +53,7 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
         }
         sleep(Duration::from_millis(200)).await;
     };
-    ensure!(raised.contains("raised from version 3"), "{raised}");
+    ensure!(raised.contains(&format!("raised from version {OLDER}")), "{raised}");
     let again = cluster.twinkeep(&raise)?;
     ensure!(again.contains("already"), "{again}");
 
@@ -62,7 +61,7 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
     cluster.start_all()?;
     cluster.until_caught_up().await?;
     let newest = version(&cluster).await?;
-    ensure!(newest > 3, "the version went back to {newest}");
+    ensure!(newest > OLDER, "the version went back to {newest}");
     ensure!(!codes(&cluster)?.contains(&"version-behind".to_owned()), "{:?}", codes(&cluster)?);
     // A zone that restarted later than the other is required again only after a while.
     until(async || {

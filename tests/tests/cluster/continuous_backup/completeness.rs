@@ -231,17 +231,12 @@ async fn slow_every_snapshot_is_needed_after_two_restores_of_one_file() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_bucket_stays_intact_through_an_upgrade_and_retention() -> anyhow::Result<()> {
-    let cluster = Cluster::small_with(&["--cluster-version", "21"]).await?;
+async fn slow_bucket_stays_intact_through_retention() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
     let backup = Backup::local(&cluster);
     let report = || cluster.succeeds(&backup.verify_command("--all"));
     backup.enable()?;
     enable_again(&cluster, "--continuous --keep 1")?;
-    backup.until_complete()?;
-    ensure!(
-        report()?.contains("before cluster version 23") && files(&cluster, "*.json")?.is_empty()
-    );
-    cluster.succeeds("twinkeep cluster raise-version --yes")?;
     eventually(|| cluster.succeeds(&format!("ls {LOCAL_FOLDER}/snapshots/*/receipts/*.json")))?;
     backup.until_complete()?;
     cluster.succeeds(&format!("{SCHEDULE} set --interval 3s --keep 4 --yes"))?;

@@ -1,17 +1,11 @@
-//! ECDH in an HSM that was connected before cluster version 19, checked with OpenSSL.
+//! ECDH in an HSM, checked with OpenSSL.
 
 use twinkeep_tests::{Cluster, eventually};
 
-use super::RECONNECT;
-
 #[tokio::test(flavor = "multi_thread")]
-async fn openssl_agrees_with_the_hsm_after_a_raise_and_a_reconnect() -> anyhow::Result<()> {
-    let cluster = Cluster::small_with(&["--backend", "hsm", "--cluster-version", "18"]).await?;
-    eventually(|| cluster.succeeds("twinkeep cluster raise-version --yes --as admin"))?;
+async fn openssl_agrees_with_the_hsm() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--backend", "hsm"]).await?;
     cluster.fails("twinkeep key create --spec ML_DSA_65", 2, "in a software instance")?;
-    cluster.fails("twinkeep key create --spec EC_P256 --usage KEY_AGREEMENT", 2, "reconnect")?;
-    cluster.succeeds(&format!("twinkeep {RECONNECT}"))?;
-    cluster.until_caught_up().await?;
     for bits in [256, 384, 521] {
         // Another SoftHSM process may need a second agent to see a new key.
         let script = format!(
