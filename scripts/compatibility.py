@@ -3,7 +3,7 @@
 
 The interface is a list of facts, one per line: CLI commands, flags and values, configuration keys,
 make targets, metrics, the numbers of stored fields, and what the modules in interfaces/ list.
-Later versions may add facts but not lose any.
+The next release may add facts, and lose only those in tests/release/accepted-breaks.txt.
 
 Run it with the Python of scripts/setup's virtual environment, which has the client's dependencies.
 """
@@ -13,12 +13,16 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from itertools import permutations
 from pathlib import Path
 
 from interfaces import REQUIRES, Skipped, agent, helm, json_api, python_client, terraform
 
 ROOT = Path(__file__).resolve().parent.parent
+RELEASES = ROOT / "tests/release"
+# Facts about stored data, which must open in every later release.
+STRICT = ("stored ", "agent state-file ", "agent memory-file ")
 # The protocol between a node and its HSM agent is not stored, and both ship together.
 NOT_STORED = ("pkcs11",)
 # The name under which releases recorded the types of a crate that was split off later.
@@ -137,10 +141,8 @@ def interface(source: Path, programs: Path) -> set[str]:
 
 
 def breaks(released: set[str], current: set[str]) -> Iterator[str]:
-    """Yield each change that breaks a user of the release."""
-    for fact in sorted(released - current):
-        if not fact.startswith(REQUIRES):
-            yield f"removed or changed: {fact}"
+    """Yield each fact that breaks a user of the release: a lost one, or a new requirement."""
+    yield from (fact for fact in sorted(released - current) if not fact.startswith(REQUIRES))
     # A new alternative to a flag that was already required breaks nothing.
     pairs = [pair for fact in current if (pair := ALTERNATIVES.fullmatch(fact))]
     harmless = {pair[0] for pair in pairs}
@@ -148,11 +150,22 @@ def breaks(released: set[str], current: set[str]) -> Iterator[str]:
     for fact in sorted(current - released - harmless):
         owner = fact.removeprefix(REQUIRES).split(":")[0]
         if fact.startswith(REQUIRES) and released & {owner, f"command {owner}"}:
-            yield f"newly {fact}"
+            yield fact
+
+
+def problems(broken: list[str], accepted: list[str]) -> Iterator[str]:
+    """Yield the breaks that no pattern accepts, and the patterns that accept none."""
+    unused = set(accepted)
+    for fact in broken:
+        patterns = {one for one in accepted if fnmatchcase(fact, one) and not fact.startswith(STRICT)}
+        unused -= patterns
+        if not patterns:
+            yield f"newly {fact}" if fact.startswith(REQUIRES) else f"removed or changed: {fact}"
+    yield from (f"accepted-breaks.txt: this line accepts no break: {one}" for one in sorted(unused))
 
 
 def main() -> None:
-    """Print the interface, or compare it with every recorded release."""
+    """Print the interface, or compare it with the previous release's."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("action", choices=["record", "check"])
     parser.add_argument("--source", type=Path, default=ROOT)
@@ -163,22 +176,21 @@ def main() -> None:
     if arguments.action == "record":
         print(*sorted(current.union(terraform.facts(programs))), sep="\n")
         return
-    releases = {
-        path.parent.name: set(path.read_text().splitlines())
-        for path in sorted(ROOT.glob("tests/release/*/interface.txt"))
-    }
+    baselines = list(RELEASES.glob("*/interface.txt"))
+    if len(baselines) != 1:
+        sys.exit("Only the previous release keeps its interface.txt: see tests/release/README.md.")
+    released = set(baselines[0].read_text().splitlines())
+    lines = (RELEASES / "accepted-breaks.txt").read_text().splitlines()
+    accepted = [line for line in lines if line and not line.startswith("#")]
     try:
         current.update(terraform.facts(programs))
     except Skipped as reason:
         print(f"skipped: the check of the Terraform schema: {reason}")
-        current.update(fact for facts in releases.values() for fact in facts if fact.startswith("terraform "))
-    problems = [
-        f"{version}: {problem}"
-        for version, released in releases.items()
-        for problem in breaks(released, current)
-    ]
-    if problems:
-        sys.exit("\n".join([*problems, "These changes break a release: see tests/release/README.md."]))
+        current.update(fact for fact in released if fact.startswith("terraform "))
+        accepted = [one for one in accepted if not one.removeprefix(REQUIRES).startswith("terraform ")]
+    if found := list(problems(list(breaks(released, current)), accepted)):
+        version = baselines[0].parent.name
+        sys.exit("\n".join([*found, f"The check against {version} fails: see tests/release/README.md."]))
 
 
 if __name__ == "__main__":

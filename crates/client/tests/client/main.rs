@@ -8,8 +8,8 @@ mod failover;
 mod fake;
 mod health;
 mod incarnation;
-#[path = "../../../../tests/release/0.4.0/client.rs"]
-mod release_0_4_0;
+#[path = "../../../../tests/release/0.5.0/client.rs"]
+mod release_0_5_0;
 mod retries;
 mod routing;
 mod streams;
