@@ -251,7 +251,8 @@ mod tests {
         for (count, code, healthy) in
             [(1, "one-node", true), (2, "no-slack", false), (3, "one-zone", true)]
         {
-            let mut facts = Facts { is_single_zone: true, ..facts(two_two_one()) };
+            // A development cluster has no finding about backups.
+            let mut facts = Facts { is_single_zone: true, dev: true, ..facts(two_two_one()) };
             facts.nodes.truncate(count);
             facts.nodes.iter_mut().for_each(|node| node.zone = "a".to_owned());
             let report = Report::of(&facts);

@@ -37,7 +37,7 @@ fn own() -> NodeReport {
         is_disk_confirmed: true,
         is_fresh: true,
         takes_part: true,
-        version: "0.1.0".to_owned(),
+        version: "1.0.0".to_owned(),
         cluster_version_max: 2,
         may_be_paused: false,
         cluster_clock_ahead_ms: 0,
@@ -59,7 +59,7 @@ fn own() -> NodeReport {
         election_min_ms: 150,
         timing_profile: TimingProfile::Default,
         machine: healthy_machine(),
-        peers: (1..=5).map(|id| peer(id, "0.1.0")).collect(),
+        peers: (1..=5).map(|id| peer(id, "1.0.0")).collect(),
         hsms: Vec::new(),
         settings: Vec::new(),
         operator_key_files: Vec::new(),
@@ -357,7 +357,7 @@ fn disk_that_fills_is_found() {
 #[test]
 fn witness_machine_is_checked_from_recent_peer_reports() {
     let heard = |machine: Machine, read_ago_ms| {
-        let witness = Peer { machine: Some(machine), read_ago_ms, ..peer(5, "0.1.0") };
+        let witness = Peer { machine: Some(machine), read_ago_ms, ..peer(5, "1.0.0") };
         found(|facts| {
             (1..=4).for_each(|id| report_of(facts, id).peers.retain(|peer| peer.node != 5));
             report_of(facts, 2).peers.push(witness);
@@ -469,7 +469,7 @@ fn link_that_is_slow_for_the_timers_is_found() {
 #[test]
 fn software_that_differs_is_found() {
     assert_eq!(
-        found(|facts| report_of(facts, 2).version = "0.2.0".to_owned()),
+        found(|facts| report_of(facts, 2).version = "1.1.0".to_owned()),
         ["versions-differ"]
     );
     let witness = |facts: &mut Facts| {
@@ -486,7 +486,7 @@ fn software_that_differs_is_found() {
     witness(&mut facts);
     assert_eq!(
         text(&facts, "versions-differ"),
-        "nodes run different software: 0.0.9 on 5; 0.1.0 on 1, 2, 3, 4"
+        "nodes run different software: 0.0.9 on 5; 1.0.0 on 1, 2, 3, 4"
     );
 }
 

@@ -244,7 +244,7 @@ pub(super) mod tests {
                 disk_unconfirmed: false,
                 audit_blocked: false,
                 applied_index,
-                software_version: "0.1.0".to_owned(),
+                software_version: "1.0.0".to_owned(),
                 zone_complete_until: None,
             }),
         }
