@@ -56,10 +56,10 @@ pub enum BuildError {
         /// What is wrong, and the remedy.
         problem: String,
     },
-    /// A file cannot be read, or a token file holds no token.
+    /// A file cannot be read, or the token is malformed.
     #[error("cannot read {path}")]
     Read {
-        /// The file.
+        /// The file, or `the token` if it was given as text.
         path: PathBuf,
         /// The cause.
         #[source]
