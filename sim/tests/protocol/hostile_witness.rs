@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_core::id::Revision;
+use twinkeep_core::legacy::Rules;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_raft::codec::{encode_entry, encode_vote};
 use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload, Vote};
@@ -34,11 +35,11 @@ pub(crate) fn run(
     version: ClusterVersion,
     seed: u64,
 ) -> Result<(), Violation> {
-    let is_old = version < ClusterVersion::SIGNED_MEMBERSHIP;
+    let is_old = !Rules::of(version).signs_membership();
     let (kind, is_odd) = (seed / 2 % 4, seed % 2 == 1);
     let is_control = is_old && !is_odd;
     if is_old && !is_control {
-        let to = ClusterVersion::SIGNED_MEMBERSHIP;
+        let to = ClusterVersion::NEWEST;
         scenario.world.apply(vec![Command::RaiseVersion { to, expected: Revision::FIRST }]);
     }
     scenario.world.until(SETTLE, |_| false);

@@ -138,7 +138,7 @@ fn prepare(seed: u64, log: &str) -> Prepared {
 fn initial_version(seed: u64) -> ClusterVersion {
     let changes_members = (resizing::SEEDS.start..hostile_witness::SEEDS.end).contains(&seed);
     match changes_members && seed / SIMULATION.seeds_per_process % 2 == 1 {
-        true => ClusterVersion(ClusterVersion::SIGNED_MEMBERSHIP.0 - 1),
+        true => ClusterVersion(23),
         false => ClusterVersion::NEWEST,
     }
 }

@@ -17,6 +17,7 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::health::View;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
+use twinkeep_core::legacy::Rules;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Token};
 use twinkeep_core::signing::{Purpose, SignatureVerifier, Signer};
@@ -394,7 +395,7 @@ impl World {
             self.add_machine(*node, zone);
         }
         // Earlier versions allow several voters in one zone only if that zone is preferred.
-        let is_preferred = nodes.len() == 1 && version < ClusterVersion::SIZES;
+        let is_preferred = nodes.len() == 1 && !Rules::of(version).allows_one_zone();
         let preferred_zone = is_preferred.then(|| self.machines[&1].record.placement.zone.clone());
         self.start(1);
         let contact = Contact::new(self.machines[&1].record.placement.peer_address.to_string());

@@ -2,6 +2,7 @@
 
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_core::health::{Disk, Survey, Voter};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::timing::TimingProfile;
 
 use crate::finding::Remedy;
@@ -252,9 +253,19 @@ impl Facts {
         self.survey.slack(&left, self.voters().count())
     }
 
+    /// Whether a node serves no callers, because its release does not serve the cluster's version.
+    pub(super) fn needs_migration(&self, node: &Node) -> bool {
+        ClusterVersion(self.cluster_version).needs_migration()
+            && node
+                .own
+                .as_ref()
+                .is_some_and(|own| own.cluster_version_max >= ClusterVersion::NEWEST.0)
+    }
+
     /// Whether a node completes calls. Each needs an audit record on its disk.
     pub(super) fn completes_calls(&self, node: &Node) -> bool {
         node.serves()
+            && !self.needs_migration(node)
             && node.own.as_ref().is_some_and(|own| own.audit_problem.is_empty())
             && self.survey.disks.get(&node.id) != Some(&Disk::Hung)
     }

@@ -1,4 +1,4 @@
-//! AccessKeys: shared secrets with which callers sign requests. Needs cluster version 12.
+//! AccessKeys: shared secrets with which callers sign requests.
 
 use crate::clock::{DAY_MS, UnixMs};
 use crate::id::InstanceId;

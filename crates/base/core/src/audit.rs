@@ -1,4 +1,4 @@
-//! Where audit records are delivered, and how long nodes keep them. Needs cluster version 11.
+//! Where audit records are delivered, and how long nodes keep them.
 //!
 //! Numbers are stored and signed; they are not reused.
 
@@ -33,6 +33,12 @@ impl Retention {
     pub const BYTES_MIN: u64 = 4 << 20;
     /// Smallest age limit.
     pub const AGE_MIN_S: u64 = 3600;
+
+    /// Returns what an operator's choice stores in a cluster that has no retention yet.
+    #[must_use]
+    pub fn chosen(is_limited: bool) -> Self {
+        if is_limited { Self::INITIAL } else { Self::default() }
+    }
 }
 
 /// The cluster's audit settings. An upgraded cluster has no record until the first change.
@@ -59,7 +65,7 @@ impl Settings {
 
 impl_record!(Settings in Cluster, b"audit-settings");
 
-/// The audit settings of an instance or of the whole cluster. Needs cluster version 15.
+/// The audit settings of an instance or of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct ScopeSettings {
     /// The instance, or [`InstanceId::CLUSTER`].

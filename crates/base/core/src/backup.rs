@@ -1,5 +1,5 @@
-//! The schedule on which the leader saves snapshots to a bucket. Needs cluster version 14.
-//! Continuous backup also ships the log there, and needs cluster version 18.
+//! The schedule on which the leader saves snapshots to a bucket.
+//! Continuous backup also ships the log there.
 //!
 //! Numbers are stored and signed; they are not reused.
 
@@ -30,7 +30,7 @@ pub struct Plan {
     /// Number of snapshots to keep; 0 keeps all.
     #[n(3)]
     pub keep: u32,
-    /// `Some(true)` if the log is shipped too, which needs cluster version 18. Off is always
+    /// `Some(true)` if the log is shipped too. Off is always
     /// `None`, which keeps the earlier encoding.
     #[n(4)]
     pub continuous: Option<bool>,
@@ -197,8 +197,7 @@ pub enum BackupEdit {
     /// Records a failure.
     #[n(4)]
     Failed(#[n(0)] Failure),
-    /// Records a snapshot that has a receipt, and replaces [`BackupLinks::objects`]. Needs cluster
-    /// version 23.
+    /// Records a snapshot that has a receipt, and replaces [`BackupLinks::objects`].
     #[n(5)]
     SavedWithReceipt(#[n(0)] Success, #[n(1)] Vec<String>),
 }
@@ -303,8 +302,7 @@ pub struct ChainEnd {
 }
 
 /// The objects that the next receipt names, so that their deletion is noticed (ADR 89). The row
-/// outlives a disabled schedule and a restore. Row of the cluster table: `backup-links`. Needs
-/// cluster version 23.
+/// outlives a disabled schedule and a restore. Row of the cluster table: `backup-links`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct BackupLinks {
     /// The bucket that has the objects.

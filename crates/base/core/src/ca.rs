@@ -1,4 +1,4 @@
-//! Generations of the cluster's three CAs, which rotate together. Needs cluster version 17.
+//! Generations of the cluster's three CAs, which rotate together.
 //!
 //! [`ClusterRecord::roots`] always holds the generation that issues certificates. During a
 //! rotation, [`CaRecord`] holds one other trusted generation. See ADR 65.

@@ -28,7 +28,7 @@ pub struct CreateInstance {
     /// Whether its keys are used on a node whose state may be old, unless they say otherwise.
     #[n(4)]
     pub when_stale: Option<WhenStale>,
-    /// The region in its AWS ARNs. Needs cluster version 25.
+    /// The region in its AWS ARNs.
     #[n(5)]
     pub aws_region: Option<Region>,
 }
@@ -66,7 +66,7 @@ pub struct CreateKey {
     /// Whether it is used on a node whose state may be old; `None` takes the instance's default.
     #[n(9)]
     pub when_stale: Option<WhenStale>,
-    /// Its further settings. Needs cluster version 20.
+    /// Its further settings.
     #[n(10)]
     pub setup: Option<Box<KeySetup>>,
 }

@@ -155,8 +155,6 @@ pub struct Survey {
     pub abstaining: BTreeSet<u64>,
     /// The nodes that responded, or have recently responded to a node that did.
     pub running: BTreeSet<u64>,
-    /// The nodes that responded, but whose release runs no probes.
-    pub unprobed: BTreeSet<u64>,
 }
 
 impl Survey {
@@ -194,13 +192,11 @@ impl Survey {
             })
         });
         let abstaining = reports.iter().filter(|(_, report)| report.abstains);
-        let unprobed = views.iter().filter(|view| view.reports.is_empty());
         let mut survey = Self {
             are_writes_blocked: false,
             lagging: lagging.collect(),
             stale: views.iter().filter(|view| view.is_stale).map(|view| view.node).collect(),
             abstaining: abstaining.map(|(node, _)| *node).collect(),
-            unprobed: unprobed.map(|view| view.node).collect(),
             links,
             disks,
             running,

@@ -51,6 +51,7 @@ pub mod instance;
 pub mod key;
 pub mod key_name;
 pub mod leadership;
+pub mod legacy;
 pub mod lifecycle;
 pub mod list;
 pub mod logging;

@@ -1,4 +1,4 @@
-//! Mounts of the Vault API, and the native names of their contents. Needs cluster version 20.
+//! Mounts of the Vault API, and the native names of their contents.
 //!
 //! A mount is a prefix of alias or secret names. Two mounts of an instance share no name: neither
 //! is inside the other, a key's name has no `/`, and a path in `secret` does not start with `@`.

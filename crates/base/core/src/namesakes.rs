@@ -1,5 +1,4 @@
-//! Lets an instance have its own caller under a name that others use too (ADR 111). Needs cluster
-//! version 26.
+//! Lets an instance have its own caller under a name that others use too (ADR 111).
 //!
 //! A binding marks such an instance as *local*. The caller's access there is only for the tokens of
 //! that instance's login roles, and gives the caller neither a home nor a default instance.
@@ -11,18 +10,9 @@ use crate::id::InstanceId;
 use crate::login::LoginRole;
 use crate::name::CallerName;
 use crate::policy::{CallerPolicy, Effect, Policy};
-use crate::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use crate::record::Binding;
 use crate::state::{Fault, Read};
 use crate::tenancy::{rule_defaults, scope_of};
-
-/// Tells whether the cluster version has these rules.
-///
-/// # Errors
-/// [`Fault`] when the store fails.
-pub fn is_enabled(state: &dyn Read) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCOUNT_NAMES))
-}
 
 /// Tells whether a caller has a cluster-wide credential, or can get one without an admin.
 ///
@@ -36,7 +26,7 @@ pub fn has_cluster_credentials(state: &dyn Read, caller: &CallerName) -> Result<
 ///
 /// # Errors
 /// [`Fault`] when the store fails.
-pub fn has_stored_credentials(state: &dyn Read, caller: &CallerName) -> Result<bool, Fault> {
+fn has_stored_credentials(state: &dyn Read, caller: &CallerName) -> Result<bool, Fault> {
     Ok(!Credential::of_caller(state, caller, 0, 1)?.is_empty()
         || AccessKey::active_count(state, caller)? > 0
         || AccessPoint::named(state, caller)?.is_some()

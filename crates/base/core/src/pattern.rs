@@ -83,10 +83,10 @@ pub enum ResourceKind {
     #[n(5)]
     Secret(#[n(0)] Glob),
     /// The transit keys that have, or are created with, a matching alias. The pattern includes
-    /// `alias/`. Needs cluster version 22.
+    /// `alias/`.
     #[n(6)]
     Transit(#[n(0)] Glob),
-    /// The login roles with a matching `MOUNT/NAME`. Needs cluster version 26.
+    /// The login roles with a matching `MOUNT/NAME`.
     #[n(7)]
     LoginRole(#[n(0)] Glob),
 }

@@ -27,7 +27,8 @@ impl RateLimits {
         Self { instance_writes: 200, instance_reads: 2000, caller_writes: 100, caller_reads: 1000 };
 }
 
-/// The stored limits. An upgraded cluster has no such record until an admin sets them.
+/// The stored limits. A cluster that an earlier release created may lack them until its version
+/// is raised.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct RateLimitsRecord {
     /// The limits.

@@ -11,7 +11,6 @@
 
 use crate::closed_set::closed_set;
 pub use crate::record::Mode;
-use crate::record::{ClusterRecord, ClusterVersion, Record as _};
 use crate::state::{Fault, Read, Table, Write};
 
 closed_set! {
@@ -32,16 +31,13 @@ const MARKER_ROW: &[u8] = b"zone-durable";
 
 /// Returns the index up to which created key versions may be used.
 ///
-/// Everything may be in a cluster at a version that has no marker yet.
-///
 /// # Errors
 /// [`Fault`] when the store fails or the marker is damaged.
 pub fn usable_up_to(state: &(impl Read + ?Sized)) -> Result<u64, Fault> {
-    let Some(cluster) = ClusterRecord::load(state, &())? else { return Ok(0) };
-    if cluster.version < ClusterVersion::ZONE_GUARANTEES {
-        return Ok(u64::MAX);
-    }
-    marker(state)
+    let Some(row) = state.get(Table::Cluster, MARKER_ROW)? else { return Ok(0) };
+    let bytes =
+        row.try_into().map_err(|_| Fault::new("the marker of durability is not 8 bytes"))?;
+    Ok(u64::from_be_bytes(bytes))
 }
 
 /// Tells whether a row is the marker's: it moves with each key, and most of what is known of the
@@ -49,17 +45,6 @@ pub fn usable_up_to(state: &(impl Read + ?Sized)) -> Result<u64, Fault> {
 #[must_use]
 pub fn is_marker(table: Table, key: &[u8]) -> bool {
     table == Table::Cluster && key == MARKER_ROW
-}
-
-/// Returns [`usable_up_to`] of a cluster that is known to have a marker.
-///
-/// # Errors
-/// [`Fault`] when the store fails or the marker is damaged.
-pub fn marker(state: &(impl Read + ?Sized)) -> Result<u64, Fault> {
-    let Some(row) = state.get(Table::Cluster, MARKER_ROW)? else { return Ok(0) };
-    let bytes =
-        row.try_into().map_err(|_| Fault::new("the marker of durability is not 8 bytes"))?;
-    Ok(u64::from_be_bytes(bytes))
 }
 
 /// Moves the marker.

@@ -15,7 +15,7 @@ use crate::name::CallerName;
 use crate::pattern::ResourceKind;
 pub use crate::record::Defaults;
 use crate::record::policy::Effect;
-use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record, impl_record};
+use crate::record::{Binding, KeyRecord, Record, impl_record};
 use crate::state::{Fault, Read, Table};
 
 /// The start of the rows that list the callers for which [`Binding::lacks_defaults`] holds.
@@ -94,15 +94,6 @@ impl BindingEdit {
         }
         held
     }
-}
-
-/// Tells whether the cluster version has default instances and per-instance revisions.
-///
-/// # Errors
-/// [`Fault`] when the store fails.
-pub fn is_enabled(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::TENANTS))
 }
 
 /// Returns the instance of a grant, or [`InstanceId::CLUSTER`] if it has none.

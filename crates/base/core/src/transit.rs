@@ -1,5 +1,4 @@
-//! Transit keys, which behave like the keys of Vault's transit engine (ADR 72). Needs cluster
-//! version 20.
+//! Transit keys, which behave like the keys of Vault's transit engine (ADR 72).
 
 use crate::closed_set::closed_set;
 use crate::id::KeyVersionNumber;
@@ -58,7 +57,7 @@ pub struct Transit {
     /// The oldest version that may encrypt, sign and generate MACs. Never below `min_decryption`.
     #[n(4)]
     pub min_encryption: Option<KeyVersionNumber>,
-    /// The length of generated HMAC keys, unless it is 32. Needs cluster version 24.
+    /// The length of generated HMAC keys, unless it is 32.
     #[n(5)]
     pub hmac_key_bytes: Option<u16>,
 }

@@ -18,6 +18,7 @@ fn imports_point_to_lower_layers() {
         "health",
         "id",
         "key",
+        "legacy",
         "machine",
         "name",
         "pattern",

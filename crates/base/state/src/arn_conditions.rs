@@ -1,5 +1,4 @@
-//! Adds the conditions on ARNs and accounts to a translated AWS key policy (ADR 111). Needs cluster
-//! version 26.
+//! Adds the conditions on ARNs and accounts to a translated AWS key policy (ADR 111).
 //!
 //! The translation compares only callers' names, and keeps one statement for each one in the text.
 //! This reads the text again, so it also works for the policies of earlier releases. Every node

@@ -1,4 +1,6 @@
 //! Rewrites the last state of one incarnation into the first state of the next. Offline only.
+//!
+//! Every state must have been [migrated](crate::legacy::migrate) first.
 
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::UnixMs;
@@ -7,8 +9,8 @@ use twinkeep_core::leadership::Leadership;
 use twinkeep_core::lifecycle::{FullErasure, Hold, HoldCause};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::{
-    Admission, ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Pages, Record,
-    RecordKind, RecoveryRecord, ReplicationRecord, RestoreRecord, SealRecord, SealedRecord,
+    Admission, ClusterRecord, LeadershipRecord, NodeRecord, Pages, Record, RecordKind,
+    RecoveryRecord, ReplicationRecord, RestoreRecord, SealRecord, SealedRecord,
 };
 use twinkeep_core::recovery::{InvalidOrder, RecoveryOrder, Survivor};
 use twinkeep_core::replication::{Mode, set_usable_up_to};
@@ -22,7 +24,7 @@ use twinkeep_core::topology::{Misplaced, NodeRole, Placement, Standing};
 pub use crate::apply::carry_over::{
     CarriedOver, Effect, Item, add_admin, carry_over, trust_changes, unknown_rows,
 };
-use crate::apply::{self, NODE_ID_ROW, given_node_id, next_revision};
+use crate::apply::{self, NODE_ID_ROW, cluster_of, given_node_id, next_revision};
 
 /// Rewrites a state into the first state of the next incarnation: the first survivor is its only
 /// node and its only voter, the other survivors are admitted, all former nodes are removed, and
@@ -43,12 +45,7 @@ pub fn recover(
     now_ms: UnixMs,
     verifier: &dyn SignatureVerifier,
 ) -> Result<Result<NodeRecord, InvalidOrder>, Fault> {
-    let Some(cluster) = ClusterRecord::load(state, &())? else {
-        return Err(Fault::new("the cluster is not initialized"));
-    };
-    // Records are written anew here, and this software would drop what only newer software has put
-    // into them.
-    cluster.version.check_understood()?;
+    let cluster = cluster_of(state)?;
     let Some(begins) = order.begins() else {
         return Err(Fault::new("a cluster has been recovered 2^64 times"));
     };
@@ -216,10 +213,7 @@ pub fn restore(
     index: u64,
     now_ms: UnixMs,
 ) -> Result<Result<NodeRecord, RestoreError>, Fault> {
-    let Some(cluster) = ClusterRecord::load(state, &())? else {
-        return Err(Fault::new("the cluster is not initialized"));
-    };
-    cluster.version.check_understood()?;
+    let cluster = cluster_of(state)?;
     let FirstNode { spki_sha256, placement, seal, point } = first_node;
     if begins <= cluster.incarnation {
         return Ok(Err(RestoreError::NotLater { begins, saved: cluster.incarnation }));
@@ -248,9 +242,7 @@ pub fn restore(
     if let Some((seal, root)) = seal {
         replace_seals(state, &seal, &root)?;
         // The former shares must not open a copy of the restored node's files.
-        if cluster.version >= ClusterVersion::SCALING {
-            FullErasure::request(state, index);
-        }
+        FullErasure::request(state, index);
     }
     state.put(Table::Cluster, NODE_ID_ROW, id.get().to_be_bytes().to_vec());
     let majority = Majority::of(state, &cluster, Some(&first.placement.zone))?;
@@ -263,9 +255,7 @@ pub fn restore(
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Restore }.place(state)?;
     twinkeep_core::backup::Backups::pause(state)?;
-    if cluster.version >= ClusterVersion::CONTINUOUS_BACKUP {
-        point.into_record(begins, now_ms).store(state);
-    }
+    point.into_record(begins, now_ms).store(state);
     twinkeep_core::network::Network::refresh(state)?;
     let (order, approvals) = (None, Vec::new());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
@@ -286,9 +276,6 @@ pub fn fresh_node_id(state: &(impl Read + ?Sized)) -> Result<NodeId, Fault> {
 /// Makes every secret number its next version in the new incarnation's range.
 fn skip_secret_versions(state: &mut dyn Write, cluster: &ClusterRecord) -> Result<(), Fault> {
     let versions_added = reserved_secret_versions(cluster);
-    if versions_added == 0 {
-        return Ok(());
-    }
     let mut pages = Pages::new(Secret::PREFIX);
     while let Some(page) = pages.read::<Secret>(state)? {
         for secret in page.into_iter().filter(|secret| secret.versions_added < versions_added) {

@@ -255,12 +255,10 @@ fn access_points_keep_their_encoding() {
     ];
     let commands = edits
         .map(|edit| Command::from(AccessPointChange { edit, expected: revision, as_of: None }));
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(14)));
     check("access-point-commands", &commands);
 
     let edit = AccessPointEdit::NetworkRule(lan(), None);
     let command = Command::from(AccessPointChange { edit, expected: None, as_of: Some(8) });
-    assert_eq!(command.min_version(), ClusterVersion(16));
     let rows = (
         DefinitionRow { name: caller(), definition: point.clone(), changed_at: 9 },
         DefinitionRow { name: name(), definition: policy.clone(), changed_at: 10 },
@@ -724,7 +722,6 @@ fn ca_rotation_keeps_its_bytes() {
     let start = CaEdit::Start { set: set.clone(), keys: vec![sealed()], first_created_ms: 4 };
     let commands = [start, CaEdit::Swap, CaEdit::DropOther]
         .map(|edit| Command::from(CaChange { edit, expected: Some(revision) }));
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(17)));
     check("ca-commands", &commands);
 
     let record = CaRecord { issuing: 1, other: Some(set), last: 3, first_created_ms: 4, revision };
@@ -1018,7 +1015,6 @@ fn hsm_assignment_keeps_its_encoding() {
     };
     let (instance, expected) = (InstanceId::from_bytes([0x20; 16]), Revision::FIRST);
     let command = Command::from(HsmChange::Assign { instance, expected, assignment });
-    assert_eq!(command.min_version(), ClusterVersion::TENANTS);
     check("hsm-assignment", &(command, settings));
 }
 
@@ -1064,7 +1060,6 @@ fn audit_commands_and_records_keep_their_encoding() {
     let settings = ScopeSettings { scope, directory: directory.clone(), revision: expected };
     let command =
         Command::from(AuditChange::EditScope { edit, expected, directory, may_share: true });
-    assert_eq!(command.min_version(), ClusterVersion::TENANTS);
     check("audit-scope", &(command, settings, Refusal::BucketOverlaps("other".into())));
 }
 
@@ -1138,7 +1133,6 @@ fn continuous_backup_and_restore_records_keep_their_encoding() {
         Command::from(LogReport { credential, backup }),
         Command::RestoreRecorded { begins },
     ];
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(18)));
     let restore = RestoreRecord {
         begins,
         id: [0xd2; 16],
@@ -1161,7 +1155,6 @@ fn membership_approvals_keep_their_encoding() {
         [None, Some(approval.clone())].map(|approval| MembershipRecord { approval, revision });
     let command =
         Command::ApproveMembership { approval: Box::new(approval), expected: Some(revision) };
-    assert_eq!(command.min_version(), ClusterVersion(24));
     check("membership", &(command, records));
 }
 
@@ -1229,7 +1222,6 @@ fn external_commands_and_records_keep_their_encoding() {
         AccessKeyChange::Create(id.clone(), caller(), sealed()).into(),
         AccessKeyChange::Revoke(id.clone()).into(),
     ]);
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::EXTERNAL));
     check("external-commands", &commands);
     let records = (
         twinkeep_core::instance::Settings {
@@ -1402,7 +1394,6 @@ fn secrets_policies_and_credentials() {
         ),
     ];
     commands.extend(changes.map(Command::from));
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::SECRETS));
     check("secret-commands", &commands);
     let sweep = twinkeep_core::credential::CredentialSweep { next: vec![1, 2], stepped_ms: 3 };
     check("credential-sweep", &sweep);
@@ -1563,8 +1554,6 @@ fn secret_versions_and_settings_keep_their_encoding() {
     };
     let dated = NewSecret { created_ms: Some(5), ..new.clone() };
     check("dated-secret", &dated);
-    let dated = Command::from(dated.into_change(Revision::FIRST));
-    assert_eq!(dated.min_version(), ClusterVersion::VAULT_MIGRATION);
     let selection = Selection { ids: vec![name("a")], numbers: vec![2], current: true };
     let edits = [
         (Some(0), SecretEdit::Restore),
@@ -1603,7 +1592,6 @@ fn secret_versions_and_settings_keep_their_encoding() {
     let edit = InstanceEdit::SetProperties(name("main"), properties);
     commands.push(InstanceChange::Edit { instance, edit, expected: revision }.into());
     commands.push(new.into_change(revision).into());
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::VAULT_API));
     let version = Version {
         id: name("a"),
         value: origin,
@@ -1690,9 +1678,6 @@ fn transit_keys_keep_their_encoding() {
     };
     let sized = transit.map(|transit| Transit { hmac_key_bytes: Some(64), ..transit });
     check("sized-hmac-key", &sized);
-    let sized = Some(Box::new(KeySetup { transit: sized, ..Default::default() }));
-    let sized = Command::CreateKey(Box::new(CreateKey { setup: sized, ..new_key() }));
-    assert_eq!(sized.min_version(), ClusterVersion::VAULT_MIGRATION);
     let commands = [
         Command::CreateKey(Box::new(CreateKey { setup: Some(Box::new(setup)), ..new_key() })),
         Command::RotateKey {
@@ -1703,7 +1688,6 @@ fn transit_keys_keep_their_encoding() {
             public_key,
         },
     ];
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::VAULT_API));
     let refusals = [LifecycleRefusal::NotTransit(key), LifecycleRefusal::MinVersions(primary)];
     let lifecycle = Lifecycle { transit, ..Default::default() };
     check(
@@ -1825,7 +1809,6 @@ fn root_rotation_keeps_its_encoding() {
         RootChange::Retire,
     ]
     .map(Command::from);
-    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(17)));
     check("root-commands", &commands);
 
     let (approvals, confirmations) = (vec![approval], Vec::new());
@@ -1960,7 +1943,6 @@ fn secret_rotation_keeps_its_encoding() {
     ] {
         commands.push(RotationChange::Step { instance, name: name("s"), expected: 6, step }.into());
     }
-    assert!(commands.iter().all(|one| one.min_version() == ClusterVersion::SECRET_ROTATION));
     check("secret-rotation-commands", &commands);
 
     let rotation = SecretRotation {

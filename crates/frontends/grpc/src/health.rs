@@ -37,6 +37,8 @@ pub enum Condition {
     Sealed,
     /// As `Sealed`, because the node's disk may be an old copy.
     Unconfirmed,
+    /// As `Sealed`, because the cluster must be migrated first.
+    Unmigrated,
     /// Nothing: it starts, drains or stops.
     Down,
 }
@@ -79,7 +81,7 @@ pub async fn report(reporter: &HealthReporter, condition: Condition) {
     for (service, needs_key) in SERVICES {
         let serves = match condition {
             Condition::Serving => true,
-            Condition::Sealed | Condition::Unconfirmed => !needs_key,
+            Condition::Sealed | Condition::Unconfirmed | Condition::Unmigrated => !needs_key,
             Condition::Down => false,
         };
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };

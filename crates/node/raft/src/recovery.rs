@@ -26,7 +26,9 @@ use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
 use twinkeep_state::apply::Trust;
 use twinkeep_state::command::{Batch, Proposal, SignedBatch};
+use twinkeep_state::legacy;
 use twinkeep_state::recovery::{self, FirstNode, RestoreError};
+use twinkeep_state::upgrade::Preview;
 use twinkeep_storage::log::WriteError;
 use twinkeep_storage::snapshot::{self, Manifest, SnapshotError};
 use twinkeep_storage::state::{Applied as Marker, InstallError, Transaction};
@@ -291,6 +293,8 @@ pub struct RecoveredNode {
     pub state: Arc<StateDb>,
     /// The node's record.
     pub record: NodeRecord,
+    /// What a recovery has changed by migrating the state of an earlier release.
+    pub migration: Option<Preview>,
     first: LogId,
     trust: Trust,
     verifier: Arc<dyn SignatureVerifier>,
@@ -326,14 +330,16 @@ impl RecoveredNode {
         let mut transaction = state.begin();
         let verifier = &*previous.verifier;
         let index = first.index;
+        let migration = legacy::migrate(&mut transaction, index, verifier)?;
         let record =
             recovery::recover(&mut transaction, order, approvals, index, now_ms, verifier)??;
         let trusted = (previous.trust, Arc::clone(&previous.verifier));
-        Self::write_initial_state(state, transaction, record, first, trusted)
+        let node = Self::write_initial_state(state, transaction, record, first, trusted)?;
+        Ok(Self { migration, ..node })
     }
 
-    /// Rewrites a copy of a saved state, in the folder `root`, which must be empty or missing.
-    /// `now_ms` is the machine's clock.
+    /// Rewrites a copy of a saved and migrated state, in the folder `root`, which must be empty or
+    /// missing. `now_ms` is the machine's clock.
     ///
     /// # Errors
     /// [`RecoveryError`] with the cause.
@@ -372,7 +378,7 @@ impl RecoveredNode {
         let membership = StoredMembership::new(Some(first), members);
         commit(&state, transaction, &Applied { last_log_id: Some(first), membership })?;
         state.flush()?;
-        Ok(Self { state: Arc::new(state), record, first, trust, verifier })
+        Ok(Self { state: Arc::new(state), record, migration: None, first, trust, verifier })
     }
 
     /// Creates the first snapshot and the log of the new incarnation, in folders that are empty or

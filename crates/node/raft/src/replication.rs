@@ -13,7 +13,7 @@ use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::LEASE_DEFAULT;
 use twinkeep_core::id::Revision;
 use twinkeep_core::leadership::Leadership;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, ReplicationRecord};
+use twinkeep_core::record::{ClusterRecord, Record, ReplicationRecord};
 use twinkeep_core::replication::{Mode, usable_up_to};
 use twinkeep_core::state::{Fault, Read};
 
@@ -47,12 +47,8 @@ impl Unmarked {
 /// The replication mode and the marker at one point of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Whether the cluster is at a version that has mode and marker.
-    pub has_modes: bool,
-    /// Whether the cluster version requires the boot handshake.
-    pub has_handshake: bool,
-    /// Whether the cluster version requires peer confirmation.
-    pub needs_peer_confirmation: bool,
+    /// Whether the cluster is initialized.
+    pub is_initialized: bool,
     /// The replication mode: the guarantee for acknowledged writes.
     pub mode: Mode,
     /// Counts changes of the mode; `None` before the first.
@@ -78,9 +74,7 @@ impl Default for Replication {
     /// The state before the cluster is initialized: no key version may be used.
     fn default() -> Self {
         let applied = Applied {
-            has_modes: false,
-            has_handshake: false,
-            needs_peer_confirmation: false,
+            is_initialized: false,
             mode: Mode::Sync,
             revision: None,
             since_ms: 0,
@@ -116,8 +110,6 @@ impl Replication {
             // was started.
             cluster.version.check_understood()?;
         }
-        let is_at_least =
-            |version| cluster.as_ref().is_some_and(|cluster| cluster.version >= version);
         let record = ReplicationRecord::load(state, &())?;
         let (revision, since_ms, mode_index) = match &record {
             Some(record) => (Some(record.revision), record.since_ms, record.index),
@@ -125,9 +117,7 @@ impl Replication {
         };
         let (leadership, leadership_revision) = Leadership::read(state)?;
         let applied = Applied {
-            has_modes: is_at_least(ClusterVersion::ZONE_GUARANTEES),
-            has_handshake: is_at_least(ClusterVersion::BOOT_HANDSHAKE),
-            needs_peer_confirmation: is_at_least(ClusterVersion::RECOVERY),
+            is_initialized: cluster.is_some(),
             freshness_lease: {
                 let cluster = cluster.as_ref();
                 cluster.map_or(LEASE_DEFAULT, ClusterRecord::freshness_lease)

@@ -15,7 +15,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use twinkeep_core::outcome::{self, Outcome};
 use twinkeep_core::record::{ClusterRecord, Record as _};
-use twinkeep_core::replication::marker;
+use twinkeep_core::replication::usable_up_to;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Read, RowMark, Rows, Table, Write};
 use twinkeep_state::apply::{Trust, apply_entry};
@@ -99,7 +99,7 @@ impl StateMachine {
             if touched.cluster {
                 self.state.view(|state| self.replication.refresh(state, Some(last.index)))?;
             } else if touched.marker {
-                self.replication.marked(marker(&self.state.latest())?, last.index);
+                self.replication.marked(usable_up_to(&self.state.latest())?, last.index);
             }
             if let Some((first, last)) = created {
                 self.replication.await_marker(first, last);

@@ -310,7 +310,7 @@ impl DataDir {
         self.write(FIRST_PROFILE, profile.to_string().as_bytes())
     }
 
-    /// Returns the profile for a node without state. Releases up to 0.3.0 did not save it.
+    /// Returns the profile for a node without state. An older data folder may not have it.
     pub(crate) fn first_profile(&self) -> anyhow::Result<TimingProfile> {
         let path = self.path(FIRST_PROFILE);
         let unusable = || format!("cannot read {}", path.display());

@@ -460,7 +460,7 @@ pub(super) async fn check_not_refused(layout: &Layout, node: &DevNode) -> anyhow
     loop {
         let request = v1::ListInstancesRequest { page_size: 1, ..Default::default() };
         match admin.list_instances(request).await {
-            Err(error) if error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow) => {
+            Err(error) if error.reason() == Some(v1::ErrorReason::MigrationRequired) => {
                 if started.elapsed() > MIGRATION_LAG_MAX {
                     bail!("the nodes are running, but refuse callers: {error}");
                 }

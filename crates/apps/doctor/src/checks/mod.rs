@@ -609,7 +609,14 @@ fn versions(facts: &Facts) -> Vec<Finding> {
     let understood =
         facts.nodes.iter().filter_map(|n| n.own.as_ref()).map(|own| own.cluster_version_max).min();
     let present = facts.cluster_version;
-    if let Some(newest) = understood.filter(|newest| *newest > present && versions.len() == 1) {
+    if facts.nodes.iter().any(|node| facts.needs_migration(node)) {
+        let text = format!("nodes of this release serve no callers at cluster version {present}");
+        let hint = "run this release on all nodes, and then `twinkeep cluster raise-version \
+                    --socket DATA_DIR/admin.sock` on one of them";
+        found.push(warning("migration-required", text, hint));
+    } else if let Some(newest) =
+        understood.filter(|newest| *newest > present && versions.len() == 1)
+    {
         let text =
             format!("the cluster version is {present}, but every reachable node supports {newest}");
         found.push(warning(

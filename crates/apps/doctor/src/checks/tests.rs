@@ -501,6 +501,15 @@ fn old_cluster_version_is_reported_once_all_nodes_support_a_newer_one() {
 }
 
 #[test]
+fn cluster_that_needs_a_migration_is_not_reported_as_serving() {
+    let mut facts = Facts { cluster_version: 25, ..healthy() };
+    (1..=4).for_each(|id| report_of(&mut facts, id).cluster_version_max = 27);
+    let report = crate::Report::of(&facts);
+    assert!(!report.service.keys_usable);
+    assert!(report.findings.iter().any(|finding| finding.code == "migration-required"));
+}
+
+#[test]
 fn expiring_certificate_is_found_in_time() {
     let node = |days| {
         found(|facts| {

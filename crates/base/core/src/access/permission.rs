@@ -1,14 +1,12 @@
-//! Permissions, and the table that gives each one its roles, its class and its cluster version.
+//! Permissions, and the table that gives each one its roles and its class.
 
 use super::Role;
 use crate::closed_set::closed_set;
-use crate::version::ClusterVersion;
 
 include!(concat!(env!("OUT_DIR"), "/permission.rs"));
 
-/// Marks the permissions up to cluster version 14, for which only the command is checked. A new
-/// permission names the cluster version that adds it.
-const UNGATED: ClusterVersion = ClusterVersion::FIRST;
+/// The permissions that this release adds. A node of the previous release cannot decode them.
+const NEW: &[Permission] = &[];
 
 /// What a permission allows. It determines the [`Class`].
 #[derive(Clone, Copy)]
@@ -48,202 +46,184 @@ impl Permission {
     pub const PRIVATE_USES: [Self; 5] =
         [Self::Decrypt, Self::Sign, Self::GenerateMac, Self::DeriveSharedSecret, Self::Decapsulate];
 
-    /// Returns the permission's kind, the roles that have it, and its [`Self::min_version`].
+    /// Returns the permission's kind, and the roles that have it.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
-    const fn row(self) -> (Kind, &'static [Role], ClusterVersion) {
+    const fn row(self) -> (Kind, &'static [Role]) {
         use Kind::{Administer, Basic, ManageKey, Secret, UseKey};
         use Role::{Admin, Auditor, KeyAdmin, KeyUser, Operator, Unsealer};
         match self {
-            Self::CreateKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::DescribeKey => (ManageKey, &[Admin, KeyAdmin, KeyUser, Auditor], UNGATED),
-            Self::ListKeys => (ManageKey, &[Admin, KeyAdmin, Auditor], UNGATED),
-            Self::EnableKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::DisableKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::UpdateKeyDescription => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::RotateKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::UpdateRotationPolicy => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::ScheduleKeyDeletion => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::CancelKeyDeletion => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::SetDeletionProtection => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin], ClusterVersion::VAULT_API),
-            Self::SetKeyCertificate => (ManageKey, &[KeyAdmin], ClusterVersion::KEY_CERTIFICATES),
-            Self::TagKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::UntagKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::Encrypt => (UseKey, &[KeyUser], UNGATED),
-            Self::Decrypt => (UseKey, &[KeyUser], UNGATED),
-            Self::ReEncrypt => (UseKey, &[KeyUser], UNGATED),
-            Self::Rewrap => (UseKey, &[KeyUser], ClusterVersion::ACCESS_RULES),
-            Self::GenerateDataKey => (UseKey, &[KeyUser], UNGATED),
-            Self::GenerateDataKeyWithoutPlaintext => (UseKey, &[KeyUser], UNGATED),
-            Self::Sign => (UseKey, &[KeyUser], UNGATED),
-            Self::Verify => (UseKey, &[KeyUser], UNGATED),
-            Self::GenerateMac => (UseKey, &[KeyUser], UNGATED),
-            Self::VerifyMac => (UseKey, &[KeyUser], UNGATED),
-            Self::GetPublicKey => (UseKey, &[KeyAdmin, KeyUser], UNGATED),
-            Self::GenerateRandom => (Basic, &[KeyUser], UNGATED),
-            Self::OpenCryptoStream => (Basic, &[KeyAdmin, KeyUser], UNGATED),
-            Self::GenerateDataKeyPair => (UseKey, &[KeyUser], UNGATED),
-            Self::GenerateDataKeyPairWithoutPlaintext => (UseKey, &[KeyUser], UNGATED),
-            Self::GenerateAndExportDataKey => (UseKey, &[KeyUser], UNGATED),
-            Self::ExportDataKey => (UseKey, &[KeyUser], UNGATED),
+            Self::CreateKey => (ManageKey, &[KeyAdmin]),
+            Self::DescribeKey => (ManageKey, &[Admin, KeyAdmin, KeyUser, Auditor]),
+            Self::ListKeys => (ManageKey, &[Admin, KeyAdmin, Auditor]),
+            Self::EnableKey => (ManageKey, &[KeyAdmin]),
+            Self::DisableKey => (ManageKey, &[KeyAdmin]),
+            Self::UpdateKeyDescription => (ManageKey, &[KeyAdmin]),
+            Self::RotateKey => (ManageKey, &[KeyAdmin]),
+            Self::UpdateRotationPolicy => (ManageKey, &[KeyAdmin]),
+            Self::ScheduleKeyDeletion => (ManageKey, &[KeyAdmin]),
+            Self::CancelKeyDeletion => (ManageKey, &[KeyAdmin]),
+            Self::SetDeletionProtection => (ManageKey, &[KeyAdmin]),
+            Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin]),
+            Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin]),
+            Self::SetKeyCertificate => (ManageKey, &[KeyAdmin]),
+            Self::TagKey => (ManageKey, &[KeyAdmin]),
+            Self::UntagKey => (ManageKey, &[KeyAdmin]),
+            Self::Encrypt => (UseKey, &[KeyUser]),
+            Self::Decrypt => (UseKey, &[KeyUser]),
+            Self::ReEncrypt => (UseKey, &[KeyUser]),
+            Self::Rewrap => (UseKey, &[KeyUser]),
+            Self::GenerateDataKey => (UseKey, &[KeyUser]),
+            Self::GenerateDataKeyWithoutPlaintext => (UseKey, &[KeyUser]),
+            Self::Sign => (UseKey, &[KeyUser]),
+            Self::Verify => (UseKey, &[KeyUser]),
+            Self::GenerateMac => (UseKey, &[KeyUser]),
+            Self::VerifyMac => (UseKey, &[KeyUser]),
+            Self::GetPublicKey => (UseKey, &[KeyAdmin, KeyUser]),
+            Self::GenerateRandom => (Basic, &[KeyUser]),
+            Self::OpenCryptoStream => (Basic, &[KeyAdmin, KeyUser]),
+            Self::GenerateDataKeyPair => (UseKey, &[KeyUser]),
+            Self::GenerateDataKeyPairWithoutPlaintext => (UseKey, &[KeyUser]),
+            Self::GenerateAndExportDataKey => (UseKey, &[KeyUser]),
+            Self::ExportDataKey => (UseKey, &[KeyUser]),
             Self::DeriveSharedSecret | Self::Encapsulate | Self::Decapsulate => {
-                (UseKey, &[KeyUser], ClusterVersion::POST_QUANTUM)
+                (UseKey, &[KeyUser])
             }
-            Self::GetClusterStatus => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::ListMembers => (Administer, &[Admin, Operator, Auditor], UNGATED),
+            Self::GetClusterStatus => (Administer, &[Admin, Operator, Auditor]),
+            Self::ListMembers => (Administer, &[Admin, Operator, Auditor]),
             Self::WatchTopology => {
-                (Basic, &[Admin, Operator, KeyAdmin, KeyUser, Auditor, Unsealer], UNGATED)
+                (Basic, &[Admin, Operator, KeyAdmin, KeyUser, Auditor, Unsealer])
             }
-            Self::AdmitNode => (Administer, &[Operator], UNGATED),
-            Self::PromoteNodes => (Administer, &[Operator], UNGATED),
-            Self::RemoveNode => (Administer, &[Operator], UNGATED),
-            Self::RenameNode => (Administer, &[Operator], ClusterVersion::SIZES),
-            Self::Unseal => (Administer, &[Operator, Unsealer], UNGATED),
-            Self::Seal => (Administer, &[Operator], UNGATED),
-            Self::DrainZone => (Administer, &[Operator], UNGATED),
-            Self::UndrainZone => (Administer, &[Operator], UNGATED),
-            Self::PreferZone => (Administer, &[Operator], UNGATED),
-            Self::Diagnose => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::SaveSnapshot => (Administer, &[Operator], UNGATED),
-            Self::RaiseClusterVersion => (Administer, &[Operator], UNGATED),
-            Self::SetClusterClock => (Administer, &[Operator], UNGATED),
-            Self::ConfirmKeyDeletions => (Administer, &[Operator], UNGATED),
-            Self::CreateInstance => (Administer, &[Admin], UNGATED),
-            Self::DescribeInstance => (Administer, &[Admin, KeyAdmin, Auditor], UNGATED),
-            Self::ListInstances => (Administer, &[Admin, Operator, KeyAdmin, Auditor], UNGATED),
-            Self::EnableInstance => (Administer, &[Admin], UNGATED),
-            Self::UpgradeInstance => (Administer, &[Admin], UNGATED),
-            Self::RenewInstance => (Administer, &[Admin], UNGATED),
-            Self::UpdateInstance => (Administer, &[Admin], UNGATED),
-            Self::ReleaseInstance => (Administer, &[Admin], UNGATED),
-            Self::CancelInstanceRelease => (Administer, &[Admin], UNGATED),
-            Self::DescribeNetwork => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::SetRegion => (Administer, &[Admin], UNGATED),
-            Self::CreateVpc => (Administer, &[Admin], UNGATED),
-            Self::UpdateVpc => (Administer, &[Admin], UNGATED),
-            Self::DeleteVpc => (Administer, &[Admin], UNGATED),
-            Self::CreateVswitch => (Administer, &[Admin], UNGATED),
-            Self::DeleteVswitch => (Administer, &[Admin], UNGATED),
-            Self::IssueCallerCertificate => (Administer, &[Admin], UNGATED),
-            Self::GrantRoles => (Administer, &[Admin], UNGATED),
-            Self::RevokeRoles => (Administer, &[Admin], UNGATED),
-            Self::ListRoleBindings => (Administer, &[Admin, Auditor], UNGATED),
-            Self::CreateAccessKey => (Administer, &[Admin], UNGATED),
-            Self::RevokeAccessKey => (Administer, &[Admin], UNGATED),
-            Self::ListAccessKeys => (Administer, &[Admin, Auditor], UNGATED),
-            Self::PutPolicy => (Administer, &[Admin], UNGATED),
-            Self::DeletePolicy => (Administer, &[Admin], UNGATED),
-            Self::ListPolicies => (Administer, &[Admin, Auditor], UNGATED),
-            Self::ExplainAccess => (Administer, &[Admin, Auditor], UNGATED),
-            Self::ListCredentials => (Administer, &[Admin, Auditor], UNGATED),
-            Self::RevokeCertificate => (Administer, &[Admin], UNGATED),
-            Self::RenewCertificate => (Basic, Role::ALL, UNGATED),
-            Self::CreateToken => (Administer, &[Admin], UNGATED),
-            Self::RevokeToken => (Administer, &[Admin], UNGATED),
-            Self::TailAudit => (Administer, &[Auditor], UNGATED),
-            Self::SearchAudit => (Administer, &[Auditor], UNGATED),
-            Self::DescribeAudit => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::EnableAuditDelivery => (Administer, &[Admin], UNGATED),
-            Self::DisableAuditDelivery => (Administer, &[Admin], UNGATED),
-            Self::FlushAudit => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::SetAuditRetention => (Administer, &[Admin], UNGATED),
-            Self::AcknowledgeLostNode => {
-                (Administer, &[Admin, Operator], ClusterVersion::CONTINUOUS_BACKUP)
-            }
-            Self::PutJwtIssuer => (Administer, &[Admin], UNGATED),
-            Self::DeleteJwtIssuer => (Administer, &[Admin], UNGATED),
-            Self::ListJwtIssuers => (Administer, &[Admin, Auditor], UNGATED),
-            Self::GetCallerIdentity => (Basic, Role::ALL, UNGATED),
+            Self::AdmitNode => (Administer, &[Operator]),
+            Self::PromoteNodes => (Administer, &[Operator]),
+            Self::RemoveNode => (Administer, &[Operator]),
+            Self::RenameNode => (Administer, &[Operator]),
+            Self::Unseal => (Administer, &[Operator, Unsealer]),
+            Self::Seal => (Administer, &[Operator]),
+            Self::DrainZone => (Administer, &[Operator]),
+            Self::UndrainZone => (Administer, &[Operator]),
+            Self::PreferZone => (Administer, &[Operator]),
+            Self::Diagnose => (Administer, &[Admin, Operator, Auditor]),
+            Self::SaveSnapshot => (Administer, &[Operator]),
+            Self::RaiseClusterVersion => (Administer, &[Operator]),
+            Self::SetClusterClock => (Administer, &[Operator]),
+            Self::ConfirmKeyDeletions => (Administer, &[Operator]),
+            Self::CreateInstance => (Administer, &[Admin]),
+            Self::DescribeInstance => (Administer, &[Admin, KeyAdmin, Auditor]),
+            Self::ListInstances => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
+            Self::EnableInstance => (Administer, &[Admin]),
+            Self::UpgradeInstance => (Administer, &[Admin]),
+            Self::RenewInstance => (Administer, &[Admin]),
+            Self::UpdateInstance => (Administer, &[Admin]),
+            Self::ReleaseInstance => (Administer, &[Admin]),
+            Self::CancelInstanceRelease => (Administer, &[Admin]),
+            Self::DescribeNetwork => (Administer, &[Admin, Operator, Auditor]),
+            Self::SetRegion => (Administer, &[Admin]),
+            Self::CreateVpc => (Administer, &[Admin]),
+            Self::UpdateVpc => (Administer, &[Admin]),
+            Self::DeleteVpc => (Administer, &[Admin]),
+            Self::CreateVswitch => (Administer, &[Admin]),
+            Self::DeleteVswitch => (Administer, &[Admin]),
+            Self::IssueCallerCertificate => (Administer, &[Admin]),
+            Self::GrantRoles => (Administer, &[Admin]),
+            Self::RevokeRoles => (Administer, &[Admin]),
+            Self::ListRoleBindings => (Administer, &[Admin, Auditor]),
+            Self::CreateAccessKey => (Administer, &[Admin]),
+            Self::RevokeAccessKey => (Administer, &[Admin]),
+            Self::ListAccessKeys => (Administer, &[Admin, Auditor]),
+            Self::PutPolicy => (Administer, &[Admin]),
+            Self::DeletePolicy => (Administer, &[Admin]),
+            Self::ListPolicies => (Administer, &[Admin, Auditor]),
+            Self::ExplainAccess => (Administer, &[Admin, Auditor]),
+            Self::ListCredentials => (Administer, &[Admin, Auditor]),
+            Self::RevokeCertificate => (Administer, &[Admin]),
+            Self::RenewCertificate => (Basic, Role::ALL),
+            Self::CreateToken => (Administer, &[Admin]),
+            Self::RevokeToken => (Administer, &[Admin]),
+            Self::TailAudit => (Administer, &[Auditor]),
+            Self::SearchAudit => (Administer, &[Auditor]),
+            Self::DescribeAudit => (Administer, &[Admin, Operator, Auditor]),
+            Self::EnableAuditDelivery => (Administer, &[Admin]),
+            Self::DisableAuditDelivery => (Administer, &[Admin]),
+            Self::FlushAudit => (Administer, &[Admin, Operator, Auditor]),
+            Self::SetAuditRetention => (Administer, &[Admin]),
+            Self::AcknowledgeLostNode => (Administer, &[Admin, Operator]),
+            Self::PutJwtIssuer => (Administer, &[Admin]),
+            Self::DeleteJwtIssuer => (Administer, &[Admin]),
+            Self::ListJwtIssuers => (Administer, &[Admin, Auditor]),
+            Self::GetCallerIdentity => (Basic, Role::ALL),
             Self::Login | Self::CreateChildToken | Self::RenewOwnToken | Self::RevokeOwnToken => {
-                (Basic, Role::ALL, ClusterVersion::LOGINS)
+                (Basic, Role::ALL)
             }
             Self::PutLoginRole
             | Self::DeleteLoginRole
             | Self::CreateSecretId
-            | Self::RevokeSecretId => (Administer, &[Admin], ClusterVersion::LOGINS),
-            Self::ListLoginRoles | Self::ListSecretIds => {
-                (Administer, &[Admin, Auditor], ClusterVersion::LOGINS)
-            }
-            Self::PutApprovalRule | Self::DeleteApprovalRule => {
-                (Administer, &[Admin], ClusterVersion::APPROVALS)
-            }
-            Self::ListApprovalRules => (Administer, &[Admin, Auditor], ClusterVersion::APPROVALS),
-            Self::ListApprovals | Self::ApproveChange | Self::RejectChange => {
-                (Basic, Role::ALL, ClusterVersion::APPROVALS)
-            }
-            Self::SetDefaultInstances => (Administer, &[Admin], ClusterVersion::TENANTS),
-            Self::AssignHsm => (Administer, &[Admin], ClusterVersion::TENANTS),
-            Self::ConnectHsm => (Administer, &[Admin], UNGATED),
-            Self::DisconnectHsm => (Administer, &[Admin], UNGATED),
-            Self::DescribeHsm => (Administer, &[Admin, Operator, KeyAdmin, Auditor], UNGATED),
-            Self::ListHsmOrphans => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::DestroyHsmOrphan => (Administer, &[Operator], UNGATED),
-            Self::BeginImport => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::ImportKey => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::SetHsmSeal => (Administer, &[Operator], UNGATED),
-            Self::ConnectExternal => (Administer, &[Admin], UNGATED),
-            Self::DisconnectExternal => (Administer, &[Admin], UNGATED),
-            Self::DescribeExternal => (Administer, &[Admin, Operator, KeyAdmin, Auditor], UNGATED),
-            Self::SetXksProxy => (Administer, &[Admin], UNGATED),
-            Self::CreateAlias => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::UpdateAlias => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::DeleteAlias => (ManageKey, &[KeyAdmin], UNGATED),
-            Self::ListAliases => (ManageKey, &[Admin, KeyAdmin, Auditor], UNGATED),
-            Self::CreateEndpointService => (Administer, &[Admin], UNGATED),
-            Self::UpdateEndpointService => (Administer, &[Admin], UNGATED),
-            Self::DeleteEndpointService => (Administer, &[Admin], UNGATED),
-            Self::CreateSecret => (Secret, &[], UNGATED),
-            Self::PutSecretValue => (Secret, &[], UNGATED),
-            Self::GetSecretValue => (Secret, &[], UNGATED),
-            Self::DescribeSecret => (Secret, &[Admin, KeyAdmin, Auditor], UNGATED),
-            Self::ListSecrets => (Secret, &[Admin, KeyAdmin, Auditor], UNGATED),
-            Self::UpdateSecret => (Secret, &[], UNGATED),
-            Self::UpdateSecretVersionStage => (Secret, &[], UNGATED),
-            Self::DeleteSecret => (Secret, &[], UNGATED),
-            Self::RestoreSecret => (Secret, &[], UNGATED),
+            | Self::RevokeSecretId => (Administer, &[Admin]),
+            Self::ListLoginRoles | Self::ListSecretIds => (Administer, &[Admin, Auditor]),
+            Self::PutApprovalRule | Self::DeleteApprovalRule => (Administer, &[Admin]),
+            Self::ListApprovalRules => (Administer, &[Admin, Auditor]),
+            Self::ListApprovals | Self::ApproveChange | Self::RejectChange => (Basic, Role::ALL),
+            Self::SetDefaultInstances => (Administer, &[Admin]),
+            Self::AssignHsm => (Administer, &[Admin]),
+            Self::ConnectHsm => (Administer, &[Admin]),
+            Self::DisconnectHsm => (Administer, &[Admin]),
+            Self::DescribeHsm => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
+            Self::ListHsmOrphans => (Administer, &[Admin, Operator, Auditor]),
+            Self::DestroyHsmOrphan => (Administer, &[Operator]),
+            Self::BeginImport => (ManageKey, &[KeyAdmin]),
+            Self::ImportKey => (ManageKey, &[KeyAdmin]),
+            Self::SetHsmSeal => (Administer, &[Operator]),
+            Self::ConnectExternal => (Administer, &[Admin]),
+            Self::DisconnectExternal => (Administer, &[Admin]),
+            Self::DescribeExternal => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
+            Self::SetXksProxy => (Administer, &[Admin]),
+            Self::CreateAlias => (ManageKey, &[KeyAdmin]),
+            Self::UpdateAlias => (ManageKey, &[KeyAdmin]),
+            Self::DeleteAlias => (ManageKey, &[KeyAdmin]),
+            Self::ListAliases => (ManageKey, &[Admin, KeyAdmin, Auditor]),
+            Self::CreateEndpointService => (Administer, &[Admin]),
+            Self::UpdateEndpointService => (Administer, &[Admin]),
+            Self::DeleteEndpointService => (Administer, &[Admin]),
+            Self::CreateSecret => (Secret, &[]),
+            Self::PutSecretValue => (Secret, &[]),
+            Self::GetSecretValue => (Secret, &[]),
+            Self::DescribeSecret => (Secret, &[Admin, KeyAdmin, Auditor]),
+            Self::ListSecrets => (Secret, &[Admin, KeyAdmin, Auditor]),
+            Self::UpdateSecret => (Secret, &[]),
+            Self::UpdateSecretVersionStage => (Secret, &[]),
+            Self::DeleteSecret => (Secret, &[]),
+            Self::RestoreSecret => (Secret, &[]),
             Self::PatchSecretValue
             | Self::DeleteSecretVersions
             | Self::UndeleteSecretVersions
-            | Self::DestroySecretVersions => (Secret, &[], ClusterVersion::ACCESS_RULES),
-            Self::RotateSecret | Self::UpdateSecretRotationPolicy => {
-                (Secret, &[], ClusterVersion::SECRET_ROTATION)
-            }
-            Self::PutDatabaseConnection | Self::DeleteDatabaseConnection => {
-                (Administer, &[Admin], ClusterVersion::SECRET_ROTATION)
-            }
-            Self::ListDatabaseConnections => {
-                (Administer, &[Admin, KeyAdmin, Auditor], ClusterVersion::SECRET_ROTATION)
-            }
-            Self::GetRandomPassword => (Basic, Role::ALL, UNGATED),
-            Self::PutAccessPoint => (Administer, &[Admin], UNGATED),
-            Self::DeleteAccessPoint => (Administer, &[Admin], UNGATED),
-            Self::ListAccessPoints => (Administer, &[Admin, Auditor], UNGATED),
-            Self::PutAccessPointPolicy => (Administer, &[Admin], UNGATED),
-            Self::DeleteAccessPointPolicy => (Administer, &[Admin], UNGATED),
-            Self::ListAccessPointPolicies => (Administer, &[Admin, Auditor], UNGATED),
-            Self::PutNetworkRule => (Administer, &[Admin], UNGATED),
-            Self::DeleteNetworkRule => (Administer, &[Admin], UNGATED),
-            Self::ListNetworkRules => (Administer, &[Admin, Auditor], UNGATED),
-            Self::CreateClientKey => (Administer, &[Admin], UNGATED),
-            Self::DeleteClientKey => (Administer, &[Admin], UNGATED),
-            Self::ListClientKeys => (Administer, &[Admin, Auditor], UNGATED),
-            Self::ListExposure => (Administer, &[Admin, Auditor], ClusterVersion::ROOT_ROTATION),
-            Self::SetSnapshotSchedule => (Administer, &[Operator], UNGATED),
-            Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor], UNGATED),
-            Self::DisableSnapshotSchedule => (Administer, &[Operator], UNGATED),
-            Self::DescribeRoot => {
-                (Administer, &[Admin, Operator, Auditor], ClusterVersion::ROOT_ROTATION)
-            }
+            | Self::DestroySecretVersions => (Secret, &[]),
+            Self::RotateSecret | Self::UpdateSecretRotationPolicy => (Secret, &[]),
+            Self::PutDatabaseConnection | Self::DeleteDatabaseConnection => (Administer, &[Admin]),
+            Self::ListDatabaseConnections => (Administer, &[Admin, KeyAdmin, Auditor]),
+            Self::GetRandomPassword => (Basic, Role::ALL),
+            Self::PutAccessPoint => (Administer, &[Admin]),
+            Self::DeleteAccessPoint => (Administer, &[Admin]),
+            Self::ListAccessPoints => (Administer, &[Admin, Auditor]),
+            Self::PutAccessPointPolicy => (Administer, &[Admin]),
+            Self::DeleteAccessPointPolicy => (Administer, &[Admin]),
+            Self::ListAccessPointPolicies => (Administer, &[Admin, Auditor]),
+            Self::PutNetworkRule => (Administer, &[Admin]),
+            Self::DeleteNetworkRule => (Administer, &[Admin]),
+            Self::ListNetworkRules => (Administer, &[Admin, Auditor]),
+            Self::CreateClientKey => (Administer, &[Admin]),
+            Self::DeleteClientKey => (Administer, &[Admin]),
+            Self::ListClientKeys => (Administer, &[Admin, Auditor]),
+            Self::ListExposure => (Administer, &[Admin, Auditor]),
+            Self::SetSnapshotSchedule => (Administer, &[Operator]),
+            Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor]),
+            Self::DisableSnapshotSchedule => (Administer, &[Operator]),
+            Self::DescribeRoot => (Administer, &[Admin, Operator, Auditor]),
             Self::StageRoot | Self::SwitchRoot | Self::CancelRoot => {
-                (Administer, &[Admin, Operator], ClusterVersion::ROOT_ROTATION)
+                (Administer, &[Admin, Operator])
             }
-            Self::SetTimingProfile => (Administer, &[Operator], UNGATED),
-            Self::SetRateLimits => (Administer, &[Admin], ClusterVersion::SCALING),
-            Self::DescribeCas => {
-                (Administer, &[Admin, Operator, Auditor], ClusterVersion::ROOT_ROTATION)
-            }
-            Self::RotateCa => (Administer, &[Admin], ClusterVersion::ROOT_ROTATION),
+            Self::SetTimingProfile => (Administer, &[Operator]),
+            Self::SetRateLimits => (Administer, &[Admin]),
+            Self::DescribeCas => (Administer, &[Admin, Operator, Auditor]),
+            Self::RotateCa => (Administer, &[Admin]),
         }
     }
 
@@ -301,10 +281,10 @@ impl Permission {
         matches!(self.row().0, Kind::UseKey)
     }
 
-    /// Returns the cluster version from which an idempotency token may name the permission. An
-    /// older node could not decode the batch that carries the token.
-    pub const fn min_version(self) -> ClusterVersion {
-        self.row().2
+    /// Tells whether this release adds the permission.
+    #[must_use]
+    pub fn is_new(self) -> bool {
+        NEW.contains(&self)
     }
 
     /// Returns the permission's name in policies, without `kms:`: `GenerateDataKey`.
@@ -337,8 +317,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_permissions_name_their_cluster_version() {
-        let ungated = Permission::ALL.iter().filter(|p| p.min_version() == UNGATED);
-        assert_eq!(ungated.count(), 134, "only the permissions of release 0.2.0 are UNGATED");
+    fn new_permissions_are_listed() {
+        let released = Permission::ALL.iter().filter(|permission| !permission.is_new());
+        assert_eq!(released.count(), 177, "add the permission to `NEW`");
     }
 }

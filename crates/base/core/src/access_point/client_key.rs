@@ -7,9 +7,10 @@ use super::{AccessPoint, DefinitionPage};
 use crate::clock::{UnixMs, now_ms};
 use crate::id::KeyVersionId as Uuid;
 use crate::name::CallerName;
-use crate::record::index::{Indexed, has_indexes, name_term};
+use crate::record::index::{Indexed, name_term};
+use crate::record::rules;
 use crate::record::stamp::Stamp;
-use crate::record::{ClusterRecord, ClusterVersion, Record, impl_record};
+use crate::record::{Record, impl_record};
 use crate::state::{Fault, Read, Write};
 
 /// Names a client key. Written `KAAP.` and a UUID.
@@ -74,8 +75,7 @@ impl ClientKey {
 
     /// Deletes the client key, and adds it to [`DeletedClientKeys`].
     pub fn revoke(&self, state: &mut dyn Write) -> Result<(), Fault> {
-        let cluster = ClusterRecord::load(state, &())?;
-        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES) {
+        if rules(state)?.has_access_rules() {
             let mut deleted = DeletedClientKeys::load(state, &())?.unwrap_or_default();
             deleted.keys.insert(0, (self.id, self.access_point.clone()));
             deleted.keys.truncate(DeletedClientKeys::MAX);
@@ -108,12 +108,6 @@ impl ClientKey {
         state: &(impl Read + ?Sized),
         page: &DefinitionPage<AccessPoint>,
     ) -> Result<Vec<Self>, Fault> {
-        if !has_indexes(state)? {
-            // Each lookup would read them all.
-            let mut keys = Self::lookup(state, &[], usize::MAX)?;
-            keys.retain(|key| page.entries.contains_key(&key.access_point));
-            return Ok(keys);
-        }
         let mut keys = Vec::new();
         for name in page.entries.keys() {
             keys.extend(Self::stored(state, Some(name))?);
@@ -133,7 +127,7 @@ impl Indexed for ClientKey {
 impl_record!(ClientKey in Cluster, id: ClientKeyId => [Self::PREFIX, id.0.as_bytes()]);
 
 /// The client keys that were deleted last, so that audit records can name the owner of a key that
-/// is still in use. Row of the cluster table: `deleted-client-keys`. Needs cluster version 22.
+/// is still in use. Row of the cluster table: `deleted-client-keys`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct DeletedClientKeys {
     /// Each id with its access point, newest first.

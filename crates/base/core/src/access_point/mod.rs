@@ -1,5 +1,4 @@
-//! Application access points, with their named policies, network rules and client keys. Needs
-//! cluster version 14.
+//! Application access points, with their named policies, network rules and client keys.
 //!
 //! An access point is the caller of the same name. Each change to the [`Catalog`] is compiled into
 //! policies in the bindings of the callers that it concerns, so authorization never reads the

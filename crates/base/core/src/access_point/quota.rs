@@ -1,4 +1,4 @@
-//! The limits on access points, policies and network rules from cluster version 16.
+//! The limits on access points, policies and network rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

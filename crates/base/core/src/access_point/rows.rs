@@ -1,4 +1,4 @@
-//! The rows of access points, policies and network rules from cluster version 16.
+//! The rows of access points, policies and network rules.
 //!
 //! The raise moves every entry of the [`Catalog`] to a row of its own and deletes the catalog's
 //! row. Readers therefore use that row while it exists, and need not know the version.
@@ -39,8 +39,7 @@ pub trait Definition: Clone + minicbor::Encode<()> + for<'b> minicbor::Decode<'b
         })
     }
 
-    /// Reads the definitions after a name. A page holds any catalog of an earlier cluster version,
-    /// so clients that read only the first page still see all that they could create.
+    /// Reads the definitions after a name.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.
@@ -48,11 +47,6 @@ pub trait Definition: Clone + minicbor::Encode<()> + for<'b> minicbor::Decode<'b
         state: &(impl Read + ?Sized),
         after: Option<&Self::Name>,
     ) -> Result<DefinitionPage<Self>, Fault> {
-        if let Some(catalog) = Catalog::load(state, &())? {
-            let mut entries = Self::within(&catalog).clone();
-            entries.retain(|name, _| after.is_none_or(|after| name > after));
-            return Ok(DefinitionPage { entries, has_more: false });
-        }
         let (mut entries, mut bytes) = (BTreeMap::new(), 0);
         loop {
             let last = entries.keys().next_back().or(after);

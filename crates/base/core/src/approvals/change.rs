@@ -46,7 +46,7 @@ pub enum ApprovalChange {
     /// Only carries a [`Guard`], for a call that has no command of its own.
     #[n(6)]
     Spend,
-    /// Adds the requester's reason to a request that has none. Needs cluster version 26.
+    /// Adds the requester's reason to a request that has none.
     #[n(7)]
     SetReason(#[n(0)] ApprovalId, #[n(1)] String),
 }

@@ -1,4 +1,4 @@
-//! Remembers when a caller stopped being an admin. Needs cluster version 26.
+//! Remembers when a caller stopped being an admin.
 
 use crate::access::{Grant, Role, Scope};
 use crate::clock::UnixMs;

@@ -41,7 +41,7 @@ pub struct Request {
     /// Whose signatures were verified.
     #[n(8)]
     pub signers: Vec<Approver>,
-    /// Why the requester wants the change. Needs cluster version 26.
+    /// Why the requester wants the change.
     #[n(9)]
     pub reason: Option<String>,
 }

@@ -1,7 +1,6 @@
 //! Lists and counts a caller's credentials without reading those of others, or revoked ones.
 //!
-//! These rows of the cluster table are kept from cluster version 23. Before that, the same queries
-//! read more rows.
+//! Rows of the cluster table:
 //!
 //! | row key | value |
 //! |---|---|
@@ -12,13 +11,13 @@
 use super::{Credential, CredentialId, Details};
 use crate::clock::UnixMs;
 use crate::name::CallerName;
-use crate::record::index::{has_bounded_state, load_number, load_row, store_number};
-use crate::record::{Pages, Record as _};
+use crate::record::index::{load_number, load_row, store_number};
+use crate::record::{Pages, Record as _, rules};
 use crate::state::{Fault, Read, Rows, Write};
 
 impl Credential {
-    /// Reads up to `limit` credentials in the order of their ids. With a `caller`, the credentials
-    /// of others are skipped from cluster version 23; before that, the result includes them.
+    /// Reads up to `limit` credentials in the order of their ids. With a `caller`, reads only
+    /// that caller's.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.
@@ -29,13 +28,11 @@ impl Credential {
         limit: usize,
     ) -> Result<Vec<Self>, Fault> {
         let after = after.map(|id| format!("{id}\0")).unwrap_or_default();
-        let prefix = match caller {
-            Some(caller) if has_bounded_state(state)? => by_caller_row(caller, ""),
-            _ => {
-                let from = [Self::PREFIX, after.as_bytes()].concat();
-                return Self::list(state, Self::PREFIX, &from, limit);
-            }
+        let Some(caller) = caller else {
+            let from = [Self::PREFIX, after.as_bytes()].concat();
+            return Self::list(state, Self::PREFIX, &from, limit);
         };
+        let prefix = by_caller_row(caller, "");
         let mut from = [&prefix, after.as_bytes()].concat();
         let mut found = Vec::new();
         // A short page would end the list, so a record that was just pruned is replaced.
@@ -58,7 +55,7 @@ impl Credential {
         now: UnixMs,
         limit: usize,
     ) -> Result<Vec<Self>, Fault> {
-        if !has_bounded_state(state)? {
+        if !rules(state)?.has_bounded_state() {
             let unexpired = Self::of_caller(state, caller, now, usize::MAX)?.into_iter();
             return Ok(unexpired.filter(|one| one.revoked_ms.is_none()).take(limit).collect());
         }
@@ -72,13 +69,14 @@ impl Credential {
         let max = Self::PER_CALLER_MAX;
         // The count includes expired credentials, so it is an upper bound. It avoids a scan, in
         // which the store steps over each recently deleted row.
-        if has_bounded_state(state)? && load_number(state, &count_row(caller))? < max as u64 {
+        if rules(state)?.has_bounded_state() && load_number(state, &count_row(caller))? < max as u64
+        {
             return Ok(true);
         }
         Ok(Self::valid_of(state, caller, now, max)?.len() < max)
     }
 
-    /// Indexes the credentials from before cluster version 23.
+    /// Indexes the existing credentials, in a migration.
     pub fn build_index(state: &mut dyn Write) -> Result<(), Fault> {
         let mut pages = Pages::new(Self::PREFIX);
         while let Some(page) = pages.read::<Self>(state)? {

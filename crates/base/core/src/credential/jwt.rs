@@ -63,8 +63,7 @@ pub struct JwtIssuer {
     #[n(4)]
     pub rules: Vec<Rule>,
     /// The digests of stored keys that were added later, each with the revision of the issuers
-    /// before that. Tokens name both, so a key that is added again revives none. Needs cluster
-    /// version 26.
+    /// before that. Tokens name both, so a key that is added again revives none.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub added_keys: Vec<(Digest, Revision)>,
 }

@@ -1,5 +1,4 @@
-//! Records of callers' certificates and bearer tokens, and trusted JWT issuers. Needs cluster
-//! version 13.
+//! Records of callers' certificates and bearer tokens, and trusted JWT issuers.
 
 mod index;
 mod jwt;
@@ -112,10 +111,10 @@ pub struct Details {
     #[n(6)]
     pub renewal_of: Option<Serial>,
     /// The generation of the CA that issued the certificate; `None` for generation 0 and for
-    /// tokens. Needs cluster version 17.
+    /// tokens.
     #[n(7)]
     pub generation: Option<u32>,
-    /// Whether it is a certificate that cannot be renewed. Needs cluster version 26.
+    /// Whether it is a certificate that cannot be renewed.
     #[cbor(n(8), with = "crate::cbor::omit_default", has_nil)]
     pub is_final: bool,
 }
@@ -189,7 +188,7 @@ impl Credential {
 
 impl_record!(Credential in Cluster, id: CredentialId => [Self::PREFIX, id.to_string().as_bytes()]);
 
-/// The progress of the clock ticks that remove expired credentials. Needs cluster version 16. Row:
+/// The progress of the clock ticks that remove expired credentials. Row:
 /// `credential-sweep`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct CredentialSweep {

@@ -1,5 +1,4 @@
-//! External instances, whose keys are behind a proxy that speaks the XKS Proxy API. Needs cluster
-//! version 12.
+//! External instances, whose keys are behind a proxy that speaks the XKS Proxy API.
 //!
 //! Field numbers are stored and signed; they are not reused.
 

@@ -1,4 +1,4 @@
-//! Managing instances: placement, quotas, subscription and release. Needs cluster version 10.
+//! Managing instances: placement, quotas, subscription and release.
 
 mod change;
 pub mod endpoint;

@@ -60,7 +60,7 @@ pub enum LifecycleChange {
     /// Creates a software key that is pending import. The command's material is discarded.
     #[n(7)]
     AwaitImport(#[n(0)] Box<CreateKey>),
-    /// Restricts the wrapping key to one request and its retries. Needs cluster version 25.
+    /// Restricts the wrapping key to one request and its retries.
     #[n(8)]
     ReserveImport {
         /// The instance.
@@ -73,7 +73,7 @@ pub enum LifecycleChange {
         #[n(2)]
         token: Token,
     },
-    /// Deletes the wrapping key of a reserved import. Needs cluster version 25.
+    /// Deletes the wrapping key of a reserved import.
     #[n(9)]
     EndImport {
         /// The instance.
@@ -91,7 +91,7 @@ pub enum LifecycleEdit {
     /// Sets the rotation period in days, or turns automatic rotation off.
     #[n(1)]
     SetRotation(#[n(0)] Option<u32>),
-    /// Schedules deletion after this many days. From cluster version 15, the destruction also waits
+    /// Schedules deletion after this many days. The destruction also waits
     /// for the secrets that use the key.
     #[n(2)]
     ScheduleDeletion(#[n(0)] u32),
@@ -150,24 +150,24 @@ pub enum LifecycleEdit {
         /// Recognizes it later.
         #[n(2)]
         fingerprint: Box<Fingerprint>,
-        /// The public key of a key pair. Needs cluster version 25.
+        /// The public key of a key pair.
         #[cbor(n(3), with = "minicbor::bytes")]
         public_key: Option<Vec<u8>>,
     },
     /// Schedules deletion after this many days even if secrets use the key, or ends the wait for
-    /// them. Needs cluster version 15.
+    /// them.
     #[n(16)]
     ForceDeletion(#[n(0)] u32),
-    /// Cancels deletion, and disables the key if it has material. Needs cluster version 19.
+    /// Cancels deletion, and disables the key if it has material.
     #[n(17)]
     CancelDeletionAndDisable,
-    /// Sets the oldest usable versions of a transit key. Needs cluster version 20.
+    /// Sets the oldest usable versions of a transit key.
     #[n(20)]
     SetMinVersions(#[n(0)] MinVersions),
-    /// Removes a former alias of the key. Needs cluster version 22.
+    /// Removes a former alias of the key.
     #[n(21)]
     ForgetAlias(#[n(0)] AliasName),
-    /// Stores the material for an imported key's next rotation. Needs cluster version 25.
+    /// Stores the material for an imported key's next rotation.
     #[n(30)]
     StageMaterial {
         /// The id that its version will have.
@@ -183,10 +183,10 @@ pub enum LifecycleEdit {
         #[n(3)]
         fingerprint: Box<Fingerprint>,
     },
-    /// Deletes the imported material of one version. Needs cluster version 25.
+    /// Deletes the imported material of one version.
     #[n(31)]
     DeleteVersionMaterial(#[n(0)] KeyVersionId),
-    /// Stores a PEM certificate chain for a version, or deletes it. Needs cluster version 25.
+    /// Stores a PEM certificate chain for a version, or deletes it.
     #[n(25)]
     SetCertificate(#[n(0)] Option<(KeyVersionNumber, String)>),
 }

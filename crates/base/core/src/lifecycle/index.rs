@@ -2,7 +2,7 @@
 //!
 //! Sealed material is stored by instance and key, so it already indexes every key that has
 //! material, in data of any age. A key without material has a row `empty/`, instance id, key id
-//! instead. From cluster version 23, the row of a destroyed key starts with `destroyed/`.
+//! instead. The row of a destroyed key starts with `destroyed/`.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ pub fn keys_of(
     Ok(keys.into_iter().take(limit).collect())
 }
 
-/// As [`keys_of`], but from cluster version 23 without the destroyed keys.
+/// As [`keys_of`], but without the destroyed keys.
 ///
 /// # Errors
 /// [`Fault`] when the store fails.

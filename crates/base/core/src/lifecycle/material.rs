@@ -21,10 +21,10 @@ pub struct OpenImport {
     /// The wrapping key's spec; `None` for RSA-4096.
     #[n(3)]
     pub spec: Option<KeySpec>,
-    /// The existing key that it was begun for. Needs cluster version 25.
+    /// The existing key that it was begun for.
     #[n(4)]
     pub key: Option<KeyId>,
-    /// The only request that may still use it. Needs cluster version 25.
+    /// The only request that may still use it.
     #[n(5)]
     pub reserved_for: Option<Box<Token>>,
 }
@@ -117,8 +117,7 @@ impl FullErasure {
     /// The tables that are rewritten.
     pub const TABLES: [Table; 3] = [Table::Sealed, Table::Cluster, Table::Seals];
 
-    /// Has every node remove from its files what entries up to `index` deleted or overwrote. Needs
-    /// cluster version 16.
+    /// Has every node remove from its files what entries up to `index` deleted or overwrote.
     pub fn request(state: &mut (impl Write + ?Sized), index: u64) {
         Self { index }.store(state);
         Erasure { index }.store(state);

@@ -1,5 +1,4 @@
-//! The key lifecycle: aliases, tags, automatic rotation, deletion, and imported material. Needs
-//! cluster version 9.
+//! The key lifecycle: aliases, tags, automatic rotation, deletion, and imported material.
 //!
 //! Its indexes are rows of the cluster table. A new table would keep the previous release from
 //! opening the data folder.

@@ -107,7 +107,7 @@ impl Record for Due {
 }
 
 /// How far rotations are rewound after the clock was set back; absent once all are. Row:
-/// `rotation-rewind`. Needs cluster version 16.
+/// `rotation-rewind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct RotationRewind {
     /// The last entry of the index that was handled.

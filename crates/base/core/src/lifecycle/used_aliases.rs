@@ -1,5 +1,4 @@
-//! The aliases that have left a key. Applications may still encrypt with them (ADR 115). Needs
-//! cluster version 26.
+//! The aliases that have left a key. Applications may still encrypt with them (ADR 115).
 //!
 //! Rows of the cluster table:
 //!

@@ -1,5 +1,4 @@
 //! Deleted login roles, which are remembered for the audit records of logins that still arrive.
-//! Needs cluster version 26.
 
 use super::{AuthMount, LoginRole, RoleKey, Selector};
 use crate::clock::{DAY_MS, UnixMs};

@@ -1,5 +1,4 @@
-//! The ARN of a login role's tokens, and the index of roles by caller (ADR 111). Needs cluster
-//! version 26.
+//! The ARN of a login role's tokens, and the index of roles by caller (ADR 111).
 
 use super::{LoginRole, RoleKey, RoleSettings};
 use crate::checked_text::checked_text;

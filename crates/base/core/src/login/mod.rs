@@ -1,4 +1,4 @@
-//! Login roles, their secret ids, and short-lived tokens (ADR 96). Needs cluster version 24.
+//! Login roles, their secret ids, and short-lived tokens (ADR 96).
 
 mod deleted;
 mod identity;

@@ -147,7 +147,7 @@ pub struct RoleSettings {
     /// What it is for.
     #[n(8)]
     pub description: Description,
-    /// The path and name in the ARN of its tokens. Needs cluster version 26.
+    /// The path and name in the ARN of its tokens.
     #[n(9)]
     pub aws_name: Option<AwsName>,
 }
@@ -161,7 +161,7 @@ pub enum Method {
     /// JWTs.
     #[n(2)]
     Jwt(#[n(0)] JwtRole),
-    /// The AccessKeys of these callers. Needs cluster version 25.
+    /// The AccessKeys of these callers.
     #[n(3)]
     Callers(#[n(0)] Vec<CallerName>),
 }
@@ -195,10 +195,10 @@ pub struct JwtRole {
     /// Each claim must match one of its patterns.
     #[n(2)]
     pub claims: Vec<(String, Vec<Glob>)>,
-    /// Whether tokens expire when their JWT is no longer accepted. Needs cluster version 26.
+    /// Whether tokens expire when their JWT is no longer accepted.
     #[cbor(n(3), with = "crate::cbor::omit_default", has_nil)]
     pub expires_with_jwt: bool,
-    /// How old their `iat` claim may be; 0 for no limit. Needs cluster version 26.
+    /// How old their `iat` claim may be; 0 for no limit.
     #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
     pub max_age_s: u32,
 }

@@ -9,8 +9,8 @@
 use super::LoginUsage;
 use crate::id::InstanceId;
 use crate::name::CallerName;
+use crate::record::Record as _;
 use crate::record::index::{load_number, store_number};
-use crate::record::{ClusterVersion, Record as _};
 use crate::state::{Fault, Read, Write};
 
 /// Token records that share their limits.
@@ -34,12 +34,6 @@ impl TokenRoom {
             Self::Revoked => [131_072, 524_288],
             Self::Renewed => [65_536, 262_144],
         }
-    }
-
-    /// Returns the room whose counts are compared with this room's limits.
-    #[must_use]
-    pub fn counted_in(self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::FINAL_LIFETIMES { Self::Revoked } else { self }
     }
 
     /// Returns what the rows of an instance's counts start with. The caller's name follows.

@@ -1,4 +1,4 @@
-//! Login roles as the roles of AWS STS (ADR 99). Needs cluster version 25.
+//! Login roles as the roles of AWS STS (ADR 99).
 
 use super::{Claims, Method, RoleKey, RoleSettings};
 use crate::arn::Account;

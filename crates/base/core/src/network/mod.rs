@@ -1,4 +1,4 @@
-//! The region, VPCs and vSwitches. Needs cluster version 10.
+//! The region, VPCs and vSwitches.
 //!
 //! A caller's VPC is identified by its source address, so no two VPCs overlap. Those that nodes
 //! name exist automatically.

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
+use crate::legacy::Rules;
 use crate::login::{RoleIdentity, RoleKey};
 use crate::name::alias::AliasName;
 use crate::record::{Binding, KeyRecord};
@@ -129,8 +130,6 @@ pub struct Request<'a> {
     pub favors: Option<Effect>,
     /// The request to the Vault API that it is a part of.
     pub vault: Option<&'a VaultRequest>,
-    /// Whether Vault's path rules are evaluated as from cluster version 26.
-    pub has_vault_denies: bool,
 }
 
 /// What a policy is attached to.
@@ -195,7 +194,6 @@ impl<'a> Request<'a> {
             destination: None,
             favors: None,
             vault: None,
-            has_vault_denies: true,
         }
     }
 
@@ -397,37 +395,12 @@ impl Binding {
     }
 }
 
-/// What a caller must not give itself by changing tags or aliases, before cluster version 15.
-const USES: [Permission; 14] = {
-    use Permission as P;
-    [
-        P::Encrypt,
-        P::Decrypt,
-        P::ReEncrypt,
-        P::GenerateDataKey,
-        P::GenerateDataKeyWithoutPlaintext,
-        P::Sign,
-        P::GenerateMac,
-        P::VerifyMac,
-        P::GenerateDataKeyPair,
-        P::GenerateDataKeyPairWithoutPlaintext,
-        P::GenerateAndExportDataKey,
-        P::ExportDataKey,
-        P::GetSecretValue,
-        P::PutSecretValue,
-    ]
-};
-
 /// Tells whether a caller must not give itself a permission by changing tags or aliases. Applied on
 /// every node, so it changes only with a cluster version.
-fn is_guarded(permission: Permission, version: ClusterVersion) -> bool {
+fn is_guarded(permission: Permission, rules: Rules) -> bool {
     use Permission::{BeginImport, CreateKey, CreateSecret};
-    if version < ClusterVersion::TENANTS {
-        return USES.contains(&permission);
-    }
     // These three are never decided on an existing key or secret.
-    permission.min_version() <= version
-        && !matches!(permission, BeginImport | CreateKey | CreateSecret)
+    rules.guards(permission) && !matches!(permission, BeginImport | CreateKey | CreateSecret)
 }
 
 /// Tells whether a statement's resources and tag conditions match. Conditions on the call are
@@ -453,28 +426,25 @@ impl Binding {
         after: Subject<'_>,
         version: ClusterVersion,
     ) -> bool {
-        let resource = before.resource();
+        let (resource, rules) = (before.resource(), Rules::of(version));
         let class = if matches!(before, Subject::Key(_)) { Class::Key } else { Class::Secret };
         // `scope` is what a caller must administer to replace the statement's policy.
         let gains = |scope: Resource, statement: &Statement, permissions: &PermissionSet, names| {
-            let is_exempt = |on: Resource| {
-                if version < ClusterVersion::TENANTS {
-                    self.allows(Permission::PutPolicy, resource)
-                } else {
-                    self.may_put_policy(on)
-                }
+            let is_exempt = |on: Resource| match rules.has_tenants() {
+                true => self.may_put_policy(on),
+                false => self.allows(Permission::PutPolicy, resource),
             };
             let mut guarded = Permission::ALL.iter().copied().filter(|permission| {
                 permissions.contains(*permission)
                     && permission.class() == class
-                    && is_guarded(*permission, version)
+                    && is_guarded(*permission, rules)
             });
             let (matched, matches) =
                 (may_match(statement, before, names), may_match(statement, after, names));
             match (statement.effect, matched, matches) {
                 (Effect::Allow, true, true) => {
                     let mut gained =
-                        statement.vault_acls().flat_map(|acl| acl.gained(before, after, version));
+                        statement.vault_acls().flat_map(|acl| acl.gained(before, after, rules));
                     gained.any(|one| permissions.contains(one) && !self.allows(one, resource))
                         && !is_exempt(resource)
                 }
@@ -499,12 +469,7 @@ impl Binding {
         });
         by_own_policy
             || before.policy().is_some_and(|(_, policy)| {
-                // Nodes of an older release apply the same command, and must agree.
-                let names = if version < ClusterVersion::AWS_APPLICATIONS {
-                    Names::Exact
-                } else {
-                    Names::of(policy)
-                };
+                let names = if rules.folds_tag_names() { Names::of(policy) } else { Names::Exact };
                 // The command does not say which of the caller's credentials has sent it.
                 let may_name =
                     |statement: &Statement| {

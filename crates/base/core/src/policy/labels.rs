@@ -1,5 +1,5 @@
 //! Tracks the policies that depend on *labels*: the tags of keys and secrets, and aliases. While a
-//! scope has one, a change of labels can take access away. Needs cluster version 16.
+//! scope has one, a change of labels can take access away.
 //!
 //! Rows of the cluster table:
 //!

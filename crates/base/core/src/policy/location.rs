@@ -6,10 +6,10 @@ use std::fmt;
 use crate::id::{InstanceId, KeyId, Revision};
 use crate::name::{CallerName, PolicyName};
 use crate::record::policy::{Effect, Policy};
+use crate::record::rules;
 use crate::record::{Binding, KeyRecord, Record, impl_record};
 use crate::secret::{Secret, SecretName};
 use crate::state::{Fault, Read, Table};
-use crate::tenancy;
 
 /// What a policy is attached to, within its scope.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -95,7 +95,7 @@ impl PolicyLocation {
     /// [`Fault`] when the store fails.
     pub fn revision(&self, state: &(impl Read + ?Sized)) -> Result<Option<Revision>, Fault> {
         match &self.target {
-            Target::Caller(caller, _) if tenancy::is_enabled(state)? => {
+            Target::Caller(caller, _) if rules(state)?.has_tenants() => {
                 Ok(Binding::load(state, caller)?.and_then(|found| found.revision_in([&self.scope])))
             }
             _ => Ok(self.stored(state)?.1),

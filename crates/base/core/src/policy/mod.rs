@@ -1,4 +1,4 @@
-//! Policies: statements that allow or deny actions. Needs cluster version 13.
+//! Policies: statements that allow or deny actions.
 //!
 //! A call is allowed if no statement denies it, and a role or a statement allows it. Policies are
 //! stored in the record of the caller, key or secret that they are attached to, so a policy change

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Capability, Effect, Request, Statement, Subject, VaultAcl};
 use crate::access::Permission;
+use crate::legacy::Rules;
 use crate::mount::{MountEngine, MountPath};
 use crate::record::Binding;
 use crate::secret::Secret;
-use crate::version::ClusterVersion;
 
 /// The request to the Vault API that a call is a part of.
 #[derive(Debug)]
@@ -217,13 +217,13 @@ impl VaultAcl {
         if let Some(request) = call.vault.filter(decides) {
             // With a raw AES key, ReEncrypt reveals the plaintext.
             return (call.permission != Permission::ReEncrypt || call.subject.is_transit())
-                && self.allows_request(request, call.subject, call.has_vault_denies);
+                && self.allows_request(request, call.subject);
         }
         let assumes_request = call.favors == Some(Effect::Allow);
         VaultRoute::of(self.engine).iter().any(|route| {
             (route.everywhere.contains(&call.permission)
                 || assumes_request && route.in_request.contains(&call.permission))
-                && self.opens(route, call.subject, call.has_vault_denies)
+                && self.opens(route, call.subject, Self::grants)
         })
     }
 
@@ -232,21 +232,16 @@ impl VaultAcl {
         &self,
         before: Subject<'_>,
         after: Subject<'_>,
-        version: ClusterVersion,
+        rules: Rules,
     ) -> Vec<Permission> {
-        let opens =
-            |route, subject| self.opens(route, subject, version >= ClusterVersion::VAULT_DENIES);
+        let grants = if rules.has_vault_denies() { Self::grants } else { Self::grants_in_vault };
+        let opens = |route, subject| self.opens(route, subject, grants);
         let routes = VaultRoute::of(self.engine).iter();
         let opened = routes.filter(|route| opens(route, after) && !opens(route, before));
         opened.flat_map(VaultRoute::actions).collect()
     }
 
-    fn allows_request(
-        &self,
-        request: &VaultRequest,
-        subject: Subject<'_>,
-        has_denies: bool,
-    ) -> bool {
+    fn allows_request(&self, request: &VaultRequest, subject: Subject<'_>) -> bool {
         let Some(rest) = self.mount.strip_from(&request.path) else { return false };
         // The gateway serves `decrypt/NAME/` too, which a rule on `decrypt/NAME` would miss.
         if self.engine == MountEngine::Transit && rest.ends_with('/') {
@@ -261,15 +256,20 @@ impl VaultAcl {
             && (is_new(subject) || request.has_created_key.load(Ordering::Relaxed))
             && VaultRoute::of(self.engine).iter().any(can_create);
         let needed = if creates { Capability::Create } else { request.verb };
-        self.grants(needed, &request.path, has_denies)
+        self.grants(needed, &request.path)
     }
 
     /// Tells whether the rules allow a route for one of the subject's names.
-    fn opens(&self, route: &VaultRoute, subject: Subject<'_>, has_denies: bool) -> bool {
+    fn opens(
+        &self,
+        route: &VaultRoute,
+        subject: Subject<'_>,
+        grants: fn(&Self, Capability, &str) -> bool,
+    ) -> bool {
         let names = subject.names_in(&self.mount, self.engine).into_iter();
         let mut paths = names.flat_map(|name| route.paths(&self.mount, name));
         (route.capability != Capability::Create || is_new(subject))
-            && paths.any(|path| self.grants(route.capability, &path, has_denies))
+            && paths.any(|path| grants(self, route.capability, &path))
     }
 }
 
@@ -281,17 +281,10 @@ impl Binding {
     /// Tells whether the caller has only Vault's path rules, and they refuse a call that has no key
     /// or secret to be refused on.
     #[must_use]
-    pub fn refuses_vault_request(
-        &self,
-        permission: Permission,
-        request: &VaultRequest,
-        has_denies: bool,
-    ) -> bool {
+    pub fn refuses_vault_request(&self, permission: Permission, request: &VaultRequest) -> bool {
         let refuses = |statement: &Statement| {
             statement.effect == Effect::Deny
-                || statement
-                    .vault_acls()
-                    .any(|acl| !acl.allows_request(request, Subject::Cluster, has_denies))
+                || statement.vault_acls().any(|acl| !acl.allows_request(request, Subject::Cluster))
         };
         matches!(permission, Permission::ListSecrets | Permission::GenerateRandom)
             && self.grants.is_empty()

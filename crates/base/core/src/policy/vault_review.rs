@@ -1,4 +1,4 @@
-//! Finds, from Vault's path rules alone, the requests on which versions and products disagree.
+//! Finds, from Vault's path rules alone, the requests on which products disagree.
 //!
 //! A returned path can have `+` for any name that no rule mentions.
 
@@ -55,14 +55,6 @@ impl VaultAcl {
                 && self.rules.iter().all(is_mount_wide)
     }
 
-    /// Returns the folders, with their final `/`, whose list cluster version 26 starts to deny.
-    ///
-    /// # Errors
-    /// See [`TooManyWildcards`].
-    pub fn withheld_lists(&self) -> Result<Vec<String>, TooManyWildcards> {
-        self.folders_where(|without_slash, with_slash| lists(without_slash) && !lists(with_slash))
-    }
-
     /// Returns the folders, with their final `/`, whose list is denied although the current Vault
     /// or OpenBao allows it.
     ///
@@ -76,7 +68,7 @@ impl VaultAcl {
     }
 
     /// Returns, for each key and verb, a path with a hash algorithm that Vault allows, and that is
-    /// denied from cluster version 26.
+    /// denied here.
     #[must_use]
     pub fn withheld_hash_paths(&self) -> Vec<String> {
         let (names, update) = (self.key_names(), Capability::Update);
@@ -88,7 +80,7 @@ impl VaultAcl {
         };
         let withheld = |plain: String| {
             let mut paths = HASHES.split(' ').map(|hash| format!("{plain}/{hash}"));
-            paths.find(|path| self.grants(update, path, false) && !self.grants(update, path, true))
+            paths.find(|path| self.grants_in_vault(update, path) && !self.grants(update, path))
         };
         plain.filter(is_restricted).filter_map(withheld).collect()
     }

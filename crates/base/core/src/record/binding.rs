@@ -87,11 +87,11 @@ pub struct Attachments {
     /// [`InstanceId::CLUSTER`], so that one tenant's changes do not conflict with another's.
     #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
     pub revisions: BTreeMap<InstanceId, Revision>,
-    /// From cluster version 22, the instances in which it has had access while it had no default.
+    /// The instances in which it has had access while it had no default.
     /// Its names resolve only if there is exactly one.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub homes: BTreeSet<InstanceId>,
-    /// From cluster version 26, the instances in which its access is only for the tokens of their
+    /// The instances in which its access is only for the tokens of their
     /// own login roles. See [`crate::namesakes`].
     #[cbor(n(6), with = "crate::cbor::omit_default", has_nil)]
     pub local: BTreeSet<InstanceId>,

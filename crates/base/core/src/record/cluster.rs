@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use super::Record as _;
 use crate::freshness::LEASE_DEFAULT;
 use crate::id::{ClusterId, Epoch, Incarnation, Revision};
+use crate::legacy::Rules;
 use crate::name::{CallerName, ZoneName};
 use crate::record::impl_record;
+use crate::state::{Fault, Read};
 use crate::timing::TimingProfile;
 use crate::version::ClusterVersion;
 
@@ -98,7 +101,21 @@ pub struct ClusterRecord {
     pub timing: Option<TimingProfile>,
 }
 
+/// Returns the rules under which a state applies log entries.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn rules(state: &(impl Read + ?Sized)) -> Result<Rules, Fault> {
+    Ok(ClusterRecord::load(state, &())?.map_or(Rules::NONE, |cluster| cluster.rules()))
+}
+
 impl ClusterRecord {
+    /// Returns the rules under which the cluster applies log entries.
+    #[must_use]
+    pub const fn rules(&self) -> Rules {
+        Rules::of(self.version)
+    }
+
     /// Most operators of a cluster.
     pub const OPERATORS_MAX: usize = 16;
 

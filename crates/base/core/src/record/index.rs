@@ -1,7 +1,7 @@
 //! Secondary indexes and counts, so that a command reads only the records that it concerns.
 //!
-//! They are kept from cluster version 16. Before that, the same queries read all records of the
-//! kind and give the same results. Rows of the cluster table:
+//! While old log entries are replayed, the same queries read all records of the kind and give the
+//! same results. Rows of the cluster table:
 //!
 //! | row key | value |
 //! |---|---|
@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ClusterRecord, ClusterVersion, Record, decode};
+use super::{Record, decode, rules};
 use crate::state::{Fault, Read, Rows, Table, Write};
 
 /// A record that can be found by terms. Write it only with [`Self::save`] and [`Self::remove`].
@@ -45,7 +45,7 @@ pub trait Indexed: Record {
 
     /// Returns the first `limit` terms that begin with `start`, each with its record's row key.
     fn matches(state: &(impl Read + ?Sized), start: &[u8], limit: usize) -> Result<Rows, Fault> {
-        if !has_indexes(state)? {
+        if !rules(state)?.has_indexes() {
             let mut found = BTreeSet::new();
             for record in Self::list(state, Self::ROWS, &[], usize::MAX)? {
                 let terms = record.terms().into_iter().filter(|term| term.starts_with(start));
@@ -79,14 +79,14 @@ pub trait Indexed: Record {
 
     /// Returns the number of records that are [counted](Self::is_counted).
     fn counted(state: &dyn Read) -> Result<u64, Fault> {
-        if has_indexes(state)? {
+        if rules(state)?.has_indexes() {
             return load_number(state, &count_row::<Self>());
         }
         let all = Self::list(state, Self::ROWS, &[], usize::MAX)?;
         Ok(all.iter().filter(|record| record.is_counted()).count() as u64)
     }
 
-    /// Indexes and counts the records from before cluster version 16.
+    /// Indexes and counts the existing records, in a migration.
     fn build_index(state: &mut dyn Write) -> Result<(), Fault> {
         let mut count = 0;
         for record in Self::list(&*state, Self::ROWS, &[], usize::MAX)? {
@@ -98,18 +98,6 @@ pub trait Indexed: Record {
         store_number(state, &count_row::<Self>(), count);
         Ok(())
     }
-}
-
-/// Tells whether the cluster version keeps indexes.
-pub fn has_indexes(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING))
-}
-
-/// Tells whether the cluster version is at least [`ClusterVersion::BOUNDED_STATE`].
-pub fn has_bounded_state(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BOUNDED_STATE))
 }
 
 /// Returns the term for a name. Names contain no zero byte, so their terms sort as they do.
@@ -134,7 +122,7 @@ pub fn store_number(state: &mut dyn Write, row: &[u8], number: u64) {
 
 /// Updates the index and the count before a row is replaced by `new`.
 fn reindex<R: Indexed>(state: &mut dyn Write, row: &[u8], new: Option<&R>) -> Result<(), Fault> {
-    if !has_indexes(&*state)? {
+    if !rules(&*state)?.has_indexes() {
         return Ok(());
     }
     let old = load_row::<R>(&*state, row)?;

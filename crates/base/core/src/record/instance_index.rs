@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::index::{Indexed, has_indexes, name_term};
+use super::index::{Indexed, name_term};
 use super::proxy::Connectivity;
+use super::rules;
 use super::{InstanceRecord, Record as _};
 use crate::id::InstanceId;
 use crate::name::{EndpointServiceName, InstanceName, VpcName};
@@ -99,7 +100,7 @@ impl InstanceRecord {
         ranges: impl IntoIterator<Item = IpNet>,
     ) -> Result<Vec<(IpAddr, InstanceId)>, Fault> {
         let mut held = Vec::new();
-        if !has_indexes(state)? {
+        if !rules(state)?.has_indexes() {
             for instance in Self::all(state)? {
                 held.extend(instance.addresses().map(|address| (address, instance.id)));
             }

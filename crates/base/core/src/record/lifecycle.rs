@@ -47,19 +47,17 @@ pub struct Lifecycle {
     /// Its policy.
     #[n(10)]
     pub policy: Option<Box<Policy>>,
-    /// Whether its scheduled destruction waits for the secrets that use it. Needs cluster version
-    /// 15.
+    /// Whether its scheduled destruction waits for the secrets that use it.
     #[cbor(n(11), with = "crate::cbor::omit_default", has_nil)]
     pub deletion_held: bool,
-    /// Present if it is a transit key. Needs cluster version 20.
+    /// Present if it is a transit key.
     #[n(12)]
     pub transit: Option<Transit>,
-    /// The aliases that it has lost, oldest first. Denies still match them. Needs cluster version
-    /// 22.
+    /// The aliases that it has lost, oldest first. Denies still match them.
     #[cbor(n(13), with = "crate::cbor::omit_default", has_nil)]
     pub former_aliases: Vec<AliasName>,
     /// The material of each version, oldest first. Empty until an imported key gets a second
-    /// material. Needs cluster version 25.
+    /// material.
     #[cbor(n(14), with = "crate::cbor::omit_default", has_nil)]
     pub imported: Vec<ImportedMaterial>,
 }

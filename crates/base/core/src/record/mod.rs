@@ -34,7 +34,7 @@ mod usage;
 pub(crate) mod vault_acl;
 
 pub use binding::{Attachments, Binding, CallerPolicy, Defaults};
-pub use cluster::{ClusterRecord, CommandKey, Operator, Roots};
+pub use cluster::{ClusterRecord, CommandKey, Operator, Roots, rules};
 pub use instance::{InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus};
 pub use instance_index::Holding;
 pub use key::{BackendKind, KeyRecord, KeyVersionRecord, Origin};

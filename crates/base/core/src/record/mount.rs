@@ -25,7 +25,7 @@ closed_set! {
         Transit = 1, "transit";
         /// KV version 2, over secrets.
         Kv = 2, "kv";
-        /// KV version 1, over the current versions of secrets. Needs cluster version 24.
+        /// KV version 1, over the current versions of secrets.
         Kv1 = 3, "kv1";
     }
 }

@@ -26,7 +26,7 @@ closed_set! {
 pub struct Policy {
     #[n(0)]
     statements: Vec<Statement>,
-    /// The AWS key policy that the statements were translated from. Needs cluster version 19.
+    /// The AWS key policy that the statements were translated from.
     #[n(1)]
     source: Option<String>,
     /// The actions of each statement.
@@ -212,19 +212,6 @@ impl Statement {
             _ => None,
         })
     }
-
-    /// Tells whether it has an action that nodes before cluster version 22 would ignore.
-    pub fn names_narrow_action(&self) -> bool {
-        self.actions.iter().map(Glob::to_lowercase).any(|pattern| {
-            let matches_any = |is_narrow: bool| {
-                Permission::ALL.iter().any(|one| {
-                    one.broader().is_some() == is_narrow
-                        && pattern.matches(&one.action().to_ascii_lowercase())
-                })
-            };
-            matches_any(true) && !matches_any(false)
-        })
-    }
 }
 
 /// A test of the call. A missing tag, context key or address matches no value.
@@ -250,25 +237,25 @@ pub enum Test {
     /// The source address.
     #[n(3)]
     Source(#[n(0)] Vec<Cidr>),
-    /// The instance of ReEncrypt's destination key. Needs cluster version 22.
+    /// The instance of ReEncrypt's destination key.
     #[n(4)]
     Destination(#[n(0)] Vec<InstanceId>),
-    /// Vault's path rules. Needs cluster version 24.
+    /// Vault's path rules.
     #[n(5)]
     Vault(#[n(0)] VaultAcl),
-    /// Each key of the encryption context. Needs cluster version 25.
+    /// Each key of the encryption context.
     #[n(6)]
     ContextKeys(#[n(0)] Values),
-    /// The caller's name, in a key's policy. Needs cluster version 25.
+    /// The caller's name, in a key's policy.
     #[n(7)]
     Caller(#[n(0)] Vec<Glob>),
-    /// The credential's ARN, as a principal of an AWS key policy. Needs cluster version 26.
+    /// The credential's ARN, as a principal of an AWS key policy.
     #[n(8)]
     Principal(#[n(0)] Vec<Arn>),
-    /// The credential's ARN, as `aws:PrincipalArn`. Needs cluster version 26.
+    /// The credential's ARN, as `aws:PrincipalArn`.
     #[n(9)]
     PrincipalArn(#[n(0)] Vec<Arn>),
-    /// The credential's account number. Needs cluster version 26.
+    /// The credential's account number.
     #[n(10)]
     Account(#[n(0)] Vec<Glob>),
 }
@@ -315,13 +302,13 @@ pub enum Values {
     /// Patterns.
     #[n(2)]
     Like(#[n(0)] Vec<Glob>),
-    /// All texts but these. Needs cluster version 25.
+    /// All texts but these.
     #[n(3)]
     OtherThan(#[n(0)] Vec<String>),
-    /// The texts that match none of these patterns. Needs cluster version 25.
+    /// The texts that match none of these patterns.
     #[n(4)]
     Unlike(#[n(0)] Vec<Glob>),
-    /// All texts. Needs cluster version 25.
+    /// All texts.
     #[n(5)]
     Any,
 }

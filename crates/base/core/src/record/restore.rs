@@ -6,8 +6,7 @@ use crate::clock::UnixMs;
 use crate::id::{Incarnation, NodeId, hex_into};
 use crate::record::impl_record;
 
-/// The last restore. Each restore replaces it. Row of the cluster table: `last-restore`. Needs
-/// cluster version 18.
+/// The last restore. Each restore replaces it. Row of the cluster table: `last-restore`.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct RestoreRecord {
     /// The incarnation that began with the restore.

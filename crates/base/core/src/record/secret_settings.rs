@@ -1,5 +1,4 @@
 //! How secrets keep their versions: part of a secret's record, and of its instance's as defaults.
-//! Needs cluster version 20.
 
 use std::num::NonZeroU32;
 

@@ -142,10 +142,10 @@ pub struct Properties {
     /// The default settings of the secrets of each KV mount. Like those secrets, they outlive it.
     #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
     pub secret_defaults: BTreeMap<MountPath, SecretSettings>,
-    /// The descriptions of its mounts. Needs cluster version 24.
+    /// The descriptions of its mounts.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub mount_descriptions: BTreeMap<MountPath, MountDescription>,
-    /// The leases of its KV version 1 mounts, in seconds. Needs cluster version 26.
+    /// The leases of its KV version 1 mounts, in seconds.
     #[cbor(n(6), with = "crate::cbor::omit_default", has_nil)]
     pub mount_leases: BTreeMap<MountPath, u32>,
 }

@@ -1,10 +1,10 @@
 //! Bounds the rows that list the instances which have an alias or a secret of one name.
 //!
-//! From cluster version 16, a write leaves at most [`SHARED_NAME_LISTED_MAX`] entries in such a
+//! A write leaves at most [`SHARED_NAME_LISTED_MAX`] entries in such a
 //! row. Each further entry has its own row of the cluster table: `shared/`, the list's row key,
 //! 0x00, instance id. These exist only while the list is full, so a shorter list is complete.
 
-use super::index::has_indexes;
+use super::rules;
 use super::{decode, to_bytes};
 use crate::id::InstanceId;
 use crate::state::{Fault, Read, Table, Write};
@@ -22,7 +22,7 @@ pub fn set_entry<T: minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()>>(
     let was_full = listed.len() >= SHARED_NAME_LISTED_MAX;
     listed.retain(|other| instance_of(other) != instance);
     listed.extend(entry);
-    if !was_full || !has_indexes(&*state)? {
+    if !was_full || !rules(&*state)?.has_indexes() {
         return Ok(());
     }
     let prefix = overflow_prefix(row);

@@ -1,11 +1,10 @@
 //! When access was last withdrawn or given back, where the record itself does not say. A restore
-//! uses these times to find the last explicit change among all incarnations (ADR 88). Needs cluster
-//! version 23.
+//! uses these times to find the last explicit change among all incarnations (ADR 88).
 
 use std::fmt::Display;
 
 use super::index::{load_number, store_number};
-use super::{ClusterRecord, ClusterVersion, Record as _};
+use super::rules;
 use crate::clock::UnixMs;
 use crate::state::{Fault, Read, Write};
 
@@ -27,12 +26,6 @@ pub enum Stamp {
 }
 
 impl Stamp {
-    /// Tells whether a state's cluster version stores these times.
-    pub fn is_kept(state: &dyn Read) -> Result<bool, Fault> {
-        let cluster = ClusterRecord::load(state, &())?;
-        Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BACKUP_HISTORY))
-    }
-
     /// Returns when this setting of `id` last changed, if that was recorded.
     pub fn get(self, state: &dyn Read, id: &dyn Display) -> Result<Option<UnixMs>, Fault> {
         Ok(Some(load_number(state, &self.row(id))?).filter(|at_ms| *at_ms != 0))
@@ -40,7 +33,7 @@ impl Stamp {
 
     /// Records a change. The time always increases, even if a clock went back.
     pub fn set(self, state: &mut dyn Write, id: &dyn Display, at_ms: UnixMs) -> Result<(), Fault> {
-        if Self::is_kept(state)? {
+        if rules(state)?.has_stamps() {
             let row = self.row(id);
             let earliest_ms = load_number(state, &row)?.saturating_add(1);
             store_number(state, &row, at_ms.max(earliest_ms));

@@ -1,6 +1,6 @@
-//! The path rules of Vault ACL policies, as the condition of a statement. Needs cluster version 24.
+//! The path rules of Vault ACL policies, as the condition of a statement.
 //!
-//! The priorities follow Vault's documentation. Cluster version 26 extends a restriction to a
+//! The priorities follow Vault's documentation. Twinkeep extends a restriction to a
 //! folder's list and to the paths with a hash algorithm (ADR 114).
 
 use std::cmp::Reverse;
@@ -52,10 +52,14 @@ impl VaultAcl {
     }
 
     /// Tells whether the rules give a capability on a path. A list's path has no final `/`.
-    /// `has_denies` selects the rules of cluster version 26, which never allow more.
     #[must_use]
-    pub fn grants(&self, capability: Capability, path: &str, has_denies: bool) -> bool {
-        grants(&self.rules, capability, path) && !(has_denies && self.withholds(capability, path))
+    pub fn grants(&self, capability: Capability, path: &str) -> bool {
+        self.grants_in_vault(capability, path) && !self.withholds(capability, path)
+    }
+
+    /// As [`Self::grants`], but ignores the rules for other spellings of the path.
+    pub(crate) fn grants_in_vault(&self, capability: Capability, path: &str) -> bool {
+        grants(&self.rules, capability, path)
     }
 
     /// Tells whether a rule for another spelling of the path lacks the capability.

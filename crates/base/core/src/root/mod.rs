@@ -1,4 +1,4 @@
-//! Rotation of the root key, which also sets the operators. Needs cluster version 17; see ADR 63.
+//! Rotation of the root key, which also sets the operators. See ADR 63.
 //!
 //! Operators approve a [`RootOrder`]. A data node generates the new keys and stores them as
 //! [`Staged`]. Once enough people have confirmed their part of the [`Handout`], the switch makes

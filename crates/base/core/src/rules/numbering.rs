@@ -1,11 +1,11 @@
 //! The ranges of log indexes and version numbers that each incarnation uses.
 //!
 //! A restore or a forced recovery can lose the newest versions of a key or secret, while
-//! ciphertexts and callers still name them. From cluster version 18, their numbers are not used
+//! ciphertexts and callers still name them. Their numbers are not used
 //! again (ADR 68).
 
 use crate::id::{Incarnation, KeyVersionNumber};
-use crate::record::{ClusterRecord, ClusterVersion, KeyVersionRecord};
+use crate::record::{ClusterRecord, KeyVersionRecord};
 
 /// The version numbers of one key that are reserved for each incarnation.
 const KEY_VERSIONS_PER_INCARNATION: u64 = 10_000;
@@ -63,7 +63,7 @@ pub fn may_be_lost(
 }
 
 fn reserved(cluster: &ClusterRecord, per_incarnation: u64) -> u64 {
-    if cluster.version < ClusterVersion::CONTINUOUS_BACKUP {
+    if !cluster.rules().reserves_version_numbers() {
         return 0;
     }
     (cluster.incarnation.get() - 1).saturating_mul(per_incarnation)

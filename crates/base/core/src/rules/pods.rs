@@ -4,7 +4,8 @@
 use crate::address::{Addresses, HostName};
 use crate::name::VswitchName;
 use crate::network::members;
-use crate::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
+use crate::record::InstanceRecord;
+use crate::record::rules;
 use crate::state::{Fault, Read};
 
 /// Reads the instances whose reservations keep nodes from these addresses. A pod cannot choose its
@@ -16,7 +17,7 @@ pub fn blocking_instances<'a>(
     state: &(impl Read + ?Sized),
     wanted: impl IntoIterator<Item = &'a Addresses>,
 ) -> Result<Vec<InstanceRecord>, Fault> {
-    let exempts_pods = has_pod_ranges(state)?;
+    let exempts_pods = rules(state)?.has_pod_ranges();
     let bound =
         wanted.into_iter().filter(|node| !(exempts_pods && is_pod(node.peer_host.as_ref())));
     InstanceRecord::holding_addresses(
@@ -27,7 +28,7 @@ pub fn blocking_instances<'a>(
 
 /// Returns the vSwitches in which a node runs as a pod.
 pub fn pod_ranges(state: &(impl Read + ?Sized)) -> Result<Vec<VswitchName>, Fault> {
-    if !has_pod_ranges(state)? {
+    if !rules(state)?.has_pod_ranges() {
         return Ok(Vec::new());
     }
     let pods = members(state)?.into_iter().filter(|node| is_pod(node.peer_host.as_ref()));
@@ -37,9 +38,4 @@ pub fn pod_ranges(state: &(impl Read + ?Sized)) -> Result<Vec<VswitchName>, Faul
 /// Kubernetes' DNS specification names a pod `POD.SERVICE.NAMESPACE.svc.DOMAIN`.
 fn is_pod(host: Option<&HostName>) -> bool {
     host.is_some_and(|host| host.as_str().split('.').nth(3) == Some("svc"))
-}
-
-fn has_pod_ranges(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(state, &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::POD_RANGES))
 }

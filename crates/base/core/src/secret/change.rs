@@ -37,10 +37,9 @@ pub enum SecretChange {
         edit: SecretEdit,
     },
     /// Creates one without a value or with metadata, given the revision of [`Create::expected`].
-    /// Needs cluster version 20.
     #[n(3)]
     CreateWith(#[n(0)] NewSecret, #[n(1)] Revision),
-    /// As [`Self::CreateWith`], and sets up rotation. Needs cluster version 21.
+    /// As [`Self::CreateWith`], and sets up rotation.
     #[n(4)]
     CreateRotating(#[n(0)] NewSecret, #[n(1)] Revision, #[n(2)] RotationSetup),
 }
@@ -72,7 +71,7 @@ pub struct NewSecret {
     /// Its settings and custom metadata.
     #[n(7)]
     pub metadata: Option<MetadataChange>,
-    /// When it was created in another system. Needs cluster version 24.
+    /// When it was created in another system.
     #[n(8)]
     pub created_ms: Option<UnixMs>,
 }
@@ -191,7 +190,7 @@ pub struct Precondition {
     /// Its revision.
     #[n(1)]
     pub revision: Option<Revision>,
-    /// The number of its current version, or 0 for none. Needs cluster version 20.
+    /// The number of its current version, or 0 for none.
     #[n(2)]
     pub number: Option<u64>,
 }
@@ -220,7 +219,7 @@ pub enum SecretEdit {
         /// Tags to remove.
         #[n(3)]
         untag: Vec<TagKey>,
-        /// New settings and custom metadata. Needs cluster version 20.
+        /// New settings and custom metadata.
         #[n(4)]
         metadata: Option<MetadataChange>,
     },
@@ -236,8 +235,7 @@ pub enum SecretEdit {
     /// Deletes it because its recovery window has ended.
     #[n(7)]
     DeleteDue,
-    /// Replaces the values of all versions, and sets the key for later ones. Needs cluster version
-    /// 15.
+    /// Replaces the values of all versions, and sets the key for later ones.
     #[n(8)]
     ReEncrypt {
         /// The key of the new values.
@@ -248,14 +246,13 @@ pub enum SecretEdit {
         #[n(1)]
         values: Vec<(ValueId, Option<Value>)>,
     },
-    /// Deletes, undeletes or destroys versions. Needs cluster version 20.
+    /// Deletes, undeletes or destroys versions.
     #[n(9)]
     SetState(#[n(0)] Selection, #[n(1)] VersionState),
-    /// Adds a current version from another system; without a value, as destroyed. Needs cluster
-    /// version 20.
+    /// Adds a current version from another system; without a value, as destroyed.
     #[n(10)]
     Import(#[n(0)] History, #[n(1)] Option<NewVersion>),
-    /// Changes its rotation. Needs cluster version 21.
+    /// Changes its rotation.
     #[n(11)]
     Rotation(#[n(0)] RotationEdit),
 }

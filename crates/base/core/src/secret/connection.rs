@@ -1,4 +1,4 @@
-//! Database connections: where secrets may rotate passwords. Needs cluster version 21.
+//! Database connections: where secrets may rotate passwords.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

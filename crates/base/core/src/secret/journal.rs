@@ -5,7 +5,8 @@
 use super::SecretName;
 use crate::id::{InstanceId, Revision};
 use crate::record::Record;
-use crate::record::index::{has_bounded_state, load_number, store_number};
+use crate::record::index::{load_number, store_number};
+use crate::record::rules;
 use crate::state::{Fault, Read, Table, Write};
 
 /// One creation or deletion. Row of the cluster table: `secret-journal/`, instance id, the number
@@ -93,7 +94,7 @@ impl JournalEntry {
         name: &SecretName,
         deleted_at: Option<Revision>,
     ) -> Result<(), Fault> {
-        if has_bounded_state(state)? {
+        if rules(state)?.has_bounded_state() {
             let number = Self::last(&*state, instance)?.unwrap_or(0).saturating_add(1);
             Self { instance, number, name: name.clone(), deleted_at }.store(state);
             store_number(state, &Self::prefix(instance), number);

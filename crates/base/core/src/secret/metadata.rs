@@ -1,4 +1,4 @@
-//! A secret's settings and custom metadata. Needs cluster version 20.
+//! A secret's settings and custom metadata.
 
 use std::collections::BTreeMap;
 

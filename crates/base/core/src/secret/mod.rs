@@ -1,5 +1,4 @@
-//! Secrets: named, versioned values, each encrypted under a key of its instance. Needs cluster
-//! version 13.
+//! Secrets: named, versioned values, each encrypted under a key of its instance.
 
 mod change;
 mod connection;
@@ -98,11 +97,6 @@ fn stage(text: &str) -> Result<String, &'static str> {
 impl SecretName {
     /// Most bytes of a name.
     pub const LEN_MAX: usize = 192;
-
-    /// Tells whether the name has a character that needs cluster version 24.
-    pub fn is_extended(&self) -> bool {
-        !is_word(&self.0, Self::LEN_MAX, "_/+=.@-")
-    }
 
     /// Returns the name that sorts last among all possible names with a prefix.
     #[must_use]
@@ -208,7 +202,7 @@ pub struct Secret {
     /// Its settings and custom metadata.
     #[cbor(n(15), with = "crate::cbor::omit_default", has_nil)]
     pub metadata: Metadata,
-    /// The rotation of its database password. Needs cluster version 21.
+    /// The rotation of its database password.
     #[n(16)]
     pub rotation: Option<Box<SecretRotation>>,
 }

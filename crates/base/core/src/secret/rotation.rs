@@ -1,5 +1,4 @@
-//! The state of a secret's rotation, and the work that follows from it (ADR 79). Needs cluster
-//! version 21.
+//! The state of a secret's rotation, and the work that follows from it (ADR 79).
 
 use super::{AccountName, Secret, SecretName, Stage, Version, VersionId};
 use crate::clock::UnixMs;
@@ -59,7 +58,7 @@ pub struct SecretRotation {
     /// Whether no login has succeeded since a restore.
     #[n(13)]
     pub needs_check: bool,
-    /// Why the periodic login check fails. Needs cluster version 23.
+    /// Why the periodic login check fails.
     #[n(14)]
     pub login_failure: Option<LoginFailure>,
 }
@@ -258,7 +257,7 @@ pub struct RotationDue {
     /// Whether the rotation is paused.
     #[n(6)]
     pub is_paused: bool,
-    /// When the login check began to fail. Needs cluster version 23.
+    /// When the login check began to fail.
     #[n(7)]
     pub login_failed_ms: Option<UnixMs>,
 }

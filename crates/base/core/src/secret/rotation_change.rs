@@ -1,4 +1,4 @@
-//! Commands for database connections and rotation, and their refusals. Needs cluster version 21.
+//! Commands for database connections and rotation, and their refusals.
 
 use super::{AccountName, Database, LoginFailure, RotationRequest, SecretName, Value};
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
@@ -85,7 +85,7 @@ pub enum RotationStep {
         #[n(1)]
         is_undone: bool,
     },
-    /// The periodic login check has another result. Needs cluster version 23.
+    /// The periodic login check has another result.
     #[n(7)]
     Login(#[n(0)] Option<LoginFailure>),
 }

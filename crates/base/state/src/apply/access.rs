@@ -8,13 +8,11 @@ use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::{Attachments, Usage};
-use twinkeep_core::record::{
-    Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record,
-};
+use twinkeep_core::record::{Binding, ClusterRecord, InstanceRecord, KeyRecord, Record, rules};
 use twinkeep_core::state::{Fault, Table};
-use twinkeep_core::tenancy::{self, BindingChange, BindingEdit, Defaults, scope_of, scopes_of};
+use twinkeep_core::tenancy::{BindingChange, BindingEdit, Defaults, scope_of, scopes_of};
 
-use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, next_revision, now_ms};
 
 /// Returns what the rows start with that list the bindings which an instance sponsors and which
 /// give no access.
@@ -47,9 +45,6 @@ impl Apply<'_> {
         actor: Option<&CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        if grants.iter().any(|grant| grant.role == Role::Unsealer) {
-            needs_version(cluster, ClusterVersion::UNSEALER_ROLE)?;
-        }
         let old = Binding::load(self.state, &caller)?;
         check_found(old.as_ref().map(|binding| binding.revision), expected)?;
         let binding = old.clone().unwrap_or_else(|| Binding::empty(caller));
@@ -66,7 +61,6 @@ impl Apply<'_> {
         actor: Option<&CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::TENANTS)?;
         let (old, scopes) = (Binding::load(self.state, &caller)?, edit.scopes(self.state)?);
         let revision =
             |old: &Binding| if scoped { old.revision_in(&scopes) } else { Some(old.revision) };
@@ -124,14 +118,8 @@ impl Apply<'_> {
             granted.iter().try_for_each(|instance| self.mark_granted(&mut before, *instance))?;
             binding.attached.local = before.attached.local;
         }
-        if cluster.version < ClusterVersion::SECRETS {
-            if old.is_none()
-                && Usage::of(self.state, InstanceId::CLUSTER)?.bindings >= Usage::BINDINGS_MAX
-            {
-                return Err(Refusal::limit("callers with roles", Usage::BINDINGS_MAX).into());
-            }
-            binding.revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
-            binding.store(self.state);
+        if !cluster.rules().counts_bindings() {
+            self.save_uncounted_binding(&mut binding, found)?;
         } else {
             let sponsor = self.sponsor_of(&binding.grants, actor)?;
             self.make_room(old.is_none().into(), sponsor, &BTreeSet::new())?;
@@ -155,7 +143,7 @@ impl Apply<'_> {
         if grants.len() <= Binding::GRANTS_MAX {
             return Ok(());
         }
-        if cluster.version < ClusterVersion::TENANTS {
+        if !cluster.rules().has_tenants() {
             return refusal("grants of one caller");
         }
         let mut counts = BTreeMap::<_, usize>::new();
@@ -174,7 +162,7 @@ impl Apply<'_> {
         binding: &mut Binding,
         scopes: &BTreeSet<InstanceId>,
     ) -> Result<(), Fault> {
-        if tenancy::is_enabled(self.state)? {
+        if rules(self.state)?.has_tenants() {
             let revisions = &mut binding.attached.revisions;
             for scope in scopes {
                 let found = revisions.get(scope).copied();
@@ -300,7 +288,7 @@ impl Apply<'_> {
         if let Some(row) = unused_row(binding).filter(|_| is_unused) {
             self.state.put(Table::Cluster, &row, binding.own_row());
         }
-        if tenancy::is_enabled(self.state)? {
+        if rules(self.state)?.has_tenants() {
             self.end_marks(binding)?;
             self.update_homes(binding, found.is_none())?;
             self.store_binding(binding);

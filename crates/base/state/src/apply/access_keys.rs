@@ -3,13 +3,13 @@
 use twinkeep_core::access_key::{AccessKey, AccessKeyChange};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::index::{Indexed as _, has_indexes};
+use twinkeep_core::record::index::Indexed as _;
 use twinkeep_core::record::stamp::Stamp;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
+use twinkeep_core::record::{Record, SealedRecord, rules};
 
-use super::{Apply, Stop, is_fresh, needs_version, now_ms};
+use super::{Apply, Stop, is_fresh, now_ms};
 
-/// Most old records that one creation removes, from cluster version 16.
+/// Most old records that one creation removes.
 const PURGED_MAX: usize = 8;
 
 impl Apply<'_> {
@@ -17,9 +17,7 @@ impl Apply<'_> {
         &mut self,
         change: AccessKeyChange,
         actor: Option<CallerName>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::EXTERNAL)?;
         let now = now_ms(self.state)?;
         let key = match change {
             AccessKeyChange::Create(id, caller, secret) => {
@@ -59,7 +57,7 @@ impl Apply<'_> {
                 at_ms.saturating_add(AccessKey::REVOKED_KEPT_MS) < new.created_ms
             })
         };
-        let limit = if has_indexes(self.state)? { PURGED_MAX } else { usize::MAX };
+        let limit = if rules(self.state)?.has_indexes() { PURGED_MAX } else { usize::MAX };
         let mut old = AccessKey::first_revoked(self.state, limit)?;
         old.retain(is_old);
         let kept = (AccessKey::counted(self.state)? as usize).saturating_sub(old.len());

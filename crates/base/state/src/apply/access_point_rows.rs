@@ -1,4 +1,4 @@
-//! Edits access points, policies and network rules in their own rows, from cluster version 16.
+//! Edits access points, policies and network rules in their own rows.
 //!
 //! A command names the log index that its proposer had applied, and is refused if its definition
 //! has changed since. A definition that does not exist counts as changed by the last deletion in
@@ -50,27 +50,6 @@ impl Apply<'_> {
         counts.iter().for_each(|(row, count)| store_number(self.state, row, *count));
         self.write_edit(edit, &old, &new)?;
         Ok(Applied::Cluster)
-    }
-
-    /// Moves each entry of the catalog to its own row.
-    pub(super) fn split_catalog(&mut self) -> Result<(), Fault> {
-        let Some(catalog) = Catalog::load(self.state, &())? else { return Ok(()) };
-        self.split::<AccessPoint>(&catalog)?;
-        self.split::<NamedPolicy>(&catalog)?;
-        self.split::<NetworkRule>(&catalog)?;
-        for (quota, count) in Quota::changes(&Catalog::default(), &catalog) {
-            store_number(self.state, &quota.row(), count.unsigned_abs());
-        }
-        self.state.delete(Catalog::TABLE, &catalog.own_row());
-        Ok(())
-    }
-
-    fn split<T: Definition>(&mut self, catalog: &Catalog) -> Result<(), Fault> {
-        for (name, definition) in T::within(catalog) {
-            let row = self.changed_now::<T>(name, definition);
-            row.store(self.state);
-        }
-        Row::<T>::build_index(self.state)
     }
 
     /// Returns the log index at which an edit's definition last changed.
@@ -147,7 +126,7 @@ impl Apply<'_> {
         }
     }
 
-    fn changed_now<T: Definition>(&self, name: &T::Name, definition: &T) -> Row<T> {
+    pub(super) fn changed_now<T: Definition>(&self, name: &T::Name, definition: &T) -> Row<T> {
         DefinitionRow { name: name.clone(), definition: definition.clone(), changed_at: self.index }
     }
 }

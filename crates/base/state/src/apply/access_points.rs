@@ -13,11 +13,11 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::{CallerPolicy, PolicyLocation, Target, Usage};
 use twinkeep_core::record::index::Indexed as _;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
+use twinkeep_core::record::{Binding, ClusterRecord, InstanceRecord, Record};
 use twinkeep_core::state::Fault;
 
 use super::policies::size;
-use super::{Apply, Stop, needs_version, next_revision};
+use super::{Apply, Stop};
 
 /// The writes that follow from a change to the catalog. They are checked together, because a
 /// refusal must change nothing.
@@ -35,19 +35,10 @@ impl Apply<'_> {
         AccessPointChange { edit, expected, as_of }: AccessPointChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ACCESS_POINTS)?;
-        if cluster.version >= ClusterVersion::SCALING {
-            return self.edit_definition(&edit, as_of);
+        match cluster.rules().has_indexes() {
+            true => self.edit_definition(&edit, as_of),
+            false => self.edit_catalog(&edit, expected),
         }
-        let old = Catalog::stored(self.state)?;
-        if old.revision != expected {
-            return Err(Refusal::RevisionMismatch { expected, found: old.revision }.into());
-        }
-        let revision = Some(expected.map_or(Ok(Revision::FIRST), next_revision)?);
-        let new = Catalog { revision, ..old.edited(&edit, true)? };
-        self.update_dependents(&edit, &old, &new)?;
-        new.store(self.state);
-        Ok(Applied::Cluster)
     }
 
     /// Updates callers' policies and client keys for an edit. Writes only if it succeeds.

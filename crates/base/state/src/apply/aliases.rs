@@ -5,7 +5,7 @@ use twinkeep_core::lifecycle::{
     ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias, LifecycleRefusal, used_aliases,
 };
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record, shared_name};
+use twinkeep_core::record::{KeyRecord, Record, rules, shared_name};
 use twinkeep_core::state::Fault;
 
 use super::{Apply, Stop, now_ms};
@@ -63,8 +63,7 @@ impl Apply<'_> {
         key: &mut KeyRecord,
         name: &AliasName,
     ) -> Result<(), Fault> {
-        let cluster = ClusterRecord::load(self.state, &())?;
-        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES) {
+        if rules(self.state)?.has_access_rules() {
             let former = &mut key.lifecycle.former_aliases;
             former.push(name.clone());
             former.drain(..former.len().saturating_sub(ALIASES_MAX));
@@ -80,8 +79,7 @@ impl Apply<'_> {
         key: Option<KeyId>,
     ) -> Result<(), Fault> {
         if InstanceAlias::load(self.state, &(instance, name.clone()))?.is_some()
-            && ClusterRecord::load(self.state, &())?
-                .is_some_and(|cluster| cluster.version >= ClusterVersion::LOGIN_DELEGATION)
+            && rules(self.state)?.has_login_delegation()
         {
             used_aliases::insert(self.state, instance, name)?;
         }

@@ -7,10 +7,10 @@ use twinkeep_core::approvals::{
 };
 use twinkeep_core::id::{ApprovalId, InstanceId};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
+use twinkeep_core::record::{Binding, ClusterRecord, InstanceRecord, Record};
 use twinkeep_core::state::Fault;
 
-use super::{Apply, Stop, needs_version, now_ms};
+use super::{Apply, Stop, now_ms};
 use crate::command::Proposal;
 
 impl From<ApprovalRefusal> for Stop {
@@ -43,7 +43,6 @@ impl Apply<'_> {
         change: ApprovalChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::APPROVALS)?;
         match change {
             ApprovalChange::PutRule(rule) => self.put_approval_rule(&rule)?,
             ApprovalChange::DeleteRule(scope) => {
@@ -60,7 +59,6 @@ impl Apply<'_> {
             }
             ApprovalChange::Spend => {}
             ApprovalChange::SetReason(id, reason) => {
-                needs_version(cluster, ClusterVersion::APPROVAL_REVIEWS)?;
                 let request = self.pending_request(id)?.ok_or(ApprovalRefusal::NoRequest(id))?;
                 if request.reason.as_ref().is_some_and(|given| *given != reason) {
                     return Err(ApprovalRefusal::HasReason(id).into());
@@ -78,7 +76,7 @@ impl Apply<'_> {
         new: &Binding,
         cluster: &ClusterRecord,
     ) -> Result<(), Fault> {
-        if cluster.version < ClusterVersion::APPROVAL_REVIEWS {
+        if !cluster.rules().has_approval_reviews() {
             return Ok(());
         }
         let lost = old.iter().flat_map(|old| &old.grants).filter(|one| !new.grants.contains(one));

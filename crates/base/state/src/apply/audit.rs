@@ -8,23 +8,19 @@ use twinkeep_core::instance::InstanceRefusal;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::index::Indexed as _;
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, SealedRecord,
-};
+use twinkeep_core::record::{InstanceRecord, NodeRecord, Record, SealedRecord};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
 use twinkeep_core::state::Fault;
 use twinkeep_core::topology::{NodeRole, Standing};
 
-use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision};
+use super::{Apply, Stop, check_revision, is_fresh, next_revision};
 
 impl Apply<'_> {
     pub(super) fn audit(
         &mut self,
         change: AuditChange,
         actor: Option<CallerName>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::AUDIT)?;
         match change {
             AuditChange::Drained(id, node) => self.note_drained(id, node)?,
             AuditChange::Edit { edit, expected } => {
@@ -37,7 +33,6 @@ impl Apply<'_> {
                 Settings { revision: next_revision(expected)?, ..settings }.store(self.state);
             }
             AuditChange::EditScope { edit, expected, directory, may_share } => {
-                needs_version(cluster, ClusterVersion::TENANTS)?;
                 let scope = edit.scope().ok_or(Refusal::Malformed)?;
                 check_revision(ScopeSettings::current(self.state, scope)?.revision, expected)?;
                 if let AuditEdit::Enable(new, _) = &edit {

@@ -6,11 +6,10 @@ use twinkeep_core::backup::{
 };
 use twinkeep_core::id::Incarnation;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, RestoreRecord, SealedRecord};
+use twinkeep_core::record::{ClusterRecord, Record, RestoreRecord, SealedRecord};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
 
-use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision};
-use crate::command::MinVersion as _;
+use super::{Apply, Stop, check_revision, is_fresh, next_revision};
 
 impl Apply<'_> {
     pub(super) fn backup(
@@ -18,12 +17,11 @@ impl Apply<'_> {
         BackupChange { edit, expected }: BackupChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, edit.min_version())?;
         let Backups { schedule: old, revision } = Backups::current(self.state)?;
         check_revision(revision, expected)?;
         let schedule = match edit {
             BackupEdit::Set(plan, secret) => {
-                if cluster.version >= ClusterVersion::TENANTS {
+                if cluster.rules().has_tenants() {
                     let (owner, url) = (BucketOwner::Snapshots, &plan.bucket.url);
                     check_overlap(self.state, owner, url, true, |_| false)??;
                 }
@@ -62,7 +60,6 @@ impl Apply<'_> {
         LogReport { credential, backup }: LogReport,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::CONTINUOUS_BACKUP)?;
         let stored = LogBackup::load(self.state, &())?.ok_or(Refusal::StaleLogReport)?;
         let plan = Backups::current(self.state)?.schedule.ok_or(Refusal::StaleLogReport)?.plan;
         let last = |backup: &LogBackup| backup.head.as_ref().map(|head| head.last);
@@ -71,7 +68,7 @@ impl Apply<'_> {
         {
             return Err(Refusal::StaleLogReport.into());
         }
-        if cluster.version >= ClusterVersion::BACKUP_HISTORY
+        if cluster.rules().has_stamps()
             && let Some(head) =
                 backup.head.clone().filter(|head| stored.head.as_ref() != Some(head))
         {
@@ -84,12 +81,7 @@ impl Apply<'_> {
         Ok(Applied::Cluster)
     }
 
-    pub(super) fn restore_recorded(
-        &mut self,
-        begins: Incarnation,
-        cluster: &ClusterRecord,
-    ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::CONTINUOUS_BACKUP)?;
+    pub(super) fn restore_recorded(&mut self, begins: Incarnation) -> Result<Applied, Stop> {
         if let Some(record) = RestoreRecord::load(self.state, &())?.filter(|r| r.begins == begins) {
             RestoreRecord { is_recorded: true, ..record }.store(self.state);
         }

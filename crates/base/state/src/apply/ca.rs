@@ -4,9 +4,9 @@ use twinkeep_core::ca::{CaChange, CaEdit, CaRecord, CaRefusal, CaSet, NAMES, key
 use twinkeep_core::id::Revision;
 use twinkeep_core::lifecycle::Erasure;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
+use twinkeep_core::record::{ClusterRecord, Record, SealedRecord};
 
-use super::{Apply, Stop, is_fresh, needs_version, next_revision};
+use super::{Apply, Stop, is_fresh, next_revision};
 
 impl Apply<'_> {
     pub(super) fn change_cas(
@@ -14,7 +14,6 @@ impl Apply<'_> {
         CaChange { edit, expected }: CaChange,
         mut cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(&cluster, ClusterVersion::ROOT_ROTATION)?;
         let before = CaRecord::load(self.state, &())?;
         let found = before.as_ref().map(|record| record.revision);
         if found != expected {

@@ -9,7 +9,6 @@ use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{
     Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation,
 };
-use twinkeep_core::replication::set_usable_up_to;
 use twinkeep_core::root::RootState;
 use twinkeep_core::state::{Fault, Read, Table};
 use twinkeep_core::timing::TimingProfile;
@@ -24,7 +23,6 @@ const OVERDUE_MS: u64 = 15_000;
 const RESERVATION_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// Tells whether clock ticks have work left: overdue idempotency records, or rotations to rewind.
-/// Never true before cluster version 16.
 ///
 /// # Errors
 /// [`Fault`] when the store fails.
@@ -36,6 +34,7 @@ pub fn has_backlog(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
 
 impl Apply<'_> {
     pub(super) fn genesis(&mut self, genesis: Genesis) -> Result<Applied, Stop> {
+        genesis.cluster.version.check_understood()?;
         let NodeRecord { role, standing, placement, .. } = &genesis.node;
         if *role != NodeRole::Data || *standing != Standing::Voter {
             return Err(Refusal::NoNode(genesis.node.id).into());
@@ -52,13 +51,12 @@ impl Apply<'_> {
         genesis.seals.iter().for_each(|seal| seal.store(self.state));
         genesis.sealed.iter().for_each(|record| record.store(self.state));
         genesis.admin.store(self.state);
-        if genesis.cluster.version >= ClusterVersion::AUDIT {
+        if genesis.cluster.rules().starts_with_retention() {
             audit::Settings { retention: audit::Retention::INITIAL, revision: Revision::FIRST }
                 .store(self.state);
         }
-        if genesis.cluster.version >= ClusterVersion::SCALING {
-            RateLimitsRecord { limits: RateLimits::INITIAL, revision: Revision::FIRST }
-                .store(self.state);
+        if genesis.cluster.rules().starts_with_rate_limits() {
+            self.default_rate_limits()?;
         }
         Ok(Applied::Cluster)
     }
@@ -76,7 +74,7 @@ impl Apply<'_> {
         }
         self.state.put(Table::Cluster, CLOCK_ROW, now.to_be_bytes().to_vec());
         self.expire_tokens(now, cluster)?;
-        if cluster.version >= ClusterVersion::SCALING {
+        if cluster.rules().has_indexes() {
             self.sweep_credentials(now, has_stepped)?;
         }
         self.continue_rewind(now)?;
@@ -91,7 +89,6 @@ impl Apply<'_> {
         expected_ms: UnixMs,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        super::needs_version(cluster, ClusterVersion::SET_CLOCK)?;
         if now_ms(self.state)? != expected_ms || unix_ms >= expected_ms || unix_ms == 0 {
             return Err(Refusal::ClockMoved.into());
         }
@@ -132,7 +129,6 @@ impl Apply<'_> {
         expected: Revision,
         cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
-        super::needs_version(&cluster, ClusterVersion::TIMING_PROFILES)?;
         super::check_revision(cluster.revision, expected)?;
         let revision = super::next_revision(cluster.revision)?;
         ClusterRecord { timing: to.stored(), revision, ..cluster }.store(self.state);
@@ -143,9 +139,7 @@ impl Apply<'_> {
         &mut self,
         limits: RateLimits,
         expected: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        super::needs_version(cluster, ClusterVersion::SCALING)?;
         let found = RateLimitsRecord::load(self.state, &())?.map(|record| record.revision);
         if found != expected {
             return Err(Refusal::RevisionMismatch { expected, found }.into());
@@ -159,7 +153,7 @@ impl Apply<'_> {
         &mut self,
         to: ClusterVersion,
         expected: Revision,
-        mut cluster: ClusterRecord,
+        cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
         super::check_revision(cluster.revision, expected)?;
         if to <= cluster.version {
@@ -168,40 +162,31 @@ impl Apply<'_> {
         // Others understand it and apply it. To refuse it here would let this node's state differ
         // from theirs.
         to.check_understood()?;
-        // What was created before there was a marker may be used as it could before.
-        if cluster.version < ClusterVersion::ZONE_GUARANTEES
-            && to >= ClusterVersion::ZONE_GUARANTEES
-        {
-            set_usable_up_to(self.state, self.index);
-        }
-        if cluster.version < ClusterVersion::TENANTS && to >= ClusterVersion::TENANTS {
-            self.upgrade_bindings()?;
-            self.count_existing_secrets()?;
-        }
-        if cluster.version < ClusterVersion::SCALING && to >= ClusterVersion::SCALING {
-            twinkeep_core::policy::index_all_labels(self.state)?;
-            self.build_indexes()?;
-            self.split_catalog()?;
-        }
-        if cluster.version < ClusterVersion::ACCESS_RULES && to >= ClusterVersion::ACCESS_RULES {
-            self.upgrade_homes()?;
-        }
-        if cluster.version < ClusterVersion::BOUNDED_STATE && to >= ClusterVersion::BOUNDED_STATE {
-            self.index_credentials_and_destroyed_keys()?;
-        }
-        if cluster.version < ClusterVersion::SIGNED_MEMBERSHIP
-            && to >= ClusterVersion::SIGNED_MEMBERSHIP
-        {
-            self.await_first_approval();
-        }
-        if cluster.version < ClusterVersion::ACCOUNT_NAMES && to >= ClusterVersion::ACCOUNT_NAMES {
-            // Last, because it reads and writes records by the rules of the new version.
-            ClusterRecord { version: to, ..cluster.clone() }.store(self.state);
-            self.upgrade_account_names()?;
-        }
-        cluster.version = to;
-        cluster.revision = super::next_revision(cluster.revision)?;
-        cluster.store(self.state);
+        self.raise_to(to, cluster)?;
         Ok(Applied::Cluster)
+    }
+
+    /// Stores a higher version, with the records and defaults that a new cluster has at it.
+    pub(super) fn raise_to(
+        &mut self,
+        to: ClusterVersion,
+        cluster: ClusterRecord,
+    ) -> Result<(), Fault> {
+        self.migrate(&cluster, to)?;
+        if to > ClusterVersion::OLDEST_SERVED {
+            self.default_rate_limits()?;
+        }
+        let revision = super::next_revision(cluster.revision)?;
+        ClusterRecord { version: to, revision, ..cluster }.store(self.state);
+        Ok(())
+    }
+
+    /// Stores the default rate limits, unless an admin has chosen limits or turned them off.
+    fn default_rate_limits(&mut self) -> Result<(), Fault> {
+        if RateLimitsRecord::load(self.state, &())?.is_none() {
+            RateLimitsRecord { limits: RateLimits::INITIAL, revision: Revision::FIRST }
+                .store(self.state);
+        }
+        Ok(())
     }
 }

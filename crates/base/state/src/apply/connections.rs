@@ -6,7 +6,7 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record};
+use twinkeep_core::record::{ClusterRecord, InstanceRecord, Record};
 use twinkeep_core::secret::{
     AdminUses, Database, DatabaseConnection, RotationRefusal, Secret, SecretCount, SecretEdit,
     SecretRefusal, VersionState,
@@ -64,7 +64,7 @@ impl Apply<'_> {
                 return Err(RotationRefusal::ListedTwice(other.name, account.clone()).into());
             }
         }
-        if let Some(admin) = admin.filter(|_| cluster.version >= ClusterVersion::ACCESS_RULES) {
+        if let Some(admin) = admin.filter(|_| cluster.rules().has_access_rules()) {
             self.keep_admin(admin, cluster)?;
         }
         old.iter().try_for_each(|old| self.index_admin(old, false))?;
@@ -94,7 +94,7 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
         now: UnixMs,
     ) -> Result<bool, Stop> {
-        let is_checked = cluster.version >= ClusterVersion::ACCESS_RULES
+        let is_checked = cluster.rules().has_access_rules()
             || matches!(edit, SecretEdit::ScheduleDeletion(_) | SecretEdit::ForceDelete);
         if !is_checked {
             return Ok(false);

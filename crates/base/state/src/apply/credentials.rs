@@ -8,13 +8,11 @@ use twinkeep_core::credential::{
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::{CallerName, IssuerName};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::index::has_bounded_state;
 use twinkeep_core::record::stamp::Stamp;
-use twinkeep_core::record::{ClusterRecord, Record};
+use twinkeep_core::record::{Record, rules};
 use twinkeep_core::state::Fault;
 
-use super::{Apply, Stop, needs_version, next_revision, now_ms};
-use crate::command::MinVersion as _;
+use super::{Apply, Stop, next_revision, now_ms};
 
 /// Most expired records that one new credential removes.
 const PRUNED_MAX: usize = 16;
@@ -22,12 +20,7 @@ const PRUNED_MAX: usize = 16;
 const SWEPT_MAX: usize = 64;
 
 impl Apply<'_> {
-    pub(super) fn credential(
-        &mut self,
-        change: CredentialChange,
-        cluster: &ClusterRecord,
-    ) -> Result<Applied, Stop> {
-        needs_version(cluster, change.min_version())?;
+    pub(super) fn credential(&mut self, change: CredentialChange) -> Result<Applied, Stop> {
         let changed = match change {
             CredentialChange::Add(id, details) => {
                 if matches!(id, CredentialId::Token(_)) {
@@ -117,7 +110,7 @@ impl Apply<'_> {
         if let Some(row) = credential.index_row() {
             self.state.put(Credential::TABLE, &row, credential.own_row());
         }
-        if has_bounded_state(self.state)? {
+        if rules(self.state)?.has_bounded_state() {
             credential.index(self.state)?;
         }
         Ok(())

@@ -1,18 +1,15 @@
-//! Infers callers' default instances from what cluster admins do, and at the upgrade.
+//! Infers callers' default instances from what cluster admins do.
 
 use std::collections::BTreeSet;
 
 use twinkeep_core::approvals::RuleIndex;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
+use twinkeep_core::record::{Binding, InstanceRecord, Record, rules};
 use twinkeep_core::state::{Fault, Table};
-use twinkeep_core::tenancy::{self, no_defaults_row};
+use twinkeep_core::tenancy::no_defaults_row;
 
 use super::Apply;
-
-/// Bindings that the upgrade reads at a time.
-const UPGRADE_ROWS: usize = 256;
 
 impl Apply<'_> {
     /// Follows a cluster admin's change of a caller's access: adds the instances that it `granted`,
@@ -28,8 +25,7 @@ impl Apply<'_> {
     ) -> Result<(), Fault> {
         if granted.is_empty()
             && !RuleIndex::current(self.state)?.scopes.is_empty()
-            && ClusterRecord::load(self.state, &())?
-                .is_some_and(|cluster| cluster.version >= ClusterVersion::ACCOUNT_NAMES)
+            && rules(self.state)?.has_account_names()
         {
             return Ok(());
         }
@@ -49,32 +45,7 @@ impl Apply<'_> {
         })
     }
 
-    /// Makes each caller's instances its defaults, so that its names resolve as before.
-    pub(super) fn upgrade_bindings(&mut self) -> Result<(), Fault> {
-        self.for_each_binding(|this, mut binding| {
-            let instances = this.accessible(&binding)?;
-            binding.attached.revisions =
-                instances.iter().map(|id| (*id, binding.revision)).collect();
-            binding.attached.defaults.instances = instances;
-            this.store_binding(&binding);
-            Ok(())
-        })
-    }
-
-    pub(super) fn for_each_binding(
-        &mut self,
-        visit: impl Fn(&mut Self, Binding) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        let mut from = Vec::new();
-        loop {
-            let page = Binding::list(self.state, &[], &from, UPGRADE_ROWS)?;
-            let Some(last) = page.last() else { return Ok(()) };
-            from = [last.own_row(), vec![0]].concat();
-            page.into_iter().try_for_each(|binding| visit(self, binding))?;
-        }
-    }
-
-    /// Stores a binding from cluster version 15 on, with its row in the index.
+    /// Stores a binding with its row in the index.
     pub(super) fn store_binding(&mut self, binding: &Binding) {
         let row = no_defaults_row(&binding.caller);
         let has_only_local_access =
@@ -95,7 +66,7 @@ impl Apply<'_> {
         select: impl FnOnce(&Binding, &mut Vec<InstanceId>),
     ) -> Result<(), Fault> {
         let Some(mut binding) = Binding::load(self.state, caller)? else { return Ok(()) };
-        if binding.attached.defaults.pinned || !tenancy::is_enabled(self.state)? {
+        if binding.attached.defaults.pinned || !rules(self.state)?.has_tenants() {
             return Ok(());
         }
         let mut instances = self.accessible(&binding)?;

@@ -11,12 +11,12 @@ use twinkeep_core::network::{Network, NetworkRefusal, members};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::index::Indexed as _;
 use twinkeep_core::record::{
-    BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus,
-    Origin, Record, SealedRecord,
+    BackendKind, ClusterRecord, InstanceKind, InstanceRecord, InstanceStatus, Origin, Record,
+    SealedRecord,
 };
 
 use super::hsm::credential_row;
-use super::{Apply, Stop, check_revision, needs_version, next_revision};
+use super::{Apply, Stop, check_revision, next_revision};
 
 impl From<ExternalRefusal> for Stop {
     fn from(refusal: ExternalRefusal) -> Self {
@@ -31,7 +31,6 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::EXTERNAL)?;
         match change {
             ExternalChange::Edit { instance, edit, expected } => {
                 self.edit_external(instance, edit, expected)

@@ -1,4 +1,4 @@
-//! Keeps a caller without a default instance in its first instance, from cluster version 22.
+//! Keeps a caller without a default instance in its first instance.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::PolicyRefusal;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, Record as _, rules};
 use twinkeep_core::state::Fault;
 use twinkeep_core::tenancy::{FormerCaller, is_second_instance};
 
@@ -20,7 +20,9 @@ impl Apply<'_> {
         caller: &CallerName,
         granted: &BTreeSet<InstanceId>,
     ) -> Result<(), Stop> {
-        if self.tracks_homes()? && is_second_instance(&*self.state, caller, granted)? {
+        if rules(self.state)?.has_access_rules()
+            && is_second_instance(&*self.state, caller, granted)?
+        {
             return Err(Refusal::from(PolicyRefusal::SecondInstance(caller.clone())).into());
         }
         Ok(())
@@ -32,7 +34,7 @@ impl Apply<'_> {
         binding: &mut Binding,
         is_new: bool,
     ) -> Result<(), Fault> {
-        if !self.tracks_homes()? {
+        if !rules(self.state)?.has_access_rules() {
             return Ok(());
         }
         if is_new && let Some(former) = FormerCaller::load(self.state, &binding.caller)? {
@@ -57,31 +59,13 @@ impl Apply<'_> {
     pub(super) fn keep_homes(&mut self, binding: &Binding) -> Result<(), Fault> {
         let mut homes = binding.attached.homes.clone();
         homes.extend(&binding.attached.defaults.instances);
-        if !homes.is_empty() && self.tracks_homes()? {
+        if !homes.is_empty() && rules(self.state)?.has_access_rules() {
             FormerCaller { caller: binding.caller.clone(), homes }.store(self.state);
         }
         Ok(())
     }
 
-    /// Gives homes to the existing callers without a default. If a caller's access has ended, they
-    /// are the instances that created or changed its binding.
-    pub(super) fn upgrade_homes(&mut self) -> Result<(), Fault> {
-        self.for_each_binding(|this, mut binding| {
-            this.add_homes(&mut binding)?;
-            let attached = &mut binding.attached;
-            if attached.defaults.instances.is_empty() && attached.homes.is_empty() {
-                attached.homes.extend(attached.revisions.keys());
-                attached.homes.extend(attached.sponsor.map(|(instance, _)| instance));
-                attached.homes.remove(&InstanceId::CLUSTER);
-            }
-            if !attached.homes.is_empty() {
-                binding.store(this.state);
-            }
-            Ok(())
-        })
-    }
-
-    fn add_homes(&self, binding: &mut Binding) -> Result<(), Fault> {
+    pub(super) fn add_homes(&self, binding: &mut Binding) -> Result<(), Fault> {
         if !binding.attached.defaults.instances.is_empty() {
             binding.attached.homes.clear();
             return Ok(());
@@ -92,10 +76,5 @@ impl Apply<'_> {
             binding.attached.homes = binding.named_by_cluster_policies(self.state)?;
         }
         Ok(())
-    }
-
-    fn tracks_homes(&self) -> Result<bool, Fault> {
-        let cluster = ClusterRecord::load(self.state, &())?;
-        Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES))
     }
 }

@@ -6,17 +6,17 @@ use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId, Revision};
 use twinkeep_core::instance::InstanceRefusal;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::index::{Indexed as _, has_indexes};
+use twinkeep_core::record::index::Indexed as _;
 use twinkeep_core::record::{
-    BackendKind, ClusterRecord, ClusterVersion, InstanceEvent, InstanceKind, InstanceRecord,
-    InstanceStatus, KeyRecord, KeyVersionRecord, NodeRecord, Origin, Record, RecordKind,
-    Reservation, SealKind, SealRecord, SealedRecord, UsageCounter,
+    BackendKind, ClusterRecord, InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus,
+    KeyRecord, KeyVersionRecord, NodeRecord, Origin, Record, RecordKind, Reservation, SealKind,
+    SealRecord, SealedRecord, UsageCounter, rules,
 };
 use twinkeep_core::rules::numbering::next_key_version;
 use twinkeep_core::rules::pod_ranges;
 
 use super::keys::restart_rotation_period;
-use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, check_revision, is_fresh, next_revision, now_ms};
 
 impl From<HsmRefusal> for Stop {
     fn from(refusal: HsmRefusal) -> Self {
@@ -31,7 +31,6 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(&cluster, ClusterVersion::HARDWARE)?;
         match change {
             HsmChange::Move { event: InstanceEvent::Succeed, .. } => Err(Refusal::Malformed.into()),
             HsmChange::Move { instance, expected, event, reason } => {
@@ -56,7 +55,6 @@ impl Apply<'_> {
             HsmChange::AddUsage { more, expected } => self.add_usage(more, expected),
             HsmChange::SetSeal { seal, expected } => self.set_seal(seal, expected, cluster),
             HsmChange::Assign { instance, expected, assignment } => {
-                needs_version(&cluster, ClusterVersion::TENANTS)?;
                 self.assign_hsm(instance, expected, assignment)
             }
         }
@@ -159,7 +157,7 @@ impl Apply<'_> {
         }
         let now = now_ms(self.state)?;
         // From cluster version 16, the leader's sweep removes other instances' expired ones.
-        let all = match has_indexes(self.state)? {
+        let all = match rules(self.state)?.has_indexes() {
             true => Reservation::of_instance(self.state, new.instance)?,
             false => Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)?,
         };

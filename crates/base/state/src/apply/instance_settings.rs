@@ -17,8 +17,7 @@ use twinkeep_core::record::{
 };
 use twinkeep_core::tag::TAGS_MAX;
 
-use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
-use crate::command::MinVersion;
+use super::{Apply, Stop, check_revision, next_revision, now_ms};
 
 impl From<InstanceRefusal> for Stop {
     fn from(refusal: InstanceRefusal) -> Self {
@@ -31,9 +30,7 @@ impl Apply<'_> {
         &mut self,
         edit: NetworkEdit,
         expected: Revision,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, edit.min_version())?;
         let network = Network::current(self.state)?;
         check_revision(network.revision, expected)?;
         let dependents = network.dependents(self.state, &edit)?;
@@ -48,7 +45,6 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, change.min_version())?;
         match change {
             InstanceChange::Create { new, awaits_enable, terms } => self.create_instance(
                 new,

@@ -7,11 +7,10 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::index::Indexed as _;
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, Holding, InstanceKind, InstanceRecord, InstanceStatus, Record,
-    RecordKind,
+    ClusterRecord, Holding, InstanceKind, InstanceRecord, InstanceStatus, Record, RecordKind,
 };
 
-use super::{Apply, Stop, check_when_stale, needs_version, now_ms};
+use super::{Apply, Stop, check_when_stale, now_ms};
 
 /// Most instances of a cluster, not counting released ones.
 const INSTANCES_MAX: u64 = 4096;
@@ -25,18 +24,12 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         let created_by = actor.ok_or(Refusal::NoActor)?;
-        check_when_stale(new.when_stale, cluster)?;
+        check_when_stale(new.when_stale)?;
         let status = match new.kind {
             InstanceKind::Software if settings.awaits_enable => InstanceStatus::Uninitialized,
             InstanceKind::Software => InstanceStatus::Connected,
-            InstanceKind::Hardware => {
-                needs_version(cluster, ClusterVersion::HARDWARE)?;
-                InstanceStatus::Uninitialized
-            }
-            InstanceKind::External => {
-                needs_version(cluster, ClusterVersion::EXTERNAL)?;
-                InstanceStatus::Uninitialized
-            }
+            InstanceKind::Hardware => InstanceStatus::Uninitialized,
+            InstanceKind::External => InstanceStatus::Uninitialized,
         };
         if new.id == InstanceId::CLUSTER
             || InstanceRecord::load(self.state, &new.id)?.is_some()
@@ -67,7 +60,7 @@ impl Apply<'_> {
             reason: None,
             settings: Settings { aws_region: new.aws_region, ..settings },
         };
-        if cluster.version >= ClusterVersion::INSTANCES {
+        if cluster.rules().counts_keys() {
             KeyCount { instance: new.id, keys: 0 }.store(self.state);
         }
         // From the second epoch, an instance's key is derived from the epoch key.

@@ -9,20 +9,16 @@ use twinkeep_core::lifecycle::index::separate_destroyed;
 use twinkeep_core::lifecycle::{Due, Hold, ImportedMaterial, Lifecycle};
 use twinkeep_core::name::{CallerName, Description};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::index::has_bounded_state;
 use twinkeep_core::record::stamp::Stamp;
 use twinkeep_core::record::{
-    BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, KeyRecord,
-    KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
+    BackendKind, ClusterRecord, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin,
+    Record, RecordKind, SealedRecord, rules,
 };
 use twinkeep_core::rules::numbering::next_key_version;
 use twinkeep_core::state::Fault;
 
 use super::imported_versions::promote_pending;
-use super::{
-    Apply, Stop, check_revision, check_when_stale, is_fresh, needs_version, next_revision, now_ms,
-};
-use crate::command::MinVersion;
+use super::{Apply, Stop, check_revision, check_when_stale, is_fresh, next_revision, now_ms};
 
 impl Apply<'_> {
     /// Records a key. Keys in an HSM and imported keys come with an `origin`.
@@ -34,13 +30,12 @@ impl Apply<'_> {
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         let created_by = actor.ok_or(Refusal::NoActor)?;
-        check_when_stale(new.when_stale, cluster)?;
-        needs_version(cluster, new.min_version())?;
+        check_when_stale(new.when_stale)?;
         let kind = match (origin, new.backend) {
             (None, _) => InstanceKind::Software,
             (Some(Origin::KeyManager), _) => InstanceKind::External,
             (Some(Origin::External), BackendKind::Software)
-                if cluster.version >= ClusterVersion::LIFECYCLE =>
+                if cluster.rules().has_imported_keys() =>
             {
                 InstanceKind::Software
             }
@@ -138,7 +133,6 @@ impl Apply<'_> {
         expected: Revision,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ROTATION)?;
         let instance = InstanceRecord::load(self.state, &sealed.instance)?;
         if instance.is_none_or(|instance| instance.kind != InstanceKind::Software) {
             return Err(Refusal::NoInstance(sealed.instance).into());
@@ -198,7 +192,7 @@ impl Apply<'_> {
             KeyRecord::load(self.state, &key.id)?.as_ref().map(Due::of).unwrap_or_default();
         let after = Due::of(key);
         key.store(self.state);
-        if key.state == KeyState::Destroyed && has_bounded_state(self.state)? {
+        if key.state == KeyState::Destroyed && rules(self.state)?.has_bounded_state() {
             separate_destroyed(self.state, key);
         }
         if before == after {

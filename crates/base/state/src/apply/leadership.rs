@@ -4,23 +4,19 @@ use twinkeep_core::id::Revision;
 use twinkeep_core::leadership::{Leadership, RemainingVoters};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Record, ReplicationRecord,
-};
+use twinkeep_core::record::{LeadershipRecord, NodeRecord, Record, ReplicationRecord};
 use twinkeep_core::replication::Mode;
 use twinkeep_core::state::Fault;
 use twinkeep_core::topology::{NodeRole, Standing};
 
-use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, next_revision, now_ms};
 
 impl Apply<'_> {
     pub(super) fn set_leadership(
         &mut self,
         to: Leadership,
         expected: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::LEADERSHIP)?;
         let (from, found) = Leadership::read(self.state)?;
         if found != expected {
             return Err(Refusal::RevisionMismatch { expected, found }.into());

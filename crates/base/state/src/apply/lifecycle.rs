@@ -4,6 +4,7 @@ use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::key::KeyState::{
     self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport,
 };
+use twinkeep_core::legacy::Rules;
 use twinkeep_core::lifecycle::{
     AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, KeyCertificate, KeyRotation, LastUsed,
     LifecycleChange, LifecycleEdit, LifecycleRefusal, OpenImport, Task,
@@ -17,7 +18,7 @@ use twinkeep_core::secret::KeySecretCount;
 use twinkeep_core::state::Fault;
 use twinkeep_core::tag::{KEY_TAGS_MAX, TAGS_MAX};
 
-use super::{Apply, Stop, check_revision, needs_version, now_ms};
+use super::{Apply, Stop, check_revision, now_ms};
 
 impl From<LifecycleRefusal> for Stop {
     fn from(refusal: LifecycleRefusal) -> Self {
@@ -61,12 +62,8 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::LIFECYCLE)?;
         match change {
             LifecycleChange::Edit { key, edit, expected } => {
-                if matches!(edit, LifecycleEdit::ForceDeletion(_)) {
-                    needs_version(cluster, ClusterVersion::TENANTS)?;
-                }
                 return self.edit(key, edit, expected, actor.as_ref(), cluster.version);
             }
             LifecycleChange::ImportKey { new, fingerprint, expires_ms } => {
@@ -174,7 +171,8 @@ impl Apply<'_> {
             }
             LifecycleEdit::Tag(tags) => {
                 key.lifecycle.tags.extend(tags);
-                let max = if version < ClusterVersion::AWS_API { TAGS_MAX } else { KEY_TAGS_MAX };
+                let max =
+                    if Rules::of(version).has_aws_tag_limit() { KEY_TAGS_MAX } else { TAGS_MAX };
                 if key.lifecycle.tags.len() > max {
                     let what = "tags on a key".to_owned();
                     return Err(Refusal::LimitReached { what, max: max as u64 }.into());

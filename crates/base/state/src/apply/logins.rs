@@ -4,6 +4,7 @@ use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::clock::{DAY_MS, UnixMs};
 use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::id::{InstanceId, Revision, TokenId};
+use twinkeep_core::legacy::Rules;
 use twinkeep_core::login::{
     Claims, DeletedRole, LoginChange, LoginRole, LoginUsage, Method, RoleKey, RoleSettings,
     SecretId, SecretKey, Source, TokenRoom, TokenState, Via, mac_key_id,
@@ -16,7 +17,7 @@ use twinkeep_core::record::{
 };
 use twinkeep_core::state::{Fault, Table};
 
-use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision};
+use super::{Apply, Stop, check_revision, is_fresh, next_revision};
 
 /// Starts the rows that order records by expiry. The time and the record's row key follow.
 const DUE: &[u8] = b"login-due/";
@@ -37,7 +38,6 @@ impl Apply<'_> {
         change: LoginChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::LOGINS)?;
         match change {
             LoginChange::CreateKey(sealed) => {
                 let id = AccessKey::secret_id(&mac_key_id());
@@ -55,7 +55,7 @@ impl Apply<'_> {
                 self.login_usage(key.instance, expected)?;
                 let role = self.role(&key)?;
                 self.delete_role(&role)?;
-                if cluster.version >= ClusterVersion::LOGIN_DELEGATION {
+                if cluster.rules().has_login_delegation() {
                     self.remember_role(&role)?;
                 }
             }
@@ -292,7 +292,9 @@ impl Apply<'_> {
         wanted: TokenRoom,
         version: ClusterVersion,
     ) -> Result<(), Stop> {
-        let (owner, room) = ((claims.tenant(), claims.caller.clone()), wanted.counted_in(version));
+        let owner = (claims.tenant(), claims.caller.clone());
+        let room =
+            if Rules::of(version).separates_token_limits() { wanted } else { TokenRoom::Revoked };
         let counts = room.counts(&*self.state, &owner)?;
         let full = counts.into_iter().zip(wanted.limits()).find(|(count, max)| count >= max);
         let is_revoked = wanted == TokenRoom::Revoked;

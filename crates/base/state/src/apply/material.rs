@@ -13,13 +13,13 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_core::record::{
-    BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin, Record,
-    RecordKind, SealedRecord, Token,
+    BackendKind, ClusterRecord, KeyRecord, KeyVersionRecord, Origin, Record, RecordKind,
+    SealedRecord, Token,
 };
 use twinkeep_core::state::{Fault, Table};
 
 use super::lifecycle::suspend;
-use super::{Apply, Stop, is_fresh, needs_version, now_ms};
+use super::{Apply, Stop, is_fresh, now_ms};
 
 impl Apply<'_> {
     pub(super) fn begin_import(&mut self, new: &OpenImport) -> Result<(), Stop> {
@@ -117,7 +117,6 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ACCESS_POINTS)?;
         // The public key arrives with the material.
         if new.backend != BackendKind::Software || new.public_key.is_some() {
             return Err(Refusal::Malformed.into());

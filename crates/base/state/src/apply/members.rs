@@ -9,14 +9,12 @@ use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::NodeName;
 use twinkeep_core::network::{Network, members};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{
-    Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, RecoveryRecord,
-};
+use twinkeep_core::record::{Admission, ClusterRecord, NodeRecord, Record, RecoveryRecord};
 use twinkeep_core::rules::{blocking_instances, moved, reserved};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeNames, NodeRole, Standing, check_join, check_voters};
 
-use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, check_revision, next_revision, now_ms};
 use crate::command::StandingChange;
 
 impl Apply<'_> {
@@ -113,9 +111,7 @@ impl Apply<'_> {
         node: NodeId,
         name: NodeName,
         expected: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::SIZES)?;
         let stored = NodeNames::load(self.state, &())?;
         let found = stored.as_ref().map(|stored| stored.revision);
         if found != expected {
@@ -134,12 +130,7 @@ impl Apply<'_> {
         Ok(Applied::Cluster)
     }
 
-    pub(super) fn move_nodes(
-        &mut self,
-        moves: &[Move],
-        cluster: &ClusterRecord,
-    ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ADDRESSES)?;
+    pub(super) fn move_nodes(&mut self, moves: &[Move]) -> Result<Applied, Stop> {
         let holders = blocking_instances(self.state, moves.iter().map(|one| &one.to))?;
         let mut nodes =
             moved(&members(self.state)?, &holders, moves).map_err(|(_, refusal)| refusal)?;
@@ -157,13 +148,13 @@ impl Apply<'_> {
     ) -> Result<Applied, Stop> {
         let mut nodes: BTreeMap<NodeId, NodeRecord> =
             NodeRecord::all(self.state)?.into_iter().map(|node| (node.id, node)).collect();
-        let removed_ms = self.removal_time(cluster)?;
+        let removed_ms = Some(self.removal_time()?);
         // Voters that are all in one zone, before and after, lose no tolerance by the change.
         let is_promoted =
             |id| changes.iter().any(|one| one.node == id && one.to == Standing::Voter);
         let voting =
             nodes.values().filter(|node| node.standing == Standing::Voter || is_promoted(node.id));
-        let stays_in_one_zone = cluster.version >= ClusterVersion::SIZES
+        let stays_in_one_zone = cluster.rules().allows_one_zone()
             && voting.map(|node| &node.placement.zone).collect::<BTreeSet<_>>().len() == 1;
         for change in changes {
             let node = nodes.get_mut(&change.node);
@@ -204,12 +195,8 @@ impl Apply<'_> {
     /// Returns the time that is kept of a removal. Revocations count the node's grace from it, so
     /// it must not be too early; and the replicated clock stands still just when the only other
     /// data node is silent.
-    fn removal_time(&self, cluster: &ClusterRecord) -> Result<Option<UnixMs>, Fault> {
-        let now = now_ms(self.state)?;
-        if cluster.version >= ClusterVersion::SIGNED_REMOVALS {
-            return Ok(Some(now.max(self.signed_ms)));
-        }
-        Ok((cluster.version >= ClusterVersion::ZONE_GUARANTEES).then_some(now))
+    fn removal_time(&self) -> Result<UnixMs, Fault> {
+        Ok(now_ms(self.state)?.max(self.signed_ms))
     }
 
     /// Takes the majority back from the zone that a recovery has lent it to, once no zone needs

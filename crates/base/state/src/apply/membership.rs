@@ -3,18 +3,16 @@
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::membership::{MembershipApproval, MembershipRecord};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::record::{NodeRecord, Record};
 
-use super::{Apply, Stop, needs_version, next_revision};
+use super::{Apply, Stop, next_revision};
 
 impl Apply<'_> {
     pub(super) fn approve_membership(
         &mut self,
         approval: MembershipApproval,
         expected: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::SIGNED_MEMBERSHIP)?;
         let found = MembershipRecord::load(self.state, &())?.map(|record| record.revision);
         if found != expected {
             return Err(Refusal::RevisionMismatch { expected, found }.into());
@@ -28,10 +26,5 @@ impl Apply<'_> {
         let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
         MembershipRecord { approval: Some(approval), revision }.store(self.state);
         Ok(Applied::Cluster)
-    }
-
-    /// Lets a change that began before the cluster version was raised finish without an approval.
-    pub(super) fn await_first_approval(&mut self) {
-        MembershipRecord { approval: None, revision: Revision::FIRST }.store(self.state);
     }
 }

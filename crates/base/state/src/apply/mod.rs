@@ -24,12 +24,12 @@ mod external;
 mod homes;
 mod hsm;
 mod imported_versions;
-mod indexes;
 mod instance_settings;
 mod instances;
 mod key_setup;
 mod keys;
 mod leadership;
+pub mod legacy;
 mod lifecycle;
 mod logins;
 mod material;
@@ -55,9 +55,7 @@ use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::{ClusterId, Epoch, InstanceId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, NodeRecord, Record, RecordKind, SealedRecord, Token,
-};
+use twinkeep_core::record::{ClusterRecord, NodeRecord, Record, RecordKind, SealedRecord, Token};
 use twinkeep_core::root::RootState;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Read, Write};
@@ -176,7 +174,28 @@ struct Apply<'a> {
     cached_cluster: Option<ClusterRecord>,
 }
 
-impl Apply<'_> {
+/// Reads the cluster record of a state that is about to be rewritten offline.
+pub(crate) fn cluster_of(state: &dyn Read) -> Result<ClusterRecord, Fault> {
+    let cluster = ClusterRecord::load(state, &())?;
+    let cluster = cluster.ok_or_else(|| Fault::new("the cluster is not initialized"))?;
+    // This release would drop the fields, and miss the revocations, that only a later one has.
+    cluster.version.check_understood()?;
+    Ok(cluster)
+}
+
+impl<'a> Apply<'a> {
+    /// Prepares changes that no log entry carries.
+    fn offline(
+        state: &'a mut dyn Write,
+        cluster: &ClusterRecord,
+        index: u64,
+        now_ms: UnixMs,
+        verifier: &'a dyn SignatureVerifier,
+    ) -> Self {
+        let epoch = cluster.epoch;
+        Self { state, index, epoch, signed_ms: now_ms, verifier, cached_cluster: None }
+    }
+
     fn proposal(&mut self, proposal: Proposal) -> Result<Outcome, Fault> {
         let Some((token, principal)) = proposal.token.clone().zip(proposal.actor.clone()) else {
             return self.outcome(proposal);
@@ -188,7 +207,7 @@ impl Apply<'_> {
             return repeated(&*self.state, record, &token);
         }
         let outcome = self.outcome(proposal)?;
-        if self.is_settled(&outcome)? {
+        if is_settled(&outcome) {
             self.keep_outcome(token, id.1, &outcome)?;
         }
         Ok(outcome)
@@ -219,8 +238,8 @@ impl Apply<'_> {
             (Command::SetTimingProfile { to, expected }, Some(cluster)) => {
                 self.set_timing_profile(to, expected, cluster)
             }
-            (Command::SetRateLimits { to, expected }, Some(cluster)) => {
-                self.set_rate_limits(to, expected, &cluster)
+            (Command::SetRateLimits { to, expected }, Some(_)) => {
+                self.set_rate_limits(to, expected)
             }
             (Command::SetClock { unix_ms, expected_ms }, Some(cluster)) => {
                 self.set_clock(unix_ms, expected_ms, &cluster)
@@ -259,55 +278,47 @@ impl Apply<'_> {
                 self.admit_node(order, &approvals, &cluster)
             }
             (Command::JoinNode { node }, Some(cluster)) => self.join_node(*node, &cluster),
-            (Command::RenameNode { node, name, expected }, Some(cluster)) => {
-                self.rename_node(node, name, expected, &cluster)
+            (Command::RenameNode { node, name, expected }, Some(_)) => {
+                self.rename_node(node, name, expected)
             }
-            (Command::MoveNodes { moves }, Some(cluster)) => self.move_nodes(&moves, &cluster),
+            (Command::MoveNodes { moves }, Some(_)) => self.move_nodes(&moves),
             (Command::SetStandings { changes }, Some(cluster)) => {
                 self.set_standings(&changes, &cluster)
             }
-            (Command::ApproveMembership { approval, expected }, Some(cluster)) => {
-                self.approve_membership(*approval, expected, &cluster)
+            (Command::ApproveMembership { approval, expected }, Some(_)) => {
+                self.approve_membership(*approval, expected)
             }
             (Command::RaiseVersion { to, expected }, Some(cluster)) => {
                 self.raise_version(to, expected, cluster)
             }
-            (Command::ZoneDurable { upto, judged_under }, Some(cluster)) => {
-                self.mark_zone_durable(upto, judged_under, &cluster)
+            (Command::ZoneDurable { upto, judged_under }, Some(_)) => {
+                self.mark_zone_durable(upto, judged_under)
             }
-            (Command::SetReplicationMode { to, expected }, Some(cluster)) => {
-                self.set_replication_mode(to, expected, &cluster)
+            (Command::SetReplicationMode { to, expected }, Some(_)) => {
+                self.set_replication_mode(to, expected)
             }
-            (Command::SetLeadership { to, expected }, Some(cluster)) => {
-                self.set_leadership(to, expected, &cluster)
-            }
+            (Command::SetLeadership { to, expected }, Some(_)) => self.set_leadership(to, expected),
             (Command::Hsm(change), Some(cluster)) => self.hsm(*change, actor, cluster),
             (Command::Lifecycle(change), Some(cluster)) => self.lifecycle(*change, actor, &cluster),
             (Command::Instance(change), Some(cluster)) => {
                 self.manage_instance(*change, actor, &cluster)
             }
-            (Command::Network { edit, expected }, Some(cluster)) => {
-                self.edit_network(*edit, expected, &cluster)
-            }
+            (Command::Network { edit, expected }, Some(_)) => self.edit_network(*edit, expected),
             (Command::External(change), Some(cluster)) => self.external(*change, actor, &cluster),
-            (Command::AccessKey(change), Some(cluster)) => {
-                self.access_key(*change, actor, &cluster)
-            }
+            (Command::AccessKey(change), Some(_)) => self.access_key(*change, actor),
             (Command::Secret(change), Some(cluster)) => self.secret(*change, actor, &cluster),
             (Command::Rotation(change), Some(cluster)) => self.rotation(*change, &cluster),
             (Command::Policy(change), Some(cluster)) => self.set_policy(*change, actor, &cluster),
-            (Command::Credential(change), Some(cluster)) => self.credential(*change, &cluster),
+            (Command::Credential(change), Some(_)) => self.credential(*change),
             (Command::Login(change), Some(cluster)) => self.login(*change, &cluster),
             (Command::AccessPoint(change), Some(cluster)) => self.access_point(*change, &cluster),
             (Command::Backup(change), Some(cluster)) => self.backup(*change, &cluster),
             (Command::LogShipped(report), Some(cluster)) => self.log_shipped(*report, &cluster),
-            (Command::RestoreRecorded { begins }, Some(cluster)) => {
-                self.restore_recorded(begins, &cluster)
-            }
+            (Command::RestoreRecorded { begins }, Some(_)) => self.restore_recorded(begins),
             (Command::Approval(change), Some(cluster)) => self.change_approvals(*change, &cluster),
             (Command::Ca(change), Some(cluster)) => self.change_cas(*change, cluster),
             (Command::Root(change), Some(cluster)) => self.change_root(*change, cluster),
-            (Command::Audit(change), Some(cluster)) => self.audit(*change, actor, &cluster),
+            (Command::Audit(change), Some(_)) => self.audit(*change, actor),
         }
     }
 
@@ -318,20 +329,16 @@ impl Apply<'_> {
         current > Epoch::FIRST
             && (self.epoch != current || command.sealed().into_iter().any(is_old))
     }
+}
 
-    /// Tells whether a repetition is to change nothing: the caller has what they asked for. So has
-    /// one who wanted a key to be as it is. If that were not kept, a repetition that comes late
-    /// would undo what others have done since. After any other refusal the same request may be
-    /// tried again.
-    fn is_settled(&self, outcome: &Outcome) -> Result<bool, Fault> {
-        Ok(match outcome {
-            Outcome::Applied(_) => true,
-            Outcome::Refused(Refusal::IllegalTransition(refused)) if refused.is_redundant() => {
-                ClusterRecord::load(self.state, &())?
-                    .is_some_and(|cluster| cluster.version >= ClusterVersion::KEPT_REFUSALS)
-            }
-            Outcome::Refused(_) => false,
-        })
+/// Tells whether a repetition must change nothing: the command was applied, or the key already had
+/// the requested state. Otherwise a late repetition would undo what others have done since. After
+/// any other refusal, the same request may be tried again.
+fn is_settled(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Applied(_) => true,
+        Outcome::Refused(Refusal::IllegalTransition(refused)) => refused.is_redundant(),
+        Outcome::Refused(_) => false,
     }
 }
 
@@ -353,16 +360,9 @@ fn is_fresh(sealed: &SealedRecord, kind: RecordKind, instance: &InstanceId, key:
         && sealed.revision == Revision::FIRST
 }
 
-/// Refuses what members at an older version would not understand.
-fn needs_version(cluster: &ClusterRecord, needed: ClusterVersion) -> Result<(), Refusal> {
-    let present = cluster.version;
-    if present < needed { Err(Refusal::VersionTooLow { present, needed }) } else { Ok(()) }
-}
-
-/// Refuses a choice for stale nodes that is too long, or that older members would forget.
-fn check_when_stale(chosen: Option<WhenStale>, cluster: &ClusterRecord) -> Result<(), Refusal> {
+/// Refuses a choice for stale nodes that is too long.
+fn check_when_stale(chosen: Option<WhenStale>) -> Result<(), Refusal> {
     let Some(chosen) = chosen else { return Ok(()) };
-    needs_version(cluster, ClusterVersion::ZONE_GUARANTEES)?;
     let max = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
     if chosen.grace() > max {
         return Err(Refusal::LimitReached { what: "seconds of grace".into(), max: max.as_secs() });

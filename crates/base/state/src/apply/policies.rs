@@ -13,13 +13,11 @@ use twinkeep_core::policy::{
     CallerPolicy, Policy, PolicyChange, PolicyLocation, PolicyRefusal, Subject, Target, Usage,
     index_labels,
 };
-use twinkeep_core::record::{
-    Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record,
-};
+use twinkeep_core::record::{Binding, ClusterRecord, InstanceRecord, KeyRecord, Record, rules};
 use twinkeep_core::secret::{Secret, SecretRefusal};
 use twinkeep_core::state::Fault;
 
-use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, next_revision, now_ms};
 use crate::arn_conditions;
 
 pub(super) fn size(policy: &Policy) -> u64 {
@@ -33,11 +31,10 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::SECRETS)?;
         let PolicyChange { place, mut policy, expected, origin } = change;
         // The proposer has done this too, but the version may have risen or a role appeared since.
         if let Some(policy) = &mut policy
-            && cluster.version >= ClusterVersion::ACCOUNT_NAMES
+            && cluster.rules().has_account_names()
         {
             *policy = arn_conditions::add(&*self.state, place.scope, policy)?;
         }
@@ -287,8 +284,7 @@ impl Apply<'_> {
         } else {
             self.state.delete(PolicyLocation::TABLE, &place.own_row());
         }
-        let cluster = ClusterRecord::load(self.state, &())?;
-        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING) {
+        if rules(self.state)?.has_indexes() {
             let policy = if after.is_some() { place.stored(self.state)?.0 } else { None };
             index_labels(self.state, place, policy.as_ref())?;
         }

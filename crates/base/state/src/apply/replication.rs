@@ -2,21 +2,19 @@
 
 use twinkeep_core::id::Revision;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record, ReplicationRecord};
-use twinkeep_core::replication::{Mode, marker, set_usable_up_to};
+use twinkeep_core::record::{NodeRecord, Record, ReplicationRecord};
+use twinkeep_core::replication::{Mode, set_usable_up_to, usable_up_to};
 use twinkeep_core::state::Fault;
 use twinkeep_core::topology::{NodeRole, Standing};
 
-use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, next_revision, now_ms};
 
 impl Apply<'_> {
     pub(super) fn mark_zone_durable(
         &mut self,
         upto: u64,
         judged_under: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ZONE_GUARANTEES)?;
         // An entry cannot say of itself, or of one behind it, where it is on disk.
         if upto >= self.index {
             return Err(Refusal::MarkerAhead { upto, index: self.index }.into());
@@ -27,7 +25,7 @@ impl Apply<'_> {
         if found != judged_under {
             return Err(Refusal::RevisionMismatch { expected: judged_under, found }.into());
         }
-        let upto = upto.max(marker(self.state)?);
+        let upto = upto.max(usable_up_to(self.state)?);
         set_usable_up_to(self.state, upto);
         Ok(Applied::Cluster)
     }
@@ -36,9 +34,7 @@ impl Apply<'_> {
         &mut self,
         to: Mode,
         expected: Option<Revision>,
-        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::ZONE_GUARANTEES)?;
         let present = self.mode()?;
         let found = present.as_ref().map(|record| record.revision);
         if found != expected {

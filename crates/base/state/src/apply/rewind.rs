@@ -1,11 +1,11 @@
 //! After the clock was set back, counts rotation periods from no later than now.
 //!
-//! From cluster version 16, SetClock handles one page of the rotating keys and each clock tick the
+//! SetClock handles one page of the rotating keys and each clock tick the
 //! next, so that no entry takes long.
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::lifecycle::{Due, RotationRewind, Task};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record};
+use twinkeep_core::record::{ClusterRecord, KeyRecord, Record};
 use twinkeep_core::state::Fault;
 
 use super::Apply;
@@ -20,7 +20,7 @@ impl Apply<'_> {
         now: UnixMs,
         cluster: &ClusterRecord,
     ) -> Result<(), Fault> {
-        let limit = if cluster.version < ClusterVersion::SCALING { usize::MAX } else { STEP_KEYS };
+        let limit = if !cluster.rules().has_indexes() { usize::MAX } else { STEP_KEYS };
         self.rewind_page(now, None, limit)
     }
 

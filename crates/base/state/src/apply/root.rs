@@ -10,8 +10,7 @@ use twinkeep_core::id::{Epoch, InstanceId};
 use twinkeep_core::lifecycle::{Erasure, FullErasure};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{
-    Admission, ClusterRecord, ClusterVersion, CommandKey, Record, RecordKind, SealKind, SealRecord,
-    SealedRecord,
+    Admission, ClusterRecord, CommandKey, Record, RecordKind, SealKind, SealRecord, SealedRecord,
 };
 use twinkeep_core::root::{
     Canceller, Handout, Handover, Progress, RootChange, RootOrder, RootRefusal, RootRotationRecord,
@@ -19,7 +18,7 @@ use twinkeep_core::root::{
 };
 use twinkeep_core::state::{Fault, Table};
 
-use super::{Apply, Stop, is_fresh, needs_version, next_revision, now_ms};
+use super::{Apply, Stop, is_fresh, next_revision, now_ms};
 
 impl From<RootRefusal> for Stop {
     fn from(refusal: RootRefusal) -> Self {
@@ -33,7 +32,6 @@ impl Apply<'_> {
         change: RootChange,
         cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(&cluster, ClusterVersion::ROOT_ROTATION)?;
         match change {
             RootChange::Stage { staged, replaces } => self.stage_root(&staged, replaces.as_ref()),
             RootChange::Cancel { number, by } => self.cancel_root(number, &by),

@@ -2,7 +2,7 @@
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::outcome::Applied;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Pages, Record, ReplicationRecord};
+use twinkeep_core::record::{ClusterRecord, Pages, Record, ReplicationRecord};
 use twinkeep_core::rules::secrets::VersionContext;
 use twinkeep_core::secret::{
     DatabaseConnection, Phase, Previous, RotationChange, RotationDue, RotationEdit,
@@ -10,7 +10,7 @@ use twinkeep_core::secret::{
 };
 use twinkeep_core::state::{Fault, Write};
 
-use super::{Apply, Stop, needs_version, next_revision};
+use super::{Apply, Stop, next_revision};
 
 impl From<RotationRefusal> for Stop {
     fn from(refusal: RotationRefusal) -> Self {
@@ -24,15 +24,11 @@ impl Apply<'_> {
         change: RotationChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::SECRET_ROTATION)?;
         match change {
             RotationChange::Connection { instance, name, database, expected } => {
                 self.change_connection((instance, name), database, expected, cluster)
             }
             RotationChange::Step { instance, name, expected, step } => {
-                if matches!(step, RotationStep::Login(_)) {
-                    needs_version(cluster, ClusterVersion::LOGIN_CHECKS)?;
-                }
                 let context = self.version_context(instance, &name, cluster)?;
                 match Secret::load(self.state, &(instance, name))? {
                     Some(secret) if self.is_next_step(&secret, expected, &step)? => {

@@ -8,9 +8,7 @@ use twinkeep_core::lifecycle::{DAY_MS, Erasure, Hold, LifecycleRefusal};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::policy::{PolicyLocation, Subject, Target};
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record, shared_name,
-};
+use twinkeep_core::record::{ClusterRecord, InstanceRecord, KeyRecord, Record, shared_name};
 use twinkeep_core::rules::secrets::VersionContext;
 use twinkeep_core::secret::{
     JournalEntry, Metadata, NewSecret, Precondition, RECOVERY_DAYS, RotationDue, RotationSetup,
@@ -21,8 +19,7 @@ use twinkeep_core::state::Fault;
 use twinkeep_core::tag::TAGS_MAX;
 
 use super::rotation::store_indexed;
-use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
-use crate::command::MinVersion as _;
+use super::{Apply, Stop, check_revision, next_revision, now_ms};
 
 impl From<SecretRefusal> for Stop {
     fn from(refusal: SecretRefusal) -> Self {
@@ -37,7 +34,6 @@ impl Apply<'_> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, change.min_version())?;
         let (keys_before, secret) = match change {
             SecretChange::Create(new) => {
                 let expected = new.expected;
@@ -81,7 +77,7 @@ impl Apply<'_> {
             }
         };
         // A deletion returns the secret with the same keys, and has counted them down already.
-        if cluster.version >= ClusterVersion::TENANTS {
+        if cluster.rules().has_tenants() {
             let keys = secret.keys();
             keys.difference(&keys_before).try_for_each(|key| self.add_secret_use(*key))?;
             keys_before.difference(&keys).try_for_each(|key| self.remove_secret_use(*key))?;
@@ -100,7 +96,7 @@ impl Apply<'_> {
             now_ms,
             wall_ms: now_ms.max(self.signed_ms),
             defaults: owner.map(|owner| owner.secret_defaults(name)).unwrap_or_default(),
-            stores_numbers: cluster.version >= ClusterVersion::VAULT_API,
+            stores_numbers: cluster.rules().numbers_secret_versions(),
         })
     }
 
@@ -345,7 +341,7 @@ impl Apply<'_> {
         Erasure { index: self.index }.store(self.state);
         secret.keys().into_iter().try_for_each(|key| self.remove_secret_use(key))?;
         let deleted_at = ClusterRecord::load(self.state, &())?
-            .filter(|cluster| cluster.version >= ClusterVersion::INDEPENDENT_SECRETS)
+            .filter(|cluster| cluster.rules().has_independent_secrets())
             .map(|_| count.revision);
         JournalEntry::append(self.state, secret.instance, &secret.name, deleted_at)?;
         self.index_secret(secret, false)

@@ -1,6 +1,6 @@
 //! Stores and expires idempotency records.
 //!
-//! From cluster version 16, the expiry index has a cursor: a key that no row of the index sorts
+//! The expiry index has a cursor: a key that no row of the index sorts
 //! before. It shows whether anything has expired without a scan, and lets a scan start after the
 //! deleted rows, which the store would otherwise step over one by one. Each new record then
 //! removes expired ones, so they expire at any write rate.
@@ -8,8 +8,7 @@
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::index::has_bounded_state;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, Token, to_bytes};
+use twinkeep_core::record::{ClusterRecord, Record, Token, rules, to_bytes};
 use twinkeep_core::state::{Fault, Read, Table};
 
 use super::{Apply, now_ms};
@@ -33,7 +32,8 @@ impl Apply<'_> {
         let expires_ms = now.saturating_add(TokenRecord::TTL_MS);
         let mut record =
             TokenRecord { token, principal, outcome: outcome.clone().into(), expires_ms };
-        if to_bytes(&record).len() > TokenRecord::WHOLE_BYTES_MAX && has_bounded_state(self.state)?
+        if to_bytes(&record).len() > TokenRecord::WHOLE_BYTES_MAX
+            && rules(self.state)?.has_bounded_state()
         {
             record.outcome = record.outcome.trimmed();
         }
@@ -49,14 +49,14 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// Removes expired records on a clock tick. The first tick at cluster version 16 creates the
+    /// Removes expired records on a clock tick. The first tick with indexes creates the
     /// cursor.
     pub(super) fn expire_tokens(
         &mut self,
         now: UnixMs,
         cluster: &ClusterRecord,
     ) -> Result<(), Fault> {
-        if cluster.version < ClusterVersion::SCALING {
+        if !cluster.rules().has_indexes() {
             return self.delete_expired_tokens(&[], now, TOKENS_PER_TICK).map(drop);
         }
         let cursor = self.state.get(Table::TokenExpiry, CURSOR_ROW)?;

@@ -18,7 +18,7 @@ use twinkeep_core::cbor::decode_exact;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{ClusterVersion, Token, to_bytes};
+use twinkeep_core::record::{Token, to_bytes};
 use twinkeep_core::signing::{Purpose, SignatureVerifier, Signer};
 
 use super::Command;
@@ -139,17 +139,7 @@ pub struct Proposal {
     /// What to change.
     #[n(2)]
     pub command: Command,
-    /// Makes the command depend on the approval rules. Needs cluster version 25.
+    /// Makes the command depend on the approval rules.
     #[n(3)]
     pub guard: Option<Guard>,
-}
-
-impl Proposal {
-    /// Returns the cluster version that the command, its token and its guard need.
-    #[must_use]
-    pub fn min_version(&self) -> ClusterVersion {
-        let command = self.command.min_version();
-        let command = self.guard.map_or(command, |_| command.max(ClusterVersion::APPROVALS));
-        self.token.as_ref().map_or(command, |token| command.max(token.operation.min_version()))
-    }
 }

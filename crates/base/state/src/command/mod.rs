@@ -38,8 +38,6 @@ use twinkeep_core::tenancy::BindingChange;
 use twinkeep_core::topology::{NodeRole, Standing};
 
 pub use self::batch::{Batch, Proposal, SignedBatch};
-pub(crate) use self::min_version::MinVersion;
-use self::min_version::highest;
 
 /// A change of the replicated state. Numbers are stored and signed; they are not reused.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -202,7 +200,7 @@ pub enum Command {
         /// The key's revision that the proposer saw.
         #[n(3)]
         expected: Revision,
-        /// The public key of an asymmetric transit key's version. Needs cluster version 20.
+        /// The public key of an asymmetric transit key's version.
         #[cbor(n(4), with = "minicbor::bytes")]
         public_key: Option<Vec<u8>>,
     },
@@ -327,69 +325,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the cluster version from which every member can decode and apply the command.
-    ///
-    /// It is checked before proposing, because an older member would refuse the whole batch while
-    /// the others applied it.
-    #[must_use]
-    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
-    pub fn min_version(&self) -> ClusterVersion {
-        use ClusterVersion as V;
-        match self {
-            // Genesis sets the cluster version, and is proposed by the only node.
-            Self::Genesis(_) => V::FIRST,
-            Self::Clock { .. } | Self::DescribeKey { .. } | Self::RaiseVersion { .. } => V::FIRST,
-            Self::CreateInstance(new) => new.min_version(),
-            Self::CreateKey(new) => new.min_version(),
-            Self::MoveKey { event, .. } => event.min_version(),
-            Self::SetBinding { grants, .. } => grants.min_version(),
-            Self::Binding(change) => change.edit.min_version(),
-            Self::AdmitNode { role, .. } => role.min_version(),
-            Self::JoinNode { node } => node.min_version(),
-            Self::SetStandings { changes } => {
-                changes.iter().map(|change| change.to.min_version()).fold(V::FIRST, V::max)
-            }
-            Self::ApproveMembership { .. } => V::SIGNED_MEMBERSHIP,
-            Self::ZoneDurable { .. } => V::ZONE_GUARANTEES,
-            Self::SetReplicationMode { to, .. } => highest!(V::ZONE_GUARANTEES, to),
-            Self::SetLeadership { .. } => V::LEADERSHIP,
-            Self::Hsm(change) => change.min_version(),
-            Self::SetClock { .. } => V::SET_CLOCK,
-            Self::RotateKey { sealed, public_key, .. } => {
-                highest!(V::ROTATION, sealed, public_key.as_ref().map(|_| V::VAULT_API))
-            }
-            Self::Lifecycle(change) => change.min_version(),
-            Self::Instance(change) => change.min_version(),
-            Self::Network { edit, .. } => edit.min_version(),
-            Self::Audit(change) => change.min_version(),
-            Self::External(change) => change.min_version(),
-            Self::AccessKey(change) => change.min_version(),
-            Self::Secret(change) => change.min_version(),
-            Self::Rotation(change) => change.min_version(),
-            Self::Policy(change) => change.min_version(),
-            Self::Credential(change) => change.min_version(),
-            Self::Login(change) => change.min_version(),
-            Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
-            Self::MoveNodes { .. } => V::ADDRESSES,
-            Self::Approval(change) => match **change {
-                ApprovalChange::SetReason(..) => V::APPROVAL_REVIEWS,
-                ApprovalChange::PutRule(_)
-                | ApprovalChange::DeleteRule(_)
-                | ApprovalChange::Request { .. }
-                | ApprovalChange::Approve(..)
-                | ApprovalChange::Reject(_)
-                | ApprovalChange::Spend => V::APPROVALS,
-            },
-            Self::Backup(change) => change.edit.min_version(),
-            Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
-            Self::SetRateLimits { .. } => V::SCALING,
-            Self::RenameNode { .. } => V::SIZES,
-            Self::Ca(change) => change.edit.min_version(),
-            Self::Root(change) => change.min_version(),
-            Self::LogShipped(_) | Self::RestoreRecorded { .. } => V::CONTINUOUS_BACKUP,
-        }
-    }
-
     /// Tells whether an idle cluster proposes the command by itself, and a restore can do without
     /// it. Continuous backup uploads no object only for such commands.
     #[must_use]

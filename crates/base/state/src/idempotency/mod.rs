@@ -34,7 +34,7 @@ pub struct TokenRecord {
 impl TokenRecord {
     /// How long an outcome is kept, in milliseconds: a day.
     pub const TTL_MS: u64 = 24 * 60 * 60 * 1000;
-    /// From cluster version 23, the outcome is trimmed if the record would be larger.
+    /// The outcome is trimmed if the record would be larger.
     pub const WHOLE_BYTES_MAX: usize = 511;
 
     /// Tells whether a token repeats this record's request. `switched_ms` is the time of the last

@@ -19,10 +19,10 @@ pub enum StoredOutcome {
     /// A refusal.
     #[n(2)]
     Refused(#[n(0)] Refusal),
-    /// The changed record without its details: the lists and long texts. Needs cluster version 23.
+    /// The changed record without its details: the lists and long texts.
     #[n(3)]
     Trimmed(#[n(0)] Applied),
-    /// The summary of a changed secret. Needs cluster version 23.
+    /// The summary of a changed secret.
     #[n(4)]
     Secret(#[n(0)] Box<SecretSummary>),
 }

@@ -81,8 +81,8 @@ fn with_definitions(version: ClusterVersion, tenants: u16) -> Node {
 
 #[test]
 fn raise_moves_each_entry_to_a_row_and_changes_no_access() {
-    let [mut upgraded, mut kept] = [ClusterVersion::TENANTS, ClusterVersion::SCALING]
-        .map(|version| with_definitions(version, 3));
+    let [mut upgraded, mut kept] =
+        [version::TENANTS, version::SCALING].map(|version| with_definitions(version, 3));
     for node in [&mut upgraded, &mut kept] {
         apply(node, [point("both", &["t0", "t1"]), point("bare", &[])]);
     }
@@ -115,7 +115,7 @@ fn raise_moves_each_entry_to_a_row_and_changes_no_access() {
 
 #[test]
 fn deleting_everything_leaves_no_index_or_count() {
-    let node = &mut with_definitions(ClusterVersion::SCALING, 1);
+    let node = &mut with_definitions(version::SCALING, 1);
     let [rule, policy, point, _] = definitions(0);
     apply(node, [deletion(&point), deletion(&policy), deletion(&rule)]);
     let prefixes =
@@ -125,7 +125,7 @@ fn deleting_everything_leaves_no_index_or_count() {
 
 #[test]
 fn edits_conflict_only_on_the_same_definition() {
-    let node = &mut with_definitions(ClusterVersion::SCALING, 2);
+    let node = &mut with_definitions(version::SCALING, 2);
     let [first, others @ .., second] = [
         policy("t0", tenant(0), &[]),
         policy("t1", tenant(1), &[]),
@@ -142,7 +142,7 @@ fn edits_conflict_only_on_the_same_definition() {
 
 #[test]
 fn replay_restores_nothing_that_was_deleted() {
-    let node = &mut with_definitions(ClusterVersion::SCALING, 2);
+    let node = &mut with_definitions(version::SCALING, 2);
     let key = AccessPointEdit::AddClientKey(client_key(9, "t0"));
     for edit in [rule("x", "10.0.0.0/8"), policy("x", tenant(0), &[]), point("x", &[]), key] {
         let create = command(node, edit.clone());
@@ -157,7 +157,7 @@ fn replay_restores_nothing_that_was_deleted() {
 
 #[test]
 fn full_instance_or_network_rule_does_not_limit_others() {
-    let node = &mut with_definitions(ClusterVersion::SCALING, 2);
+    let node = &mut with_definitions(version::SCALING, 2);
     for (kind, scope) in [(1, "rule/t0".to_owned()), (2, format!("instance/{}", tenant(0)))] {
         let row = format!("access-point-count/{kind}/{scope}");
         assert_eq!(rows(node, &[row.as_str()])[0].1, 1_u64.to_be_bytes());
@@ -175,7 +175,7 @@ fn full_instance_or_network_rule_does_not_limit_others() {
 #[test]
 fn edits_cost_the_same_beside_10_and_300_access_points() {
     assert_flat(|tenants| {
-        let mut node = with_definitions(ClusterVersion::SCALING, tenants);
+        let mut node = with_definitions(version::SCALING, tenants);
         let key = AccessPointEdit::AddClientKey(client_key(999, "t1"));
         let mut costs = Vec::new();
         for edit in [

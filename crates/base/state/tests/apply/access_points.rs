@@ -13,7 +13,7 @@ use super::*;
 
 pub(super) fn command(node: &Node, edit: AccessPointEdit) -> Command {
     let version = ClusterRecord::load(&node.state, &()).unwrap().unwrap().version;
-    let as_of = (version >= ClusterVersion::SCALING).then_some(node.index);
+    let as_of = (version >= version::SCALING).then_some(node.index);
     let expected = Catalog::stored(&node.state).unwrap().revision;
     AccessPointChange { edit, expected, as_of }.into()
 }
@@ -44,14 +44,8 @@ fn point(name: &str) -> AccessPointEdit {
 }
 
 #[test]
-fn nothing_is_stored_before_version_14() {
-    let node = &mut raised(ClusterVersion::SECRETS);
-    assert!(matches!(refusal(node, command(node, policy("*"))), Refusal::VersionTooLow { .. }));
-}
-
-#[test]
 fn replay_does_not_restore_a_deleted_client_key() {
-    let node = &mut raised(ClusterVersion::ACCESS_POINTS);
+    let node = &mut raised(version::ACCESS_POINTS);
     apply(node, [policy("*"), point("a")]);
     let id = ClientKeyId::from_random([1; 16]);
     let key = ClientKey {
@@ -72,7 +66,7 @@ fn replay_does_not_restore_a_deleted_client_key() {
 
 #[test]
 fn policy_that_fits_only_some_of_its_access_points_changes_none() {
-    let node = &mut raised(ClusterVersion::ACCESS_POINTS);
+    let node = &mut raised(version::ACCESS_POINTS);
     apply(node, [policy("alias/a"), point("a"), point("b")]);
     let (usage, before) =
         (Usage::of(&node.state, INSTANCE).unwrap(), Binding::all(&node.state).unwrap());
@@ -98,7 +92,7 @@ fn policy_that_fits_only_some_of_its_access_points_changes_none() {
 
 #[test]
 fn released_instance_gets_no_new_caller_policies() {
-    let node = &mut raised(ClusterVersion::ACCESS_POINTS);
+    let node = &mut raised(version::ACCESS_POINTS);
     apply(node, [policy("*")]);
     let mut instance = InstanceRecord::load(&node.state, &INSTANCE).unwrap().unwrap();
     instance.settings.release = Some(Release::Done(1));
@@ -117,7 +111,7 @@ fn released_instance_gets_no_new_caller_policies() {
 /// Every node must compile the same bytes, whatever its release.
 #[test]
 fn compiled_policy_is_frozen() {
-    let node = &mut raised(ClusterVersion::ACCESS_POINTS);
+    let node = &mut raised(version::ACCESS_POINTS);
     apply(node, [policy("key/*"), point("a")]);
     let binding = Binding::load(&node.state, &caller("a")).unwrap().unwrap();
     let [statement] = binding.attached.policies[0].policy.statements() else {

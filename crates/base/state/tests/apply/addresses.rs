@@ -10,7 +10,7 @@ fn cluster() -> Node {
     admitted_and_joined(&mut cluster, &record(4, NodeRole::Data, "a", 2, Standing::Learner));
     applied(
         &mut cluster,
-        Command::RaiseVersion { to: ClusterVersion::ADDRESSES, expected: Revision::FIRST },
+        Command::RaiseVersion { to: version::ADDRESSES, expected: Revision::FIRST },
     );
     cluster
 }
@@ -73,19 +73,6 @@ fn removed_node_cannot_move_and_its_address_is_free() {
 }
 
 #[test]
-fn moves_and_host_names_need_their_cluster_version() {
-    assert!(matches!(
-        refused(&mut two_zones(), &[(1, "127.0.1.9")]),
-        Refusal::VersionTooLow { .. }
-    ));
-    let node = NodeRecord {
-        peer_host: at("127.0.1.2").peer_host,
-        ..record(4, NodeRole::Data, "a", 2, Standing::Learner)
-    };
-    assert_eq!(Command::JoinNode { node: Box::new(node) }.min_version(), ClusterVersion::ADDRESSES);
-}
-
-#[test]
 fn pod_range_has_no_reservations_from_version_23() {
     use twinkeep_core::record::InstanceRecord;
 
@@ -108,12 +95,12 @@ fn pod_range_has_no_reservations_from_version_23() {
         let instance = InstanceRecord::load(&cluster.state, &tenant(number)).unwrap().unwrap();
         instance.addresses().map(|address| address.to_string()).collect::<Vec<_>>()
     };
-    raise(&mut cluster, ClusterVersion::ACCESS_RULES);
+    raise(&mut cluster, version::ACCESS_RULES);
     assert!(move_pod(&mut cluster, "127.0.1.9"));
     assert_eq!(reserve(&mut cluster, 1), ["127.0.1.254", "127.0.2.254"]);
     assert!(!move_pod(&mut cluster, "127.0.1.254"));
 
-    raise(&mut cluster, ClusterVersion::POD_RANGES);
+    raise(&mut cluster, version::POD_RANGES);
     assert!(move_pod(&mut cluster, "127.0.1.254"));
     assert_eq!(reserve(&mut cluster, 2), ["127.0.2.253"]);
     let host = refused(&mut cluster, &[(2, "127.0.2.254")]).to_string();

@@ -35,7 +35,7 @@ fn put(node: &mut Node, rule: Rule) {
 }
 
 fn ruled() -> Node {
-    let mut node = raised(ClusterVersion::APPROVALS);
+    let mut node = raised(version::APPROVALS);
     put(&mut node, rule(INSTANCE, &[ADMIN, DEE, ELI]));
     node
 }
@@ -163,7 +163,7 @@ fn signature_fits_no_other_request_tenant_or_cluster() {
 }
 
 #[test]
-fn rule_needs_two_distinct_approvers_and_cluster_version_25() {
+fn rule_needs_two_distinct_approvers() {
     let (node, valid) = (&mut ruled(), || rule(INSTANCE, &[DEE, ELI]));
     let lists: [&[Person]; 4] = [&[], &[DEE], &[DEE, ("dee", 12)], &[DEE, ("eli", 11)]];
     let thresholds = [0, 1, 3].map(|required| Rule { required, ..valid() });
@@ -171,8 +171,6 @@ fn rule_needs_two_distinct_approvers_and_cluster_version_25() {
         assert_eq!(refusal(node, ApprovalChange::PutRule(invalid).into()), Refusal::Malformed);
     }
     assert_eq!(refusal(node, ask(1, GatedCall { rules: vec![], ..call() })), Refusal::Malformed);
-    let early = refusal(&mut raised(ClusterVersion(24)), ApprovalChange::PutRule(valid()).into());
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early:?}");
 }
 
 #[test]
@@ -221,7 +219,7 @@ fn restore_keeps_the_rules_and_no_approval() {
 
 #[test]
 fn restore_to_before_a_rule_reports_the_lost_protection() {
-    let point = &mut raised(ClusterVersion::APPROVALS);
+    let point = &mut raised(version::APPROVALS);
     let carried = carry_over::go_back(point, |later| {
         put(later, rule(INSTANCE, &[DEE, ELI]));
         approved(later);

@@ -39,19 +39,8 @@ fn edit(node: &mut Node, edit: BackupEdit) -> Option<Schedule> {
 
 fn raised() -> Node {
     let mut node = two_zones();
-    applied(
-        &mut node,
-        Command::RaiseVersion { to: ClusterVersion::BACKUPS, expected: Revision::FIRST },
-    );
+    applied(&mut node, Command::RaiseVersion { to: version::BACKUPS, expected: Revision::FIRST });
     node
-}
-
-#[test]
-fn schedule_needs_its_cluster_version() {
-    let mut node = two_zones();
-    let command = command(&node, set("a", 1));
-    assert_eq!(command.min_version(), ClusterVersion(14));
-    assert!(matches!(refusal(&mut node, command), Refusal::VersionTooLow { .. }));
 }
 
 #[test]
@@ -128,18 +117,8 @@ fn progress(node: &Node) -> Option<Option<u64>> {
 }
 
 #[test]
-fn continuous_backup_needs_cluster_version_18() {
-    let node = &mut secrets::raised(ClusterVersion::ROOT_ROTATION);
-    let recorded = Command::RestoreRecorded { begins: Incarnation::FIRST };
-    for command in [command(node, continuous("a", 1)), shipped(1, None), recorded] {
-        assert_eq!(command.min_version(), ClusterVersion(18));
-        assert!(matches!(refusal(node, command), Refusal::VersionTooLow { .. }));
-    }
-}
-
-#[test]
 fn progress_exists_exactly_while_the_schedule_is_continuous_and_not_paused() {
-    let node = &mut secrets::raised(ClusterVersion::CONTINUOUS_BACKUP);
+    let node = &mut secrets::raised(version::CONTINUOUS_BACKUP);
     edit(node, set("a", 1));
     assert_eq!(progress(node), None);
     edit(node, continuous("a", 1));
@@ -174,11 +153,9 @@ fn links_need_cluster_version_23_and_outlive_the_schedule_of_their_bucket() {
     let node = &mut secrets::raised(ClusterVersion(22));
     edit(node, continuous("a", 1));
     applied(node, shipped(1, Some(1)));
-    let early = command(node, with_receipt.clone());
-    assert!(matches!(refusal(node, early), Refusal::VersionTooLow { .. }));
     assert_eq!(BackupLinks::load(&node.state, &()).unwrap(), None);
 
-    let node = &mut secrets::raised(ClusterVersion::BACKUP_HISTORY);
+    let node = &mut secrets::raised(version::BACKUP_HISTORY);
     edit(node, continuous("a", 1));
     applied(node, shipped(1, Some(1)));
     applied(node, shipped(1, Some(2)));
@@ -194,7 +171,7 @@ fn links_need_cluster_version_23_and_outlive_the_schedule_of_their_bucket() {
 
 #[test]
 fn report_that_is_late_or_for_another_plan_changes_nothing() {
-    let node = &mut secrets::raised(ClusterVersion::CONTINUOUS_BACKUP);
+    let node = &mut secrets::raised(version::CONTINUOUS_BACKUP);
     assert_eq!(refusal(node, shipped(1, Some(1))), Refusal::StaleLogReport);
     edit(node, continuous("a", 1));
     let before = Backups::current(&node.state).unwrap();

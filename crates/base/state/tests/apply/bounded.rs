@@ -17,8 +17,8 @@ use super::costs::cost;
 use super::secrets::{create, raised, refusal, succeeds, version};
 use super::*;
 
-const OLD: ClusterVersion = ClusterVersion::SECRET_ROTATION;
-const NEW: ClusterVersion = ClusterVersion::BOUNDED_STATE;
+const OLD: ClusterVersion = version::SECRET_ROTATION;
+const NEW: ClusterVersion = version::BOUNDED_STATE;
 
 fn raise(node: &mut Node) {
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;

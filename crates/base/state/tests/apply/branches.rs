@@ -8,14 +8,14 @@ use twinkeep_core::credential::{
 use twinkeep_core::lifecycle::LifecycleEdit;
 use twinkeep_core::record::{RecoveryRecord, RestoreRecord};
 use twinkeep_core::state::{Read, Table, Write as _};
-use twinkeep_state::recovery::{CarriedOver, carry_over};
+use twinkeep_state::recovery::CarriedOver;
 
 use super::carry_over::{add, certificate, copy, revoke, shown};
 use super::compromise::{add_credentials, details, start_ca_rotation, valid_credentials};
 use super::secrets::{advance, edit_key, raised, succeeds};
 use super::*;
 
-const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::SECRET_ROTATION, ClusterVersion::NEWEST];
+const VERSIONS: [ClusterVersion; 2] = [version::SECRET_ROTATION, ClusterVersion::NEWEST];
 const HOUR_MS: u64 = 3_600_000;
 
 /// Restores a file as incarnation `number`, that many hours later, and makes changes there.
@@ -51,9 +51,8 @@ pub(super) fn branch(from: &Node, number: u8, changes: impl FnOnce(&mut Node)) -
 
 pub(super) fn restore(point: &Node, others: &[&Node]) -> (Node, CarriedOver) {
     let mut node = copy(point);
-    let others: Vec<_> = others.iter().map(|other| &other.state as &dyn Read).collect();
-    let carried = carry_over(&mut node.state, &others, point.index, START_MS, &RingVerifier);
-    (node, carried.unwrap())
+    let carried = carry_over::migrate_and_carry_over(&mut node, others);
+    (node, carried)
 }
 
 fn switch(node: &mut Node, event: KeyEvent) {
@@ -97,7 +96,7 @@ fn removal_in_a_branch_that_left_before_the_point_is_applied() {
 
 #[test]
 fn before_version_23_a_record_that_a_descendant_lacks_was_revoked() {
-    let mut point = raised(ClusterVersion::SECRET_ROTATION);
+    let mut point = raised(version::SECRET_ROTATION);
     add_credentials(&mut point);
     let descendant = branch(&point, 2, |node| {
         node.state.delete(Table::Cluster, &AccessKey::row(&AccessKeyId::from_random([1; 22])));

@@ -13,6 +13,7 @@ use twinkeep_core::policy::Target;
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::secret::{SecretEdit, Stage};
 use twinkeep_core::state::{Read as _, Table, Write as _};
+use twinkeep_state::legacy;
 use twinkeep_state::recovery::{
     CarriedOver, Item, add_admin, carry_over, fresh_node_id, trust_changes,
 };
@@ -50,15 +51,32 @@ pub(super) fn copy(node: &Node) -> Node {
 pub(super) fn go_back(point: &mut Node, later: impl FnOnce(&mut Node)) -> CarriedOver {
     let mut newest = copy(point);
     later(&mut newest);
-    carry_over(&mut point.state, &[&newest.state], point.index, START_MS, &RingVerifier).unwrap()
+    migrate_and_carry_over(point, &[&newest])
+}
+
+/// Migrates a node's state, and returns the version that it had.
+pub(super) fn migrate(node: &mut Node) -> ClusterVersion {
+    let version = root::cluster(node).version;
+    legacy::migrate(&mut node.state, node.index, &RingVerifier).unwrap();
+    version
+}
+
+/// Takes the steps of a restore.
+pub(super) fn migrate_and_carry_over(point: &mut Node, others: &[&Node]) -> CarriedOver {
+    let mut others: Vec<_> = others.iter().map(|other| copy(other)).collect();
+    let versions: Vec<_> = others.iter_mut().map(migrate).collect();
+    let others: Vec<_> = others.iter().map(|other| &other.state as _).zip(versions).collect();
+    let version = migrate(point);
+    carry_over((&mut point.state, version), &others, point.index, START_MS, &RingVerifier).unwrap()
 }
 
 /// As [`go_back`], and asserts that nothing is written. Returns the list for review.
 fn listed(point: &mut Node, later: impl FnOnce(&mut Node)) -> Vec<String> {
-    let before = point.state.clone();
+    let mut before = copy(point);
+    migrate(&mut before);
     let carried = go_back(point, later);
     assert_eq!(shown(&carried.applied), NO_ITEMS);
-    assert!(point.state == before && !carried.needs_admin, "{carried:?}");
+    assert!(point.state == before.state && !carried.needs_admin, "{carried:?}");
     shown(&carried.review)
 }
 
@@ -76,7 +94,7 @@ fn equal_states_have_no_differences() {
 
 #[test]
 fn every_kind_of_credential_is_revoked_again() {
-    for version in [ClusterVersion::ACCESS_POINTS, ClusterVersion::NEWEST] {
+    for version in [version::ACCESS_POINTS, ClusterVersion::NEWEST] {
         let node = &mut raised(version);
         add_credentials(node);
         let carried = go_back(node, |node| {
@@ -155,14 +173,16 @@ fn later_certificates_get_records_and_later_tokens_are_lost() {
 }
 
 #[test]
-fn revocation_that_the_cluster_version_cannot_store_is_listed_first() {
-    let review = listed(&mut raised(ClusterVersion::EXTERNAL), |node| {
+fn revocation_is_applied_to_a_point_whose_version_had_no_credential_records() {
+    let node = &mut raised(version::EXTERNAL);
+    let carried = go_back(node, |node| {
         raise(node);
         succeeds(node, create_key(2));
         add(node, certificate(1), "app");
         revoke(node, certificate(2));
     });
-    assert!(review.len() > 1 && review[0].starts_with("certificate: valid again"), "{review:?}");
+    assert_eq!(shown(&carried.applied), ["certificate: revoked"]);
+    assert!(Credential::load(&node.state, &certificate(2)).unwrap().unwrap().revoked_ms.is_some());
 }
 
 #[test]
@@ -184,20 +204,13 @@ fn revoking_the_last_admin_needs_a_new_one() {
 }
 
 #[test]
-fn new_admin_is_stored_as_far_as_the_cluster_version_allows() {
-    for (version, has_records) in
-        [(ClusterVersion::EXTERNAL, false), (ClusterVersion::NEWEST, true)]
-    {
-        let node = &mut raised(version);
-        let rows = |node: &Node| node.state.scan(Table::Cluster, &[], &[], usize::MAX).unwrap();
-        let before = rows(node);
-        add_admin(&mut node.state, Serial([1; 16]), details("new"), node.index, &RingVerifier)
-            .unwrap();
-        let binding = Binding::load(&node.state, &caller("new")).unwrap().unwrap();
-        assert!(binding.can_manage_access(None));
-        assert_eq!(valid_credentials(node) == [certificate(1)], has_records);
-        assert_eq!(rows(node) != before, has_records);
-    }
+fn new_admin_gets_the_role_and_a_record_of_its_certificate() {
+    let node = &mut raised(version::EXTERNAL);
+    migrate(node);
+    add_admin(&mut node.state, Serial([1; 16]), details("new"), node.index, &RingVerifier).unwrap();
+    let binding = Binding::load(&node.state, &caller("new")).unwrap().unwrap();
+    assert!(binding.can_manage_access(None));
+    assert_eq!(valid_credentials(node), [certificate(1)]);
 }
 
 #[test]
@@ -282,7 +295,7 @@ fn later_deletions_are_only_listed() {
 
 #[test]
 fn later_roles_policies_and_secret_versions_are_only_listed() {
-    let node = &mut raised(ClusterVersion::ACCESS_POINTS);
+    let node = &mut raised(version::ACCESS_POINTS);
     let bind = |role, expected| {
         let grants = vec![Grant { role, scope: Scope::Cluster }];
         Command::SetBinding { caller: caller("app"), grants, expected }

@@ -1,7 +1,6 @@
 //! The steps of a CA rotation.
 
 use twinkeep_core::ca::{self, CaChange, CaEdit, CaRecord, CaRefusal, CaSet};
-use twinkeep_core::credential::{CredentialChange, CredentialId, Details, Serial};
 use twinkeep_core::lifecycle::Erasure;
 use twinkeep_core::record::SealedBlob;
 
@@ -60,7 +59,7 @@ fn stored_keys(node: &Node, generation: u32) -> usize {
 
 #[test]
 fn rotation_swaps_the_roots_and_erases_the_dropped_keys() {
-    let node = &mut at_version(ClusterVersion::ROOT_ROTATION);
+    let node = &mut at_version(version::ROOT_ROTATION);
     for key in ca_keys(0) {
         key.store(&mut node.state);
     }
@@ -90,7 +89,7 @@ fn rotation_swaps_the_roots_and_erases_the_dropped_keys() {
 
 #[test]
 fn start_needs_an_unused_generation_with_its_three_keys() {
-    let node = &mut at_version(ClusterVersion::ROOT_ROTATION);
+    let node = &mut at_version(version::ROOT_ROTATION);
     for edit in [CaEdit::Swap, CaEdit::DropOther] {
         assert_eq!(take_step(node, edit), Err(Refusal::Ca(CaRefusal::NotStarted)));
     }
@@ -110,26 +109,4 @@ fn start_needs_an_unused_generation_with_its_three_keys() {
     assert_eq!(take_step(node, start(1)), used);
     take_step(node, start(2)).unwrap();
     assert_eq!(stored(node).unwrap().first_created_ms, 1);
-}
-
-#[test]
-fn ca_generations_need_cluster_version_17() {
-    let node = &mut at_version(ClusterVersion::SCALING);
-    assert!(matches!(take_step(node, start(1)), Err(Refusal::VersionTooLow { .. })));
-    let record = |generation| {
-        let details = Details {
-            caller: caller("app"),
-            sha256: Digest([0; 32]),
-            created_by: None,
-            created_ms: 0,
-            expires_ms: 1,
-            description: Default::default(),
-            renewal_of: None,
-            generation,
-            is_final: false,
-        };
-        Command::from(CredentialChange::Add(CredentialId::Certificate(Serial([1; 16])), details))
-    };
-    assert!(matches!(refusal(node, record(Some(1))), Refusal::VersionTooLow { .. }));
-    assert!(matches!(node.apply_one(record(None)), Outcome::Applied(_)));
 }

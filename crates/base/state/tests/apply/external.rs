@@ -3,7 +3,6 @@
 use twinkeep_core::access_key::{AccessKey, AccessKeyChange, AccessKeyId};
 use twinkeep_core::external::{ExternalChange, ExternalRefusal};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::key::KeySpec;
 use twinkeep_core::record::{BackendKind, InstanceKind};
 use twinkeep_testkit::records::sealed;
 
@@ -13,10 +12,7 @@ const EXTERNAL: InstanceId = InstanceId::from_bytes([0x78; 16]);
 
 fn raised() -> Node {
     let mut node = two_zones();
-    applied(
-        &mut node,
-        Command::RaiseVersion { to: ClusterVersion::EXTERNAL, expected: Revision::FIRST },
-    );
+    applied(&mut node, Command::RaiseVersion { to: version::EXTERNAL, expected: Revision::FIRST });
     node
 }
 
@@ -38,20 +34,6 @@ fn create(number: u8) -> Command {
 fn succeeds(node: &mut Node, command: Command) {
     let outcome = node.apply_one(command);
     assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
-}
-
-#[test]
-fn nothing_that_older_members_cannot_read_is_stored_before_version_12() {
-    let Command::CreateKey(mut gcm) = create_key(1) else { panic!() };
-    gcm.spec = KeySpec::Aes256Gcm;
-    for command in [external_instance(), Command::CreateKey(gcm), create(1)] {
-        assert_eq!(command.min_version(), ClusterVersion::EXTERNAL);
-        assert!(matches!(
-            refusal(&mut two_zones(), command.clone()),
-            Refusal::VersionTooLow { .. }
-        ));
-        succeeds(&mut raised(), command);
-    }
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn state_size_levels_off_under_steady_writes_and_deletions() {
 
 #[test]
 fn new_records_expire_old_ones_only_from_version_16() {
-    for (version, left) in [(ClusterVersion::TENANTS, 488), (ClusterVersion::SCALING, 88)] {
+    for (version, left) in [(version::TENANTS, 488), (version::SCALING, 88)] {
         let mut node = raised(version);
         add_records(&mut node, 5);
         tick(&mut node, START_MS + TokenRecord::TTL_MS);
@@ -112,7 +112,7 @@ fn new_records_expire_old_ones_only_from_version_16() {
 
 #[test]
 fn backlog_is_reported_until_ticks_have_removed_it() {
-    let mut node = raised(ClusterVersion::SCALING);
+    let mut node = raised(version::SCALING);
     add_records(&mut node, 6);
     let now = START_MS + 2 * DAY_MS;
     for left in [688, 176, 0] {
@@ -123,7 +123,7 @@ fn backlog_is_reported_until_ticks_have_removed_it() {
 
 #[test]
 fn records_from_after_a_clock_correction_expire() {
-    let mut node = raised(ClusterVersion::SCALING);
+    let mut node = raised(version::SCALING);
     let ahead_ms = START_MS + 365 * DAY_MS;
     tick(&mut node, ahead_ms);
     succeeds(&mut node, Command::SetClock { unix_ms: START_MS, expected_ms: ahead_ms });
@@ -185,7 +185,7 @@ fn credentials_at(node: &mut Node, unix_ms: u64) -> usize {
 
 #[test]
 fn expired_tokens_of_idle_callers_are_removed_from_version_16() {
-    for (version, left) in [(ClusterVersion::TENANTS, 100), (ClusterVersion::SCALING, 70)] {
+    for (version, left) in [(version::TENANTS, 100), (version::SCALING, 70)] {
         let mut node = raised(version);
         tick(&mut node, START_MS);
         add_bearer_tokens(&mut node);
@@ -198,7 +198,7 @@ fn expired_tokens_of_idle_callers_are_removed_from_version_16() {
 
 #[test]
 fn tokens_survive_a_clock_that_jumps_ahead() {
-    let mut node = raised(ClusterVersion::SCALING);
+    let mut node = raised(version::SCALING);
     add_bearer_tokens(&mut node);
     let ahead_ms = START_MS + 365 * DAY_MS;
     for day in 0..7 {

@@ -29,10 +29,6 @@ fn sites() -> Vec<Site> {
 
 fn connected() -> Node {
     let mut node = two_zones();
-    applied(
-        &mut node,
-        Command::RaiseVersion { to: ClusterVersion::HARDWARE, expected: Revision::FIRST },
-    );
     let Command::CreateInstance(mut new) = create_instance("hardware", HARDWARE) else { panic!() };
     new.kind = InstanceKind::Hardware;
     let access = Access {
@@ -93,10 +89,8 @@ fn connection_elsewhere_replaces_an_assignment_unless_it_was_withdrawn() {
         let expected = stored(node).revision;
         Command::from(HsmChange::Assign { instance: HARDWARE, expected, assignment })
     };
-    let early = assign(&node, Assignment::default());
-    assert!(matches!(refusal(&mut node, early), Refusal::VersionTooLow { .. }));
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    applied(&mut node, Command::RaiseVersion { to: ClusterVersion::TENANTS, expected });
+    applied(&mut node, Command::RaiseVersion { to: version::TENANTS, expected });
 
     let connection = *stored(&node).hsm.unwrap();
     let elsewhere = Assignment { sites: sites(), user: "other".into() };
@@ -203,7 +197,7 @@ fn instance_status_has_exactly_these_transitions() {
 fn node_cannot_move_to_a_reserved_address() {
     let mut node = connected();
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    applied(&mut node, Command::RaiseVersion { to: ClusterVersion::ADDRESSES, expected });
+    applied(&mut node, Command::RaiseVersion { to: version::ADDRESSES, expected });
     let refusal = addresses::refused(&mut node, &[(1, "127.0.1.254")]).to_string();
     assert!(refusal.contains("belongs to instance"), "{refusal}");
 }

@@ -15,11 +15,11 @@ use super::costs::{
 use super::secrets::{refusal, succeeds};
 use super::*;
 
-const BEFORE: ClusterVersion = ClusterVersion::TENANTS;
+const BEFORE: ClusterVersion = version::TENANTS;
 
 pub(super) fn raise(node: &mut Node) {
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    succeeds(node, Command::RaiseVersion { to: ClusterVersion::SCALING, expected });
+    succeeds(node, Command::RaiseVersion { to: version::SCALING, expected });
 }
 
 pub(super) fn rows(node: &Node, prefixes: &[&str]) -> Rows {
@@ -54,7 +54,7 @@ fn with_history(version: ClusterVersion) -> Node {
 
 #[test]
 fn raise_builds_the_indexes_that_commands_would_have_kept() {
-    let (mut upgraded, kept) = (with_history(BEFORE), with_history(ClusterVersion::SCALING));
+    let (mut upgraded, kept) = (with_history(BEFORE), with_history(version::SCALING));
     assert!(rows(&upgraded, &["index/", "count/"]).is_empty(), "older nodes write neither");
     raise(&mut upgraded);
     assert_eq!(rows(&upgraded, &["index/", "count/"]), rows(&kept, &["index/", "count/"]));
@@ -65,7 +65,7 @@ fn raise_builds_the_indexes_that_commands_would_have_kept() {
 /// Every node must derive the same rows, whatever its release.
 #[test]
 fn index_rows_are_frozen() {
-    let node = with_history(ClusterVersion::SCALING);
+    let node = with_history(version::SCALING);
     let terms = |kind: &str, row: &[u8]| -> Vec<Vec<u8>> {
         let mut own = rows(&node, &[kind]);
         own.retain(|(_, value)| value.as_slice() == row);
@@ -123,7 +123,7 @@ fn rules_about_instances_hold_before_and_after_the_raise() {
 
 #[test]
 fn stored_counts_enforce_the_limits_of_instances_and_access_keys() {
-    let node = &mut with_history(ClusterVersion::SCALING);
+    let node = &mut with_history(version::SCALING);
     for row in ["count/instance/", "count/access-key/"] {
         node.state.put(Table::Cluster, row.as_bytes(), 4096_u64.to_be_bytes().to_vec());
     }
@@ -138,7 +138,7 @@ fn stored_counts_enforce_the_limits_of_instances_and_access_keys() {
 
 #[test]
 fn list_of_a_shared_name_stays_short_and_loses_no_tenant() {
-    for version in [BEFORE, ClusterVersion::SCALING] {
+    for version in [BEFORE, version::SCALING] {
         let node = &mut with_tenants(version, 12);
         if version == BEFORE {
             assert!(rows(node, &["shared/"]).is_empty());

@@ -10,14 +10,6 @@ fn zone(name: &str) -> ZoneName {
     name.parse().unwrap()
 }
 
-/// Two zones at the version that says who shall lead.
-fn raised() -> Node {
-    let mut node = two_zones();
-    let to = ClusterVersion::LEADERSHIP;
-    applied(&mut node, Command::RaiseVersion { to, expected: Revision::FIRST });
-    node
-}
-
 fn set(preferred: Option<&str>, drained: Option<&str>, expected: Option<u64>) -> Command {
     let (preferred, drained) = (preferred.map(zone), drained.map(zone));
     let expected = expected.map(|revision| Revision::new(revision).unwrap());
@@ -30,7 +22,7 @@ fn degrade(lost: &str) -> Command {
 
 #[test]
 fn zones_are_set_and_taken_back_at_the_revision_that_was_seen() {
-    let mut node = raised();
+    let mut node = two_zones();
     applied(&mut node, set(Some("a"), None, None));
     applied(&mut node, set(Some("a"), Some("b"), Some(1)));
     let record = LeadershipRecord::load(&node.state, &()).unwrap().unwrap();
@@ -45,7 +37,7 @@ fn zones_are_set_and_taken_back_at_the_revision_that_was_seen() {
 
 #[test]
 fn zone_without_data_voters_is_neither_preferred_nor_drained() {
-    let mut node = raised();
+    let mut node = two_zones();
     for name in ["w", "nowhere"] {
         let none = Refusal::NoDataZone(zone(name));
         assert_eq!(refusal(&mut node, set(Some(name), None, None)), none);
@@ -56,14 +48,12 @@ fn zone_without_data_voters_is_neither_preferred_nor_drained() {
 #[test]
 fn last_zone_with_data_is_not_drained() {
     let mut node = Node::initialized();
-    let to = ClusterVersion::LEADERSHIP;
-    applied(&mut node, Command::RaiseVersion { to, expected: Revision::FIRST });
     assert_eq!(refusal(&mut node, set(None, Some("a"), None)), Refusal::LastDataZone(zone("a")));
 }
 
 #[test]
 fn only_one_zone_is_drained_at_a_time() {
-    let mut node = raised();
+    let mut node = two_zones();
     applied(&mut node, set(None, Some("a"), None));
     let (drained, asked) = (zone("a"), zone("b"));
     let other = Refusal::OtherZoneDrained { drained, zone: asked };
@@ -72,7 +62,7 @@ fn only_one_zone_is_drained_at_a_time() {
 
 #[test]
 fn zone_is_not_drained_while_the_other_one_lacks_something() {
-    let mut node = raised();
+    let mut node = two_zones();
     applied(&mut node, degrade("b"));
     let mode = Box::new(Mode::Degraded { zone: zone("b") });
     let needed = Refusal::ZoneNeeded { zone: zone("a"), mode };
@@ -81,16 +71,8 @@ fn zone_is_not_drained_while_the_other_one_lacks_something() {
 }
 
 #[test]
-fn older_cluster_refuses_leadership_changes() {
-    let mut node = Node::initialized();
-    let (present, needed) = (ClusterVersion(1), ClusterVersion::LEADERSHIP);
-    let low = Refusal::VersionTooLow { present, needed };
-    assert_eq!(refusal(&mut node, set(Some("a"), None, None)), low);
-}
-
-#[test]
 fn initial_preferred_zone_applies_until_it_is_changed() {
-    let mut node = raised();
+    let mut node = two_zones();
     let mut cluster = ClusterRecord::load(&node.state, &()).unwrap().unwrap();
     assert_eq!(Leadership::read(&node.state).unwrap().0.home(), None);
     cluster.preferred_zone = Some(zone("a"));

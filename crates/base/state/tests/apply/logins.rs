@@ -11,7 +11,7 @@ use super::*;
 #[test]
 fn replay_of_any_earlier_change_leaves_the_state_unchanged() {
     let (mut node, instance, id) =
-        (raised(ClusterVersion::LOGINS), InstanceId::CLUSTER, TokenId::from_bytes([1; 16]));
+        (raised(version::LOGINS), InstanceId::CLUSTER, TokenId::from_bytes([1; 16]));
     let key = RoleKey { instance, mount: "approle".parse().unwrap(), name: "web".parse().unwrap() };
     let app = AppRole {
         role_id: "id".parse().unwrap(),

@@ -36,6 +36,8 @@ mod tenancy;
 mod timing;
 mod transit;
 mod unsealer;
+mod upgrade;
+mod version;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use twinkeep_core::access::{Grant, Role, Scope};
@@ -108,7 +110,7 @@ impl Node {
             cluster: ClusterRecord {
                 id: CLUSTER,
                 incarnation: Incarnation::FIRST,
-                version: ClusterVersion(1),
+                version: ClusterVersion::OLDEST_READ,
                 epoch: Epoch::FIRST,
                 command_keys: vec![CommandKey { epoch: Epoch::FIRST, public: public(&self.key) }],
                 roots: Roots { node: vec![1], caller: vec![2], endpoint: vec![3] },
@@ -428,19 +430,10 @@ fn garbage_is_a_refusal_and_never_a_panic() {
 
 #[test]
 fn command_sees_a_cluster_change_earlier_in_its_batch() {
-    let to = ClusterVersion::ZONE_GUARANTEES;
-    let marker = Command::ZoneDurable { upto: 1, judged_under: None };
-    let raise = Command::RaiseVersion { to, expected: Revision::FIRST };
-    let outcomes = Node::initialized().apply(vec![
-        marker.clone(),
-        create_key(1),
-        raise,
-        create_key(2),
-        marker,
-    ]);
-    let too_low = Refusal::VersionTooLow { present: ClusterVersion(1), needed: to };
-    assert_eq!(outcomes[0], Outcome::Refused(too_low));
-    assert_eq!(outcomes[4], Outcome::Applied(Applied::Cluster));
+    let raise = || Command::RaiseVersion { to: ClusterVersion::NEWEST, expected: Revision::FIRST };
+    let outcomes = Node::initialized().apply(vec![create_key(1), raise(), create_key(2), raise()]);
+    assert_eq!(outcomes[1], Outcome::Applied(Applied::Cluster));
+    assert!(matches!(outcomes[3], Outcome::Refused(Refusal::RevisionMismatch { .. })));
 }
 
 #[test]
@@ -510,8 +503,6 @@ fn repeated_token_returns_the_first_outcome_and_a_reused_one_is_refused() {
 #[test]
 fn late_repetition_does_not_undo_what_was_done_since() {
     let mut node = Node::initialized();
-    let to = ClusterVersion::KEPT_REFUSALS;
-    node.apply_one(Command::RaiseVersion { to, expected: Revision::FIRST });
     node.apply_one(create_key(1));
     let key = KeyId::from_bytes([1; 16]);
     let move_key = |event, expected| {
@@ -665,20 +656,15 @@ fn node_id_of_a_removed_node_is_never_given_again() {
 #[test]
 fn removal_is_no_earlier_than_its_signature_while_the_clock_is_stopped() {
     let later_ms = START_MS + 7_200_000;
-    let versions =
-        [(ClusterVersion::KEPT_REFUSALS, START_MS), (ClusterVersion::SIGNED_REMOVALS, later_ms)];
-    for (to, kept_ms) in versions {
-        let mut cluster = Node::initialized();
-        cluster.apply_one(Command::RaiseVersion { to, expected: Revision::FIRST });
-        let learner = record(2, NodeRole::Data, "b", 1, Standing::Learner);
-        admitted_and_joined(&mut cluster, &learner);
-        cluster.wall_ms = later_ms;
-        let change =
-            StandingChange { node: learner.id, to: Standing::Removed, expected: Revision::FIRST };
-        cluster.apply_one(Command::SetStandings { changes: vec![change] });
-        let removed = NodeRecord::load(&cluster.state, &learner.id).unwrap().unwrap();
-        assert_eq!(removed.removed_ms, Some(kept_ms), "{to:?}");
-    }
+    let mut cluster = Node::initialized();
+    let learner = record(2, NodeRole::Data, "b", 1, Standing::Learner);
+    admitted_and_joined(&mut cluster, &learner);
+    cluster.wall_ms = later_ms;
+    let change =
+        StandingChange { node: learner.id, to: Standing::Removed, expected: Revision::FIRST };
+    cluster.apply_one(Command::SetStandings { changes: vec![change] });
+    let removed = NodeRecord::load(&cluster.state, &learner.id).unwrap().unwrap();
+    assert_eq!(removed.removed_ms, Some(later_ms));
 }
 
 #[test]
@@ -686,12 +672,7 @@ fn clock_is_set_back_once_and_takes_removals_with_it() {
     let mut cluster = Node::initialized();
     let (ahead_ms, right_ms) = (START_MS + 365 * 86_400_000, START_MS + 1_000);
     let set_back = || Command::SetClock { unix_ms: right_ms, expected_ms: ahead_ms };
-    let too_early = cluster.apply_one(set_back());
-    assert!(matches!(too_early, Outcome::Refused(Refusal::VersionTooLow { .. })), "{too_early:?}");
-    cluster.apply_one(Command::RaiseVersion {
-        to: ClusterVersion::SET_CLOCK,
-        expected: Revision::FIRST,
-    });
+    cluster.apply_one(Command::RaiseVersion { to: version::SET_CLOCK, expected: Revision::FIRST });
     let learner = record(2, NodeRole::Data, "b", 1, Standing::Learner);
     admitted_and_joined(&mut cluster, &learner);
     cluster.wall_ms = ahead_ms;

@@ -11,8 +11,7 @@ fn approve(voter: u64, expected: Option<Revision>) -> Command {
 
 fn raised() -> Node {
     let mut node = two_zones();
-    assert!(matches!(refusal(&mut node, approve(1, None)), Refusal::VersionTooLow { .. }));
-    let to = ClusterVersion::SIGNED_MEMBERSHIP;
+    let to = version::SIGNED_MEMBERSHIP;
     applied(&mut node, Command::RaiseVersion { to, expected: Revision::FIRST });
     node
 }

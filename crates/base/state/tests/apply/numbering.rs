@@ -81,18 +81,19 @@ fn numbers_continue_in_the_new_range_after_a_restore_or_a_recovery() {
 }
 
 #[test]
-fn restore_below_version_18_keeps_the_numbers_and_stores_no_record() {
-    let node = &mut raised(ClusterVersion::ROOT_ROTATION);
+fn restore_of_an_earlier_release_skips_the_lost_numbers_too() {
+    let node = &mut raised(version::ROOT_ROTATION);
     succeeds(node, secrets::create());
+    carry_over::migrate(node);
     restored(node);
-    assert_eq!(RestoreRecord::load(&node.state, &()).unwrap(), None);
-    assert_eq!([10_001, 2].map(|to| rotates_to(node, 1, to)), [false, true]);
-    assert_eq!(put(node, 2), "v2");
+    assert!(RestoreRecord::load(&node.state, &()).unwrap().is_some());
+    assert_eq!([2, 10_001].map(|to| rotates_to(node, 1, to)), [false, true]);
+    assert_eq!(put(node, 2), "v1000000001");
 }
 
 #[test]
 fn ranges_end_without_overflow_and_cover_only_inherited_keys() {
-    let node = raised(ClusterVersion::CONTINUOUS_BACKUP);
+    let node = raised(version::CONTINUOUS_BACKUP);
     let first =
         KeyVersionRecord::load(&node.state, &(KEY, KeyVersionNumber::FIRST)).unwrap().unwrap();
     let cluster = |incarnation| ClusterRecord {

@@ -9,13 +9,11 @@ fn stored(node: &Node) -> Option<RateLimits> {
 }
 
 #[test]
-fn upgraded_cluster_has_no_rate_limits_until_they_are_set() {
+fn replay_does_not_undo_a_change_of_the_rate_limits() {
     let mut node = Node::initialized();
     let first = || Command::SetRateLimits { to: RateLimits::INITIAL, expected: None };
-    let early = refusal(&mut node, first());
-    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early:?}");
 
-    let to = ClusterVersion::SCALING;
+    let to = version::SCALING;
     applied(&mut node, Command::RaiseVersion { to, expected: Revision::FIRST });
     assert_eq!(stored(&node), None);
     applied(&mut node, first());

@@ -446,12 +446,6 @@ fn fresh_seal_takes_the_place_of_all_others() {
     };
     let first_node = FirstNode { seal: Some((seal.clone(), root.clone())), ..first_node() };
     let index = cluster.index + 1;
-    let mut older = cluster.state.clone();
-    let record = ClusterRecord::load(&older, &()).unwrap().unwrap();
-    ClusterRecord { version: ClusterVersion::TENANTS, ..record }.store(&mut older);
-    restore(&mut older, first_node.clone(), life(2), index, NOW_MS).unwrap().unwrap();
-    assert_eq!(FullErasure::load(&older, &()).unwrap(), None);
-
     restore(&mut cluster.state, first_node, life(2), index, NOW_MS).unwrap().unwrap();
     assert_eq!(FullErasure::load(&cluster.state, &()).unwrap(), Some(FullErasure { index }));
     assert_eq!(SealRecord::all(&cluster.state).unwrap(), [seal]);

@@ -28,7 +28,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// A cluster with a Shamir seal, an instance and key 1.
 pub(super) fn ready() -> Node {
-    let mut node = raised(ClusterVersion::ROOT_ROTATION);
+    let mut node = raised(version::ROOT_ROTATION);
     seal(0).store(&mut node.state);
     cluster_record(RecordKind::RootKey, &[0; 8]).store(&mut node.state);
     cluster_record(RecordKind::EpochKey, &1_u32.to_be_bytes()).store(&mut node.state);
@@ -180,14 +180,6 @@ pub(super) fn store_imports(node: &mut Node) {
         reserved_for: None,
     }
     .store(&mut node.state);
-}
-
-#[test]
-fn ceremony_needs_its_cluster_version() {
-    let node = &mut raised(ClusterVersion::SCALING);
-    let command = stage(&ceremony(next_order(node), 2));
-    assert_eq!(command.min_version(), ClusterVersion(17));
-    assert!(matches!(refusal(node, command), Refusal::VersionTooLow { .. }));
 }
 
 #[test]

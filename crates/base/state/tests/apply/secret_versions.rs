@@ -3,7 +3,7 @@
 use twinkeep_core::lifecycle::Erasure;
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_core::secret::{
-    History, NewVersion, Secret, SecretEdit, Selection, Stage, Value, VersionState,
+    NewVersion, Secret, SecretEdit, Selection, Stage, Value, VersionState,
 };
 
 use super::secrets::{create, edit, raised, refusal, succeeds, version};
@@ -28,29 +28,15 @@ fn destroy_first() -> SecretEdit {
 
 #[test]
 fn older_versions_get_numbers_that_stay_fixed_from_version_20() {
-    let mut node = raised(ClusterVersion::POST_QUANTUM);
+    let mut node = raised(version::POST_QUANTUM);
     succeeds(&mut node, create());
     for (value, id) in (2..).zip(["", "", "a", "v900", "", "b", "", "", "", "", "c"]) {
         put(&mut node, value, id);
     }
     assert!(secret(&node).versions.iter().all(|version| version.number.is_none()));
-    let import =
-        SecretEdit::Import(History { number: 50, created_ms: None, deletion_ms: None }, None);
-    let metadata = Some(Default::default());
-    let update = SecretEdit::Update {
-        description: None,
-        key: None,
-        tags: Default::default(),
-        untag: Vec::new(),
-        metadata,
-    };
-    for new in [destroy_first(), import, update] {
-        let command = edit(&node, new);
-        assert!(matches!(refusal(&mut node, command), Refusal::VersionTooLow { .. }));
-    }
 
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    applied(&mut node, Command::RaiseVersion { to: ClusterVersion::VAULT_API, expected });
+    applied(&mut node, Command::RaiseVersion { to: version::VAULT_API, expected });
     let numbers = |node: &Node| {
         let texts: Vec<_> =
             secret(node).numbered().map(|(number, one)| format!("{number}={}", one.id)).collect();
@@ -64,7 +50,7 @@ fn older_versions_get_numbers_that_stay_fixed_from_version_20() {
 
 #[test]
 fn destroyed_value_is_erased_and_a_concurrent_re_encryption_does_not_store_it_again() {
-    let mut node = raised(ClusterVersion::VAULT_API);
+    let mut node = raised(version::VAULT_API);
     succeeds(&mut node, create());
     let before = Erasure::load(&node.state, &()).unwrap();
     let command = edit(&node, destroy_first());

@@ -94,20 +94,8 @@ pub(super) fn advance(node: &mut Node, by_ms: u64) {
 }
 
 #[test]
-fn nothing_that_older_members_cannot_read_is_stored_before_version_13() {
-    let mut node = raised(ClusterVersion::EXTERNAL);
-    let revoke = CredentialChange::Revoke {
-        id: CredentialId::Certificate(Serial([1; 16])),
-        details: None,
-        whole_chain: true,
-    };
-    for command in [
-        create(),
-        attach(Target::Key(KeyId::from_bytes([1; 16])), Some(Revision::FIRST)),
-        revoke.into(),
-    ] {
-        assert!(matches!(refusal(&mut node, command), Refusal::VersionTooLow { .. }));
-    }
+fn bindings_are_not_counted_before_version_13() {
+    let mut node = raised(version::EXTERNAL);
     let before = node.state.scan(Table::Cluster, &[], &[], usize::MAX).unwrap();
     succeeds(
         &mut node,
@@ -118,7 +106,7 @@ fn nothing_that_older_members_cannot_read_is_stored_before_version_13() {
 
 #[test]
 fn replay_brings_back_neither_an_old_value_nor_a_deleted_secret() {
-    let mut node = raised(ClusterVersion::SECRETS);
+    let mut node = raised(version::SECRETS);
     succeeds(&mut node, create());
     let put = edit(&node, SecretEdit::Put(version(2), vec![Stage::current()]));
     succeeds(&mut node, put.clone());
@@ -138,12 +126,12 @@ fn create_named(name: &str, number: u8) -> Command {
 
 #[test]
 fn deletion_refuses_only_the_outdated_creation_of_the_same_name() {
-    for version in [ClusterVersion::APPROVALS, ClusterVersion::INDEPENDENT_SECRETS] {
+    for version in [version::APPROVALS, version::INDEPENDENT_SECRETS] {
         let mut node = raised(version);
         succeeds(&mut node, create());
         let delete = edit(&node, SecretEdit::ForceDelete);
         succeeds(&mut node, delete);
-        if version < ClusterVersion::INDEPENDENT_SECRETS {
+        if version < version::INDEPENDENT_SECRETS {
             let refused = refusal(&mut node, create_named("other", 2));
             assert!(matches!(refused, Refusal::RevisionMismatch { .. }));
         } else {
@@ -157,7 +145,7 @@ fn deletion_refuses_only_the_outdated_creation_of_the_same_name() {
 /// The deletion may have released the database account whose claim refused the first attempt.
 #[test]
 fn deletion_refuses_every_outdated_creation_of_a_rotating_secret() {
-    let mut node = raised(ClusterVersion::INDEPENDENT_SECRETS);
+    let mut node = raised(version::INDEPENDENT_SECRETS);
     succeeds(&mut node, create());
     let delete = edit(&node, SecretEdit::ForceDelete);
     succeeds(&mut node, delete);
@@ -192,7 +180,7 @@ fn outdated_creation_is_refused_if_the_journal_or_the_quota_leaves_doubt() {
         },
     ];
     for doubt in doubts {
-        let mut node = raised(ClusterVersion::INDEPENDENT_SECRETS);
+        let mut node = raised(version::INDEPENDENT_SECRETS);
         succeeds(&mut node, create());
         let delete = edit(&node, SecretEdit::ForceDelete);
         succeeds(&mut node, delete);
@@ -205,7 +193,7 @@ fn outdated_creation_is_refused_if_the_journal_or_the_quota_leaves_doubt() {
 
 #[test]
 fn deletion_waits_for_its_window_and_after_a_clock_step_for_an_operator() {
-    let mut node = raised(ClusterVersion::SECRETS);
+    let mut node = raised(version::SECRETS);
     succeeds(&mut node, create());
     let schedule = edit(&node, SecretEdit::ScheduleDeletion(7));
     succeeds(&mut node, schedule);
@@ -220,7 +208,7 @@ fn deletion_waits_for_its_window_and_after_a_clock_step_for_an_operator() {
 
 #[test]
 fn release_of_an_instance_deletes_its_secrets_and_policies() {
-    let mut node = raised(ClusterVersion::SECRETS);
+    let mut node = raised(version::SECRETS);
     succeeds(&mut node, create());
     succeeds(&mut node, attach(Target::Caller(caller("guest"), "p".parse().unwrap()), None));
     for target in [Target::Key(KeyId::from_bytes([1; 16])), Target::Secret("db".parse().unwrap())] {
@@ -256,13 +244,13 @@ pub(super) fn edit_key(node: &Node, edit: LifecycleEdit) -> Command {
 
 fn raise_to_15(node: &mut Node) {
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    succeeds(node, Command::RaiseVersion { to: ClusterVersion::TENANTS, expected });
+    succeeds(node, Command::RaiseVersion { to: version::TENANTS, expected });
 }
 
 #[test]
 fn secret_from_before_version_15_holds_only_deletions_scheduled_afterwards() {
     for is_scheduled_before in [true, false] {
-        let mut node = raised(ClusterVersion::ACCESS_POINTS);
+        let mut node = raised(version::ACCESS_POINTS);
         succeeds(&mut node, create());
         assert_eq!(node.state.scan(Table::Cluster, b"secret-key/", &[], 1).unwrap(), []);
         let schedule = edit_key(&node, LifecycleEdit::ScheduleDeletion(7));
@@ -282,7 +270,7 @@ fn secret_from_before_version_15_holds_only_deletions_scheduled_afterwards() {
 
 #[test]
 fn clock_step_pauses_a_deletion_that_waits_for_a_secret() {
-    let mut node = raised(ClusterVersion::TENANTS);
+    let mut node = raised(version::TENANTS);
     succeeds(&mut node, create());
     let schedule = edit_key(&node, LifecycleEdit::ScheduleDeletion(7));
     succeeds(&mut node, schedule);
@@ -298,7 +286,7 @@ fn clock_step_pauses_a_deletion_that_waits_for_a_secret() {
 
 #[test]
 fn release_of_an_instance_destroys_a_key_that_waits_for_a_secret() {
-    let mut node = raised(ClusterVersion::TENANTS);
+    let mut node = raised(version::TENANTS);
     succeeds(&mut node, create());
     let schedule = edit_key(&node, LifecycleEdit::ScheduleDeletion(366));
     succeeds(&mut node, schedule);
@@ -321,7 +309,7 @@ fn release_of_an_instance_destroys_a_key_that_waits_for_a_secret() {
 
 #[test]
 fn certificate_is_kept_until_its_key_is_destroyed() {
-    let mut node = raised(ClusterVersion::KEY_CERTIFICATES);
+    let mut node = raised(version::KEY_CERTIFICATES);
     let rows = |node: &Node| node.state.scan(Table::Cluster, b"key-certificate/", &[], 2).unwrap();
     let certificate = Some((twinkeep_core::id::KeyVersionNumber::FIRST, "pem".to_owned()));
     for edit in [LifecycleEdit::SetCertificate(certificate), LifecycleEdit::ScheduleDeletion(7)] {
@@ -337,7 +325,7 @@ fn certificate_is_kept_until_its_key_is_destroyed() {
 
 #[test]
 fn long_expired_certificate_still_leads_to_its_renewals() {
-    let mut node = raised(ClusterVersion::SECRETS);
+    let mut node = raised(version::SECRETS);
     let certificate = |node: &Node, number| {
         let (sha256, expires_ms) = (Digest([0; 32]), node.wall_ms + DAY_MS);
         let details = credential::Details {

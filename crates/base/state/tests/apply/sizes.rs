@@ -5,10 +5,7 @@ use twinkeep_core::topology::{NodeNames, is_single_zone};
 use super::*;
 
 fn raise(cluster: &mut Node) {
-    applied(
-        cluster,
-        Command::RaiseVersion { to: ClusterVersion::SIZES, expected: Revision::FIRST },
-    );
+    applied(cluster, Command::RaiseVersion { to: version::SIZES, expected: Revision::FIRST });
 }
 
 #[test]
@@ -52,7 +49,6 @@ fn name_belongs_to_one_member_and_a_replay_does_not_take_it_back() {
         name: "a1".parse().unwrap(),
         expected: Revision::new(revision).ok(),
     };
-    assert!(matches!(refusal(&mut cluster, rename(1, 0)), Refusal::VersionTooLow { .. }));
     raise(&mut cluster);
     assert!(matches!(refusal(&mut cluster, rename(9, 0)), Refusal::NoNode(_)));
     applied(&mut cluster, rename(1, 0));

@@ -51,6 +51,6 @@ fn every_action_and_instance_admins_are_checked_from_version_15() {
         (Role::Admin, "Decrypt", true),
     ] {
         assert_eq!(may_untag(ClusterVersion(14), role, action), before, "{role} {action}");
-        assert!(!may_untag(ClusterVersion::TENANTS, role, action), "{role} {action}");
+        assert!(!may_untag(version::TENANTS, role, action), "{role} {action}");
     }
 }

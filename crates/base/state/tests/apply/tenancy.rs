@@ -18,7 +18,7 @@ fn binding(node: &Node, name: &str) -> Binding {
 
 #[test]
 fn upgrade_makes_the_instances_of_each_caller_its_defaults() {
-    let mut node = raised(ClusterVersion::ACCESS_POINTS);
+    let mut node = raised(version::ACCESS_POINTS);
     succeeds(&mut node, create_instance("other", OTHER));
     let grants = vec![user(Scope::Key(KeyId::from_bytes([1; 16]))), user(Scope::Instance(OTHER))];
     // More than the upgrade reads at a time.
@@ -32,7 +32,7 @@ fn upgrade_makes_the_instances_of_each_caller_its_defaults() {
     assert_eq!((before.defaults, before.revisions), Default::default(), "0.2.0 stores neither");
 
     let expected = ClusterRecord::load(&node.state, &()).unwrap().unwrap().revision;
-    succeeds(&mut node, Command::RaiseVersion { to: ClusterVersion::TENANTS, expected });
+    succeeds(&mut node, Command::RaiseVersion { to: version::TENANTS, expected });
     for name in &names {
         let after = binding(&node, name);
         assert_eq!(after.attached.defaults.instances, [INSTANCE, OTHER], "{name}");
@@ -43,15 +43,13 @@ fn upgrade_makes_the_instances_of_each_caller_its_defaults() {
 }
 
 #[test]
-fn binding_change_needs_version_15_and_cannot_be_replayed() {
+fn binding_change_cannot_be_replayed() {
     let change = |edit, expected| {
         Command::from(BindingChange { caller: caller("app"), edit, expected, scoped: true })
     };
     let grant = |instance| change(BindingEdit::Grant(vec![user(Scope::Instance(instance))]), None);
-    let refused = refusal(&mut raised(ClusterVersion::ACCESS_POINTS), grant(INSTANCE));
-    assert!(matches!(refused, Refusal::VersionTooLow { .. }), "{refused:?}");
 
-    let mut node = raised(ClusterVersion::TENANTS);
+    let mut node = raised(version::TENANTS);
     succeeds(&mut node, create_instance("other", OTHER));
     succeeds(&mut node, grant(INSTANCE));
     // Another instance has its own revision.

@@ -47,11 +47,11 @@ async fn version_that_this_software_does_not_know_is_refused() {
     let node = TestNode::start().await;
     let newest = ClusterVersion::NEWEST.0;
     let mut operator = node.clusters("operator");
-    let request = v1::RaiseClusterVersionRequest { to: newest + 1, min_state_index: 0 };
+    let request = v1::RaiseClusterVersionRequest { to: newest + 1, ..Default::default() };
     let refused = operator.raise_cluster_version(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert!(refused.message().contains("does not support that version"), "{}", refused.message());
-    let request = v1::RaiseClusterVersionRequest { to: 0, min_state_index: 0 };
+    let request = v1::RaiseClusterVersionRequest { to: 0, ..Default::default() };
     let raised = operator.raise_cluster_version(request).await.unwrap().into_inner();
     assert_eq!(raised.to, newest);
 }

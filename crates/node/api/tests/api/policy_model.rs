@@ -329,7 +329,6 @@ proptest! {
                 destination: None,
                 favors: None,
                 vault: None,
-                has_vault_denies: true,
                 context: &context,
                 source: call.source.map(|text| text.parse().unwrap()),
             };

@@ -118,6 +118,7 @@ pub fn never_proposed(error: &CallError) -> bool {
         CallError::Unauthenticated(Unauthenticated::Unverifiable(_))
         | CallError::AuditAtAdmission(_)
         | CallError::DiskUnconfirmed
+        | CallError::MigrationRequired
         | CallError::ConnectionsFull
         | CallError::AuditBacklogFull(_)
         | CallError::OtherZone(_)

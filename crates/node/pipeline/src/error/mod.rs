@@ -445,6 +445,15 @@ pub enum CallError {
          another node, or check this node's logs if there is none"
     )]
     DiskUnconfirmed,
+    /// The cluster version is below those that this release serves.
+    #[error(
+        "this node serves no callers, because the cluster version is below {}; run this release \
+         on all nodes, unseal them, and run `twinkeep cluster raise-version --socket \
+         DATA_DIR/admin.sock` on one of them, or roll this node back and upgrade through the \
+         previous release",
+        twinkeep_core::record::ClusterVersion::OLDEST_SERVED.0
+    )]
+    MigrationRequired,
     /// The replicated state refused the change.
     #[error(transparent)]
     Refused(#[from] Refusal),

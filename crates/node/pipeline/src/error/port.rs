@@ -81,6 +81,19 @@ pub enum ClusterError {
         /// The node's version, or why it is unknown.
         why: String,
     },
+    /// A raise of the version needs a choice of audit retention.
+    #[error(
+        "the cluster has no audit retention, so choose one (`--audit-retention` in the CLI): \
+         `default` deletes each node's oldest audit records beyond 4 GiB, and `unlimited` keeps \
+         all records until the disk is full"
+    )]
+    RetentionNotChosen,
+    /// A raise of the version cannot replace the audit retention.
+    #[error(
+        "the cluster already has another audit retention; omit the choice, and have an admin run \
+         `twinkeep audit retention` to change it"
+    )]
+    RetentionStored,
     /// The remaining voters would have no reachable quorum.
     #[error(
         "node {node} cannot be removed now: {left} voters would be left, and too few of them are \

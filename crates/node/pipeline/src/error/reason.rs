@@ -111,6 +111,7 @@ pub const fn code_of(reason: R) -> Code {
         | R::OutcomeUnknown
         | R::Sealed
         | R::StaleState
+        | R::MigrationRequired
         | R::KeyVersionNotReady
         | R::HsmUnavailable
         | R::ExternalProxyUnavailable
@@ -186,6 +187,7 @@ impl Coded for CallError {
             Self::ConcurrentChange => R::ConcurrentChange,
             Self::NotDurableYet { .. } | Self::VersionNotSeen { .. } => R::KeyVersionNotReady,
             Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,
+            Self::MigrationRequired => R::MigrationRequired,
             Self::Refused(refusal) => refusal.reason(),
             Self::Control(error) => error.reason(),
             Self::Custody(error) => error.reason(),
@@ -512,6 +514,8 @@ impl Coded for ClusterError {
             Self::Control(error) => error.reason(),
             Self::NotReady { .. }
             | Self::VersionUnsupported { .. }
+            | Self::RetentionNotChosen
+            | Self::RetentionStored
             | Self::WouldStop { .. }
             | Self::NodeNeeded { .. }
             | Self::Awaited { .. }

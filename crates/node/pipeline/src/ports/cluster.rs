@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
 use twinkeep_core::admission::Approval;
+use twinkeep_core::audit::Retention;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::machine::Machine;
@@ -102,7 +103,7 @@ pub trait ClusterControl: Send + Sync {
     fn forget_shares(&self) -> UnsealProgress;
 
     /// Raises the cluster version if every node supports it; `None` selects the newest. A version
-    /// that the cluster already has is a success too.
+    /// that the cluster already has is a success too. `retention` is stored if none is.
     ///
     /// # Errors
     /// [`ClusterError::VersionUnsupported`] names a node that does not support it, and as
@@ -111,6 +112,7 @@ pub trait ClusterControl: Send + Sync {
         &self,
         actor: &CallerName,
         to: Option<ClusterVersion>,
+        retention: Option<Retention>,
         deadline: Instant,
     ) -> Result<RaisedVersion, ClusterError>;
 

@@ -15,7 +15,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::login::RoleIdentity;
 use twinkeep_core::name::CallerName;
-use twinkeep_proto::v1::method::{ApprovalMode, Method};
+use twinkeep_proto::v1::method::{self, ApprovalMode, Method};
 use twinkeep_proto::v1::{ErrorReason, LoginRequest};
 
 use super::audit::{FollowerRecord, PendingRecord, Unsynced};
@@ -103,6 +103,8 @@ pub struct Gate {
     pub(super) refusals: Refusals,
     meter: Meter,
     previewer: super::Previewer,
+    /// Set once the cluster is known to need no migration.
+    is_migrated: AtomicBool,
 }
 
 impl Gate {
@@ -125,6 +127,7 @@ impl Gate {
             refusals: Refusals::default(),
             meter: Meter::default(),
             previewer,
+            is_migrated: AtomicBool::new(false),
         }
     }
 
@@ -419,6 +422,8 @@ impl Gate {
         login: Option<&LoginRequest>,
     ) -> Result<CheckedCaller, CallError> {
         audit_record.take_permit(&self.audit)?;
+        // Also here, because a login has effects before its sender is checked.
+        self.check_migrated(operation)?;
         let authenticated = match login {
             Some(login) => Box::pin(self.log_in(login, audit_record)).await,
             None => {
@@ -440,6 +445,27 @@ impl Gate {
         self.check_permission(operation, audit_record, authenticated, permit)
     }
 
+    /// Until the cluster is migrated, admits only the calls that unseal, seal or examine a node.
+    /// All other handlers, and the access rules, assume a served cluster version.
+    fn check_migrated(&self, operation: &OperationSpec) -> Result<(), CallError> {
+        const ALLOWED: [Method; 5] = [
+            method::UNSEAL,
+            method::SEAL,
+            method::GET_STATUS,
+            method::LIST_MEMBERS,
+            method::DIAGNOSE,
+        ];
+        if self.is_migrated.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        if !self.caches.records.cluster_version()?.needs_migration() {
+            self.is_migrated.store(true, Ordering::Relaxed);
+        } else if !ALLOWED.contains(&operation.method) {
+            return Err(CallError::MigrationRequired);
+        }
+        Ok(())
+    }
+
     /// The checks that precede the wait for `min_state_index`.
     pub(super) fn check_sender(
         &self,
@@ -447,6 +473,7 @@ impl Gate {
         audit_record: &PendingRecord,
         authenticated: Result<Authenticated, CallError>,
     ) -> Result<(Authenticated, Option<Permit>), CallError> {
+        self.check_migrated(operation)?;
         let authenticated = authenticated.inspect_err(|error| {
             if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
                 audit_record.annotate(|fields| fields.detail("revoked-credential", id));
@@ -491,7 +518,7 @@ impl Gate {
             return Err(CallError::Denied(operation.permission));
         }
         if let Some(request) = &audit_record.peer.vault_request
-            && caller.binding.refuses_vault_request(operation.permission, request, true)
+            && caller.binding.refuses_vault_request(operation.permission, request)
         {
             return Err(CallError::Denied(operation.permission));
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::{NodeRole, Standing};
@@ -365,20 +364,6 @@ impl Shared {
         let request = pb::AnnounceStartRequest { header: Some(header), start: Some(start) };
         let response = match client.announce_start(request).await {
             Ok(response) => response.into_inner(),
-            // A release without the handshake has nothing to report. That counts as a response
-            // until an operator raises the cluster version.
-            Err(status) if status.code() == Code::Unimplemented && !self.has_handshake() => {
-                let (newest, disk_state) = (0, DiskState::default());
-                let (acknowledged, membership, vouches) = (None, None, false);
-                return Some(PeerResponse {
-                    node,
-                    newest,
-                    disk_state,
-                    acknowledged,
-                    membership,
-                    vouches,
-                });
-            }
             Err(status) => {
                 tracing::debug!(peer = node, %status, "no response to the start announcement");
                 return None;

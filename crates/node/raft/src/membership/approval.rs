@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use twinkeep_core::id::Revision;
 use twinkeep_core::membership::{MembershipRecord, Target};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
+use twinkeep_core::record::{Record, rules};
 use twinkeep_core::state::{Fault, Read};
 
 use crate::types::{Contact, LeaderId, Membership};
 
 /// What a state requires of the next membership entry.
 pub enum Rule {
-    /// The cluster version has no approvals.
+    /// The state is not initialized, or has not been migrated.
     Unsigned,
     /// The leader must commit an approval first. Holds the latest record.
     Signed(Option<MembershipRecord>),
@@ -20,8 +20,7 @@ pub enum Rule {
 impl Rule {
     /// Reads the rule from a point-in-time view.
     pub(crate) fn read(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
-        let version = ClusterRecord::load(state, &())?.map(|cluster| cluster.version);
-        if version < Some(ClusterVersion::SIGNED_MEMBERSHIP) {
+        if !rules(state)?.signs_membership() {
             return Ok(Self::Unsigned);
         }
         MembershipRecord::load(state, &()).map(Self::Signed)

@@ -46,8 +46,7 @@ impl Shared {
         index: u64,
         deadline: Instant,
     ) -> Result<Vec<Laggard>, BarrierError> {
-        // Below that cluster version, nodes have no leases that could expire.
-        if !self.replication.applied().borrow().has_modes {
+        if !self.is_initialized() {
             return Err(BarrierError);
         }
         // Each node on the way reserves time for its response.

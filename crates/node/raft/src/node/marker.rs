@@ -110,7 +110,7 @@ impl Shared {
         let last = self.replication.unmarked().borrow().last;
         let applied = self.replication.applied();
         let applied = applied.borrow();
-        applied.has_modes && last > applied.usable_up_to
+        applied.is_initialized && last > applied.usable_up_to
     }
 
     fn due_marker(&self) -> Option<Command> {
@@ -119,7 +119,7 @@ impl Shared {
         let applied = applied.borrow();
         let upto = status.durable?;
         let unmarked = *self.replication.unmarked().borrow();
-        let is_due = applied.has_modes && unmarked.is_due(applied.usable_up_to, upto);
+        let is_due = applied.is_initialized && unmarked.is_due(applied.usable_up_to, upto);
         is_due.then_some(Command::ZoneDurable { upto, judged_under: status.revision })
     }
 }

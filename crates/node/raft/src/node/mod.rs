@@ -264,15 +264,14 @@ impl Shared {
         *self.applied.borrow()
     }
 
-    /// Returns whether the cluster version, as applied on this node, includes the boot handshake.
-    pub(crate) fn has_handshake(&self) -> bool {
-        self.replication.applied().borrow().has_handshake
+    /// Returns whether this node has applied the cluster's first command.
+    pub(crate) fn is_initialized(&self) -> bool {
+        self.replication.applied().borrow().is_initialized
     }
 
     /// Returns whether a starting node needs peer confirmation ([`crate::boot`]).
     pub(crate) fn needs_peer_confirmation(&self) -> bool {
-        self.replication.applied().borrow().needs_peer_confirmation
-            && !is_off(Guarantee::PeerConfirmation)
+        self.is_initialized() && !is_off(Guarantee::PeerConfirmation)
     }
 
     /// Returns this node's effective membership, encoded for the wire.

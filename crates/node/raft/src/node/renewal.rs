@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic::Code;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
 
@@ -92,11 +91,8 @@ impl Shared {
         let attempts = async {
             // A leader that found no successor has no one to tell.
             while !self.leads() {
-                match self.try_return().await {
-                    Ok(true) => return true,
-                    // The leader runs an older release.
-                    Err(status) if status.code() == Code::Unimplemented => break,
-                    Ok(false) | Err(_) => {}
+                if matches!(self.try_return().await, Ok(true)) {
+                    return true;
                 }
                 sleep(RETURN_RETRY_PAUSE).await;
             }

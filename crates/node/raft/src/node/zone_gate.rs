@@ -114,7 +114,7 @@ impl Shared {
         needs_marker: bool,
         deadline: Instant,
     ) -> Result<Reached, GateError> {
-        if !self.replication.applied().borrow().has_modes {
+        if !self.is_initialized() {
             return Ok(Reached { index, durability: None });
         }
         let waited = timeout_at(deadline, async {
@@ -266,7 +266,7 @@ impl Shared {
             }
             self.hold_own_lease();
             let applied = self.replication.applied().borrow().clone();
-            let view = led.and_then(|led| self.view(&led)).filter(|_| applied.has_modes);
+            let view = led.and_then(|led| self.view(&led)).filter(|_| applied.is_initialized);
             let Some(view) = view else { continue };
             let probation = self.zone_probation(&applied);
             let change = watch.poll(&view, &applied.mode, &probation, Instant::now());

@@ -32,17 +32,7 @@ impl PeerServer {
     ) -> Result<StartsGeneration, Status> {
         let starts = header.map(|header| &header.starts).filter(|starts| !starts.is_empty());
         let ledger = &self.shared.boot.ledger;
-        let Some(starts) = starts else {
-            // The sender's release has no handshake. It is accepted until an operator raises the
-            // cluster version.
-            let (starts_generation, is_due) =
-                (StartsGeneration(ledger.generation()), self.shared.has_handshake());
-            return if is_due {
-                Err(self.stale_starts(StaleStarts))
-            } else {
-                Ok(starts_generation)
-            };
-        };
+        let starts = starts.ok_or_else(|| self.stale_starts(StaleStarts))?;
         loop {
             let generation = ledger.generation();
             if *starts != ledger.encoded_starts() {

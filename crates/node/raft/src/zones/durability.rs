@@ -83,9 +83,7 @@ mod tests {
 
     fn applied(mode: Mode) -> Applied {
         Applied {
-            has_modes: true,
-            has_handshake: true,
-            needs_peer_confirmation: false,
+            is_initialized: true,
             mode,
             revision: None,
             since_ms: 0,

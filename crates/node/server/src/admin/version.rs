@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use twinkeep_core::audit::{AuditChange, AuditEdit, Retention, Settings};
+use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::topology::Standing;
@@ -9,46 +11,76 @@ use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, Ra
 use twinkeep_raft::PeerStatus;
 use twinkeep_state::command::Command;
 
-use crate::ports::cluster::Cluster;
+use crate::ports::control::Control;
 
 /// A member's reported version is ignored after this much silence. Nodes exchange hellos once a
 /// second.
-const SILENT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const SILENT_MAX: Duration = Duration::from_secs(5);
 
-impl Cluster {
-    /// Raises the version, unless it is already that high.
-    pub(crate) async fn raise(
-        &self,
-        actor: &CallerName,
-        to: Option<ClusterVersion>,
-        deadline: Instant,
-    ) -> Result<RaisedVersion, ClusterError> {
-        let epoch = self.epoch()?;
+/// A request to raise the version.
+pub(crate) struct Raise<'a> {
+    pub(crate) control: &'a Control,
+    pub(crate) me: NodeId,
+    pub(crate) actor: &'a CallerName,
+    /// `None` selects the newest version.
+    pub(crate) to: Option<ClusterVersion>,
+    /// The choice for a cluster that has no stored audit retention.
+    pub(crate) retention: Option<Retention>,
+    pub(crate) deadline: Instant,
+}
+
+impl Raise<'_> {
+    /// Raises the version, unless it is already that high, and then stores the chosen retention.
+    /// A repetition finishes an interrupted call.
+    pub(crate) async fn run(self) -> Result<RaisedVersion, ClusterError> {
+        let Self { control, actor, deadline, .. } = self;
+        let epoch = control.epoch().map_err(ControlError::Fault)?;
         // Catch up first: a node may have been admitted since the last entry applied here.
-        self.control.catch_up(deadline).await?;
-        let cluster =
-            ClusterRecord::load(&self.state.latest(), &()).map_err(ControlError::Fault)?;
+        control.catch_up(deadline).await?;
+        let cluster = ClusterRecord::load(&*control.view(), &()).map_err(ControlError::Fault)?;
         let ClusterRecord { version: from, revision: expected, .. } =
             cluster.ok_or(ControlError::NoLeader)?;
-        let to = match to {
-            Some(to) => to,
+        let to = match self.to {
+            Some(to) => to.max(from),
             None => self.newest()?,
         };
-        if to <= from {
-            let reached = self.control.acknowledged(deadline).await?;
-            return Ok(RaisedVersion { from, to: from, reached });
+        if to > from {
+            self.check_supported(from, to)?;
         }
-        self.check_supported(to)?;
-        let command = Command::RaiseVersion { to, expected };
-        let (_, reached) = self.control.command(epoch, actor, command, deadline).await?;
-        tracing::warn!(from = from.0, to = to.0, "the cluster's version was raised");
+        let retention = self.retention_to_store(to > from)?;
+        let mut reached = if to > from {
+            let command = Command::RaiseVersion { to, expected };
+            let (_, reached) = control.command(epoch, actor, command, deadline).await?;
+            tracing::warn!(from = from.0, to = to.0, "the cluster's version was raised");
+            reached
+        } else {
+            control.acknowledged(deadline).await?
+        };
+        if let Some(retention) = retention {
+            control.wait_applied(reached.index, deadline).await?;
+            let edit = AuditEdit::SetRetention(retention);
+            let command = AuditChange::Edit { edit, expected: Revision::FIRST }.into();
+            (_, reached) = control.command(epoch, actor, command, deadline).await?;
+        }
         Ok(RaisedVersion { from, to, reached })
+    }
+
+    /// Requires a choice where no retention is stored, and refuses one that would replace a stored
+    /// retention.
+    fn retention_to_store(&self, raises: bool) -> Result<Option<Retention>, ClusterError> {
+        let stored = Settings::load(&*self.control.view(), &()).map_err(ControlError::Fault)?;
+        match (stored.map(|stored| stored.retention), self.retention) {
+            (None, None) if raises => Err(ClusterError::RetentionNotChosen),
+            (None, chosen) => Ok(chosen),
+            (Some(stored), Some(chosen)) if stored != chosen => Err(ClusterError::RetentionStored),
+            (Some(_), _) => Ok(None),
+        }
     }
 
     /// Returns the newest version that this node supports. Fails if another node supports a newer
     /// one.
     fn newest(&self) -> Result<ClusterVersion, ClusterError> {
-        let status = self.node().status();
+        let status = self.control.node().status();
         let known = status.members.iter().filter_map(|member| member.peer_status);
         let newest = known.map(|read| read.cluster_version_max).max();
         match newest.filter(|newest| *newest > ClusterVersion::NEWEST) {
@@ -66,14 +98,19 @@ impl Cluster {
     }
 
     /// Rejects a version that some member might not support, because that member would stop.
-    fn check_supported(&self, to: ClusterVersion) -> Result<(), ClusterError> {
-        let status = self.node().status();
-        for record in NodeRecord::all(&self.state.latest()).map_err(ControlError::Fault)? {
+    fn check_supported(
+        &self,
+        from: ClusterVersion,
+        to: ClusterVersion,
+    ) -> Result<(), ClusterError> {
+        let status = self.control.node().status();
+        for record in NodeRecord::all(&*self.control.view()).map_err(ControlError::Fault)? {
             if record.id == self.me || record.standing == Standing::Removed {
                 continue;
             }
             let read = status.members.iter().find(|member| member.node == record.id.get());
-            if let Some(why) = upgrade_blocker(read.and_then(|member| member.peer_status), to) {
+            if let Some(why) = upgrade_blocker(read.and_then(|member| member.peer_status), from, to)
+            {
                 return Err(ClusterError::VersionUnsupported { to: to.0, node: record.id, why });
             }
         }
@@ -82,9 +119,15 @@ impl Cluster {
 }
 
 /// Returns why a member might not support a version, based on its last report; `None` if it
-/// supports the version.
-fn upgrade_blocker(read: Option<PeerStatus>, to: ClusterVersion) -> Option<String> {
+/// supports the version. A silent member does not block a migration, because a cluster that serves
+/// no callers cannot remove it. If it returns with an earlier release, it stops at the raise.
+fn upgrade_blocker(
+    read: Option<PeerStatus>,
+    from: ClusterVersion,
+    to: ClusterVersion,
+) -> Option<String> {
     match read.filter(|read| read.ago <= SILENT_MAX) {
+        None if from.needs_migration() => None,
         None => Some("is unreachable: start it, or remove it first".to_owned()),
         Some(read) if read.cluster_version_max < to => Some(format!(
             "supports at most version {}: first upgrade it to this release",
@@ -111,11 +154,18 @@ mod tests {
 
     #[test]
     fn older_or_unreachable_member_blocks_the_upgrade() {
-        let to = ClusterVersion(4);
-        assert_eq!(upgrade_blocker(read(1, 4), to), None);
-        assert!(upgrade_blocker(read(1, 3), to).unwrap().starts_with("supports at most version 3"));
-        for silent in [read(6, 4), None] {
-            assert!(upgrade_blocker(silent, to).unwrap().starts_with("is unreachable"));
+        let blocker = |read| upgrade_blocker(read, ClusterVersion(26), ClusterVersion(27));
+        assert_eq!(blocker(read(1, 27)), None);
+        assert!(blocker(read(1, 26)).unwrap().starts_with("supports at most version 26"));
+        for silent in [read(6, 27), None] {
+            assert!(blocker(silent).unwrap().starts_with("is unreachable"));
         }
+    }
+
+    #[test]
+    fn only_a_responding_older_member_blocks_a_migration() {
+        let blocker = |read| upgrade_blocker(read, ClusterVersion(25), ClusterVersion(27));
+        assert!(blocker(read(1, 26)).unwrap().starts_with("supports at most version 26"));
+        assert_eq!([read(6, 25), None].map(blocker), [None, None]);
     }
 }

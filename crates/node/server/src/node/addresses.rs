@@ -13,9 +13,8 @@ use twinkeep_core::address::{Addresses, Move};
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::network::members;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::record::{NodeRecord, Record};
 use twinkeep_core::rules::{blocking_instances, moved};
-use twinkeep_core::state::Fault;
 use twinkeep_core::topology::Standing;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pki::certificate::SpkiSha256;
@@ -40,14 +39,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest wait for a TLS handshake at one address.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
-/// Tells whether the cluster version allows host names and moves in records.
-pub(super) fn is_enabled(state: &StateDb) -> Result<bool, Fault> {
-    let cluster = ClusterRecord::load(&state.latest(), &())?;
-    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ADDRESSES))
-}
-
-/// Refuses to start at a new address if the cluster cannot record it, and refuses a copy of a
-/// running node.
+/// Refuses to start a copy of a running node.
 pub(super) async fn check_start(
     config: &NodeConfig,
     state: &StateDb,
@@ -56,15 +48,6 @@ pub(super) async fn check_start(
 ) -> anyhow::Result<()> {
     let Some(record) = NodeRecord::load(&state.latest(), &node)? else { return Ok(()) };
     let (old, new) = (Addresses::of(&record), config.addresses());
-    for (field, old, new) in [("client", old.client, new.client), ("peer", old.peer, new.peer)] {
-        ensure!(
-            old == new || is_enabled(state)?,
-            "node.{field}-address is {new}, but the cluster has recorded node {node} with {old}, \
-             and changing an address needs cluster version {}: restore the address and run \
-             `twinkeep cluster raise-version` first",
-            ClusterVersion::ADDRESSES.0
-        );
-    }
     // In this case a copy would fail to bind the address. This process has not opened its own peer
     // port yet.
     if old.peer == new.peer && config.peer_listen_address.is_none() {
@@ -101,9 +84,6 @@ async fn follow_own_names(config: &NodeConfig, data: &DataDir, assembly: &Assemb
     config.save_resolved(data);
     while config.can_move_while_running() {
         sleep(LOOKUP_INTERVAL).await;
-        if !is_enabled(&assembly.state).unwrap_or(false) {
-            continue;
-        }
         let shared = config.clone();
         let Ok(resolved) = tokio::task::spawn_blocking(move || shared.resolve_unbound()).await
         else {
@@ -188,7 +168,7 @@ async fn record(
     mut moves: Vec<Move>,
     problems: &mut Vec<String>,
 ) -> anyhow::Result<()> {
-    if moves.is_empty() || !is_enabled(&assembly.state)? {
+    if moves.is_empty() || assembly.needs_migration() {
         return Ok(());
     }
     let members = members(&assembly.state.latest())?;

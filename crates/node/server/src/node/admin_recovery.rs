@@ -4,18 +4,15 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tonic::{Code, Status};
-use twinkeep_audit::call::{
-    Call, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
-};
-use twinkeep_audit::{Text, Wait};
+use tonic::Status;
+use twinkeep_audit::call::Decision;
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::credential::{CredentialChange, CredentialId};
-use twinkeep_core::id::{Epoch, InstanceId, RequestId};
+use twinkeep_core::id::Epoch;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{Binding, ClusterRecord, Record as _};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_orders::AdminOrderFile;
 use twinkeep_pipeline::ports::{CallerIssuer as _, ControlPlane as _};
@@ -24,6 +21,7 @@ use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
 use twinkeep_state::command::{Command, Proposal};
 
 use super::assembly::Assembly;
+use super::local_audit::{LocalCall, internal};
 
 /// Lifetime of the recovered certificate. Its holder can issue longer ones.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -47,7 +45,6 @@ pub(super) async fn recover(
     uid: Option<u32>,
     request: RecoverAdminRequest,
 ) -> Result<RecoverAdminResponse, Status> {
-    let began = Instant::now();
     let file = AdminOrderFile::parse(&request.order);
     let file =
         file.map_err(|error| Status::invalid_argument(format!("{:#}", anyhow::Error::new(error))))?;
@@ -57,15 +54,7 @@ pub(super) async fn recover(
     let approvals: Result<Vec<Approval>, _> =
         request.approvals.iter().map(|text| text.parse()).collect();
     let approvals = approvals.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let audit =
-        assembly.audit.get().filter(|_| !assembly.unsealer.is_sealed()).ok_or_else(|| {
-            Status::unavailable(
-                "this node is sealed or still starting; unseal it with `twinkeep unseal \
-                 --socket`, then retry",
-            )
-        })?;
-    let permit = audit.permit().map_err(unaudited)?;
-    let id = RequestId::from_bytes(super::random().map_err(internal)?);
+    let call = LocalCall::begin(&assembly, "RecoverAdmin", uid)?;
 
     // Best effort, since recovery needs no quorum: a lagging node would accept former operators.
     if let Err(error) = assembly.control.catch_up(Instant::now() + CATCH_UP_MAX).await {
@@ -79,48 +68,14 @@ pub(super) async fn recover(
         Err(error) => (Decision::Deny, Err(Status::permission_denied(error.to_string()))),
     };
 
-    let named = |kind: &'static str, name: String| Resource::Named {
-        kind: Text::new(kind),
-        name: Text::new(name),
-    };
-    let subject = [
-        named("caller", order.caller.to_string()),
-        named("grant", "ADMIN@cluster".to_owned()),
-        named("credential", hex::encode(order.spki_sha256)),
+    let mut details = vec![
+        ("caller", order.caller.to_string()),
+        ("grant", "ADMIN@cluster".to_owned()),
+        ("credential", hex::encode(order.spki_sha256)),
     ];
-    let operators =
-        approvals.iter().map(|approval| named("operator", approval.operator.to_string()));
-    let outcome =
-        twinkeep_pipeline::code_name(result.as_ref().err().map_or(Code::Ok, Status::code));
-    let record = Call {
-        time_unix_ns: assembly.clock.unix_ms().saturating_mul(1_000_000),
-        request: id,
-        client_trace: None,
-        instance: InstanceId::CLUSTER,
-        principal: Principal {
-            kind: PrincipalKind::Local,
-            name: Text::new(uid.map(|uid| format!("uid-{uid}")).unwrap_or_default()),
-            credential: None,
-        },
-        source: None,
-        surface: Surface::Local,
-        operation: Text::new("RecoverAdmin"),
-        resources: Resources::new(subject.into_iter().chain(operators)),
-        algorithm: None,
-        context: None,
-        input_bytes: 0,
-        output_bytes: 0,
-        decision,
-        outcome: Text::new(outcome),
-        backend: None,
-        latency_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
-        retries: 0,
-        state_age_ms: None,
-        count: None,
-    };
-    tracing::warn!(caller = %order.caller, outcome, "recovery of admin access was requested");
-    permit.append(&record).map_err(unaudited)?.wait(Wait::Durable).await.map_err(unaudited)?;
-    result
+    details.extend(approvals.iter().map(|approval| ("operator", approval.operator.to_string())));
+    tracing::warn!(caller = %order.caller, "recovery of admin access was requested");
+    call.finish(decision, details, result).await
 }
 
 /// Acts only in `epoch`, whose operators gave the approvals.
@@ -138,9 +93,7 @@ async fn make_admin(
         return Err(Status::aborted("the root key was switched during this call; retry"));
     }
     grant_admin(assembly, caller, epoch).await?;
-    if cluster(assembly)?.version >= ClusterVersion::SECRETS {
-        record_certificate(assembly, caller, &issued.facts, epoch).await;
-    }
+    record_certificate(assembly, caller, &issued.facts, epoch).await;
     Ok(RecoverAdminResponse {
         certificate_chain_pem: issued.certificate_chain_pem,
         endpoint_root_pem: issued.endpoint_trust_pem,
@@ -184,12 +137,4 @@ async fn record_certificate(assembly: &Assembly, caller: &CallerName, facts: &Fa
         Err(error) => error.to_string(),
     };
     tracing::warn!(%caller, error, "the recovered certificate is valid, but may not be recorded");
-}
-
-fn unaudited(error: impl Display) -> Status {
-    Status::unavailable(format!("the audit log accepts no record ({error}); use another node"))
-}
-
-fn internal(error: impl Display) -> Status {
-    Status::internal(error.to_string())
 }

@@ -86,6 +86,13 @@ impl Assembly {
         self.control.node()
     }
 
+    /// Tells whether the cluster's version is below those that this release serves. An unreadable
+    /// state stops the node, and the error is reported there.
+    pub(crate) fn needs_migration(&self) -> bool {
+        let cluster = ClusterRecord::load(&self.state.latest(), &()).ok().flatten();
+        cluster.is_some_and(|cluster| cluster.version.needs_migration())
+    }
+
     /// Starts Raft, at most once: a node that has just initialized the cluster is already running.
     pub(crate) fn run(&self) {
         self.started.call_once(|| self.node().run());

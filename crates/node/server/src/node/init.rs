@@ -32,8 +32,8 @@ use twinkeep_pki::{PublicKey, Validity, pem};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
     DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
-    InitResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest, UnsealResponse,
-    init_request,
+    InitResponse, MigrateClusterRequest, MigrateClusterResponse, RecoverAdminRequest,
+    RecoverAdminResponse, UnsealRequest, UnsealResponse, init_request,
 };
 use twinkeep_raft::Contact;
 use twinkeep_state::apply::Trust;
@@ -170,6 +170,13 @@ impl LocalService for InitHandler {
         &self,
         _: Request<RecoverAdminRequest>,
     ) -> Result<Response<RecoverAdminResponse>, Status> {
+        Err(no_cluster())
+    }
+
+    async fn migrate_cluster(
+        &self,
+        _: Request<MigrateClusterRequest>,
+    ) -> Result<Response<MigrateClusterResponse>, Status> {
         Err(no_cluster())
     }
 }
@@ -394,9 +401,13 @@ impl InitPlan {
 
 /// Validates the requested cluster version; 0 selects the newest.
 fn version(requested: u32) -> anyhow::Result<ClusterVersion> {
-    let newest = ClusterVersion::NEWEST.0;
-    anyhow::ensure!(requested <= newest, "cluster_version: this node supports at most {newest}");
-    Ok(ClusterVersion(if requested == 0 { newest } else { requested }))
+    let (oldest, newest) = (ClusterVersion::OLDEST_SERVED.0, ClusterVersion::NEWEST.0);
+    let version = if requested == 0 { newest } else { requested };
+    anyhow::ensure!(
+        (oldest..=newest).contains(&version),
+        "cluster_version: this node supports at least {oldest} and at most {newest}"
+    );
+    Ok(ClusterVersion(version))
 }
 
 /// Validates the length of freshness leases; 0 selects the default.
@@ -411,18 +422,12 @@ fn lease_ms(requested_ms: u32) -> anyhow::Result<Option<u32>> {
     Ok((requested_ms != 0).then_some(requested_ms))
 }
 
-/// Checks the timing profile, and that the cluster version and the freshness lease allow it.
+/// Checks the timing profile, and that the freshness lease allows it.
 fn timing_profile(request: &InitRequest) -> anyhow::Result<TimingProfile> {
     let profile = match request.timing_profile.as_str() {
         "" => TimingProfile::Default,
         name => name.parse().context("timing_profile")?,
     };
-    let needed = ClusterVersion::TIMING_PROFILES;
-    anyhow::ensure!(
-        profile == TimingProfile::Default || version(request.cluster_version)? >= needed,
-        "timing_profile: {profile} needs cluster_version {} or later",
-        needed.0
-    );
     let min_ms = profile.freshness_lease_min().as_millis();
     anyhow::ensure!(
         lease_ms(request.freshness_lease_ms)?.is_none_or(|ms| u128::from(ms) >= min_ms),
@@ -462,21 +467,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cluster_starts_only_at_a_served_version() {
+        let accepted = (0..30).filter_map(|requested| version(requested).ok());
+        assert_eq!(Vec::from_iter(accepted.map(|version| version.0)), [27, 26, 27]);
+    }
+
+    #[test]
     fn timing_profile_must_suit_the_cluster_version_and_the_freshness_lease() {
-        let check = |name: &str, cluster_version, freshness_lease_ms| {
+        let check = |name: &str, freshness_lease_ms| {
             let request = InitRequest {
                 timing_profile: name.to_owned(),
-                cluster_version,
                 freshness_lease_ms,
                 ..InitRequest::default()
             };
             timing_profile(&request).map_err(|error| format!("{error:#}"))
         };
-        assert_eq!(check("", 7, 1_000), Ok(TimingProfile::Default));
-        assert_eq!(check("wide-area", 0, 0), Ok(TimingProfile::WideArea));
-        assert_eq!(check("wide-area", 14, 4_000), Ok(TimingProfile::WideArea));
-        assert!(check("wide-area", 13, 0).unwrap_err().contains("cluster_version 14"));
-        assert!(check("wide-area", 0, 3_999).unwrap_err().contains("at least 4000"));
-        assert!(check("wan", 0, 0).unwrap_err().contains("`wide-area`"));
+        assert_eq!(check("", 1_000), Ok(TimingProfile::Default));
+        assert_eq!(check("wide-area", 0), Ok(TimingProfile::WideArea));
+        assert_eq!(check("wide-area", 4_000), Ok(TimingProfile::WideArea));
+        assert!(check("wide-area", 3_999).unwrap_err().contains("at least 4000"));
+        assert!(check("wan", 0).unwrap_err().contains("`wide-area`"));
     }
 }

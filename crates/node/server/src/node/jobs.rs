@@ -75,6 +75,8 @@ pub(super) async fn report_health(
             Condition::Down
         } else if assembly.unsealer.is_sealed() {
             Condition::Sealed
+        } else if assembly.needs_migration() {
+            Condition::Unmigrated
         } else if !assembly.node().is_disk_confirmed() {
             Condition::Unconfirmed
         } else {

@@ -115,8 +115,6 @@ impl JoinService for JoinHandler {
         keyring()?;
         let peer_host = HostName::optional(&request.peer_host)
             .map_err(|error| Status::invalid_argument(format!("peer_host: {error}")))?;
-        let has_names = super::addresses::is_enabled(&self.state)
-            .map_err(|fault| Status::unavailable(fault.to_string()))?;
         let record = self
             .record(
                 NodeRecord {
@@ -128,7 +126,7 @@ impl JoinService for JoinHandler {
                     incarnation,
                     revision: Revision::FIRST,
                     removed_ms: None,
-                    peer_host: peer_host.filter(|_| has_names),
+                    peer_host,
                 },
                 token(&request, &facts)?,
             )

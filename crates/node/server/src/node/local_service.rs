@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
 use tonic::transport::server::UdsConnectInfo;
@@ -12,13 +13,13 @@ use twinkeep_pipeline::ports::{UnsealProgress, UnsealSecret};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
     DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
-    InitResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest, UnsealResponse,
-    unseal_request,
+    InitResponse, MigrateClusterRequest, MigrateClusterResponse, RecoverAdminRequest,
+    RecoverAdminResponse, UnsealRequest, UnsealResponse, unseal_request,
 };
 use zeroize::Zeroizing;
 
-use super::admin_recovery;
 use super::assembly::Assembly;
+use super::{admin_recovery, migration};
 use crate::admin::unseal::Unsealer;
 use crate::config::Role;
 use crate::identity::DataDir;
@@ -27,7 +28,8 @@ use crate::identity::DataDir;
 pub(crate) fn open(data: &DataDir, assembly: &Arc<Assembly>, role: Role) -> anyhow::Result<()> {
     let listener = super::bind_admin_socket(data)?;
     let unsealer = (role == Role::Data).then(|| Arc::clone(&assembly.unsealer));
-    let handler = LocalHandler { assembly: Arc::clone(assembly), unsealer };
+    let handler =
+        LocalHandler { assembly: Arc::clone(assembly), unsealer, started: Instant::now() };
     let server = Server::builder().add_service(LocalServiceServer::new(handler));
     tokio::spawn(async move {
         let served = server.serve_with_incoming(UnixListenerStream::new(listener)).await;
@@ -46,6 +48,32 @@ struct LocalHandler {
     assembly: Arc<Assembly>,
     /// `None` on a witness, which has no keys.
     unsealer: Option<Arc<Unsealer>>,
+    started: Instant,
+}
+
+impl LocalHandler {
+    /// Runs an audited call for the local user. It is a separate task, so that the audit record is
+    /// written even if the caller disconnects.
+    async fn audited<Q, R, F>(
+        &self,
+        request: Request<Q>,
+        run: impl FnOnce(Arc<Assembly>, Option<u32>, Q) -> F,
+    ) -> Result<Response<R>, Status>
+    where
+        R: Send + 'static,
+        F: Future<Output = Result<R, Status>> + Send + 'static,
+    {
+        if self.unsealer.is_none() {
+            return Err(Status::failed_precondition(
+                "a witness holds no keys; use the socket of a data node",
+            ));
+        }
+        let peer = request.extensions().get::<UdsConnectInfo>().and_then(|info| info.peer_cred);
+        let call =
+            run(Arc::clone(&self.assembly), peer.map(|peer| peer.uid()), request.into_inner());
+        let result = tokio::spawn(call).await.map_err(|_| Status::internal("the call panicked"))?;
+        result.map(Response::new)
+    }
 }
 
 #[tonic::async_trait]
@@ -100,21 +128,15 @@ impl LocalService for LocalHandler {
         &self,
         request: Request<RecoverAdminRequest>,
     ) -> Result<Response<RecoverAdminResponse>, Status> {
-        if self.unsealer.is_none() {
-            return Err(Status::failed_precondition(
-                "a witness holds no keys; use the socket of a data node",
-            ));
-        }
-        let peer = request.extensions().get::<UdsConnectInfo>().and_then(|info| info.peer_cred);
-        // Runs as a separate task, so that the audit record is written even if the caller
-        // disconnects.
-        let recovery = admin_recovery::recover(
-            Arc::clone(&self.assembly),
-            peer.map(|peer| peer.uid()),
-            request.into_inner(),
-        );
-        let recovered =
-            tokio::spawn(recovery).await.map_err(|_| Status::internal("the recovery panicked"))?;
-        recovered.map(Response::new)
+        self.audited(request, admin_recovery::recover).await
+    }
+
+    async fn migrate_cluster(
+        &self,
+        request: Request<MigrateClusterRequest>,
+    ) -> Result<Response<MigrateClusterResponse>, Status> {
+        let migrate =
+            |assembly, uid, request| migration::migrate(assembly, self.started, uid, request);
+        self.audited(request, migrate).await
     }
 }

@@ -9,6 +9,7 @@ use futures::future::{OptionFuture, join};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::server::HealthReporter;
 use twinkeep_api::Operations;
 use twinkeep_audit::Log;
 use twinkeep_core::record::{ClusterRecord, Record};
@@ -32,8 +33,8 @@ use super::assembly::Assembly;
 use super::unsealing::{self, Unsealing};
 use super::verification::{Verification, remember};
 use super::{
-    damage, deleted_files, endpoint, https, instance_names, jobs, local_service, outbound,
-    root_follower,
+    damage, deleted_files, endpoint, https, instance_names, jobs, local_service, migration,
+    outbound, root_follower,
 };
 use crate::admin::hsm_seal::HsmSeal;
 use crate::admin::root_rotation::RootRotation;
@@ -84,6 +85,7 @@ pub(crate) async fn serve(
             Role::Data => serve_callers(config, data, &assembly, root, scrape, &stop).await,
             // A witness has no callers.
             Role::Witness => {
+                migration::ask_and_wait(&assembly).await;
                 scrape.readiness.set(true);
                 let disk = Disk(config.node.data_dir.clone());
                 report_machine_stats(assembly.node(), &assembly.log, &disk, &assembly.credential)
@@ -241,18 +243,25 @@ async fn serve_callers(
     let certificates = ApiCertificates { endpoint, supplied };
     let (services, hsms) = node.start_services(&certificates, hsm_seal, scrape)?;
     operations.get_or_init(|| Arc::clone(&services.operations));
-    let health = node.spawn_background_tasks(&services, hsms, &certificates.endpoint, scrape);
+    let (health, reporter) = node.spawn_background_tasks(&services, &certificates.endpoint, scrape);
     let listeners = node.listen(&services.operations, &certificates).await?;
     let lanes =
         node.lane_servers(listeners, certificates.endpoint, &services.operations, health)?;
+    let jobs = async {
+        migration::ask_and_wait(assembly).await;
+        node.start_jobs(&services.operations, hsms, reporter)
+    };
     let served = tokio::select! {
+        // The jobs of a migrated cluster start before its first call.
+        biased;
+        Err(error) = jobs => Err(error),
         served = assembly.host.serve_callers(lanes) => served,
         () = drain_timeout(stop) => {
             tracing::warn!("calls were still in flight when the shutdown timeout expired");
             Ok(())
         }
     };
-    if stop.is_cancelled() && !is_removed(assembly) {
+    if stop.is_cancelled() && !is_removed(assembly) && !assembly.needs_migration() {
         twinkeep_jobs::finish_backup(&services.operations, assembly.me.node).await;
     }
     services.close(assembly).await?;
@@ -330,7 +339,7 @@ impl DataNode<'_> {
         endpoint::credential(config, data, assembly).map(Some)
     }
 
-    /// Opens the audit log, connects the API's operations to this node, and starts audit delivery.
+    /// Opens the audit log, and connects the API's operations to this node.
     fn start_services(
         &self,
         certificates: &ApiCertificates,
@@ -370,9 +379,6 @@ impl DataNode<'_> {
             stop: shutdown.ending.clone(),
         };
         let operations = Operations::new(assembly.me.cluster, ports);
-        if assembly.host.has_threads() {
-            operations.start_delivery(assembly.me.node).context("cannot start audit delivery")?;
-        }
         Ok((Services { operations, delivery, audit }, hsms))
     }
 
@@ -464,15 +470,14 @@ impl DataNode<'_> {
         Ok((Backends { software, hardware: Arc::clone(&hsms) as _, external }, hsms))
     }
 
-    /// Starts HSM connections, scheduled work, health reporting and certificate renewal. Returns
-    /// the health status as a gRPC service and as the flag behind `/readyz`.
+    /// Starts health reporting and certificate renewal. Returns the health status as a gRPC service
+    /// and as the flag behind `/readyz`, and the reporter for the HSMs' health.
     fn spawn_background_tasks(
         &self,
         services: &Services,
-        hsms: Arc<NodeHsms>,
         endpoint: &Arc<Credential>,
         scrape: &Scrape,
-    ) -> (HealthServer<impl Health + use<>>, Readiness) {
+    ) -> ((HealthServer<impl Health + use<>>, Readiness), HealthReporter) {
         let Self { config, data, assembly, shutdown, .. } = *self;
         let Services { operations, audit, .. } = services;
         let (reporter, health) = health::service(shutdown.ending.clone());
@@ -485,18 +490,34 @@ impl DataNode<'_> {
                 !view.is_stale && view.reports[&view.node].disk != twinkeep_core::health::Disk::Hung
             })
         });
-        let (reporting, leaving) = (reporter.clone(), shutdown.leaving.clone());
-        assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
-            Arc::clone(&hsms).follow(reporting.clone(), leaving.clone())
-        });
-        tokio::spawn(twinkeep_jobs::background(operations, assembly.me.node, &assembly.jobs));
+        let hsm_reporter = reporter.clone();
         let watched = (Arc::clone(assembly), Arc::clone(audit), Arc::clone(operations));
         let (ready, leaving) = (readiness.clone(), shutdown.leaving.clone());
         assembly.jobs.spawn("health", Schedule::Periodic, move || {
             jobs::report_health(watched.clone(), leaving.clone(), reporter.clone(), ready.clone())
         });
         jobs::start_for_endpoint(config, data, assembly, endpoint);
-        (health, readiness)
+        ((health, readiness), hsm_reporter)
+    }
+
+    /// Starts audit delivery, HSM connections and scheduled work, all of which assume a migrated
+    /// state.
+    fn start_jobs(
+        &self,
+        operations: &Arc<Operations>,
+        hsms: Arc<NodeHsms>,
+        reporter: HealthReporter,
+    ) -> anyhow::Result<()> {
+        let Self { assembly, shutdown, .. } = *self;
+        if assembly.host.has_threads() {
+            operations.start_delivery(assembly.me.node).context("cannot start audit delivery")?;
+        }
+        let leaving = shutdown.leaving.clone();
+        assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
+            Arc::clone(&hsms).follow(reporter.clone(), leaving.clone())
+        });
+        tokio::spawn(twinkeep_jobs::background(operations, assembly.me.node, &assembly.jobs));
+        Ok(())
     }
 
     /// Binds the gRPC port, starts the DNS server, and binds the HTTPS port.

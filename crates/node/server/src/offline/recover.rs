@@ -19,7 +19,7 @@ use ring::digest::{SHA256, digest};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::record::{ClusterRecord, NodeRecord, Record};
 use twinkeep_core::recovery::{RecoveryOrder, Survivor};
 use twinkeep_core::topology::Standing;
 use twinkeep_files::input;
@@ -148,7 +148,7 @@ impl RecoverApply {
             ClusterRecord::load(&state, &())?.context("the cluster is not initialized")?;
         // The rest of the first survivor's log may change the operators. The recovery applies it,
         // and then checks the approvals.
-        if !is_first || cluster.version < ClusterVersion::ROOT_ROTATION {
+        if !is_first {
             order.check_signed(&self.approvals, &cluster, &CommandVerifier)?;
         }
         let now_ms = SystemClock.unix_ms();
@@ -223,6 +223,7 @@ impl RecoverApply {
             )
             .with_context(|| format!("cannot write {}", path.display()))?;
         }
+        let migration = recovered.migration.clone();
         drop(recovered);
         // The identity is written last: a folder without one is not complete.
         data.write(&format!("{STAGING_DIR}/identity.toml"), toml::to_string(&own)?.as_bytes())?;
@@ -230,6 +231,9 @@ impl RecoverApply {
         ended.save(data)?;
         ended.switch(data)?;
         ended.save_as(RecoveryProgress::Begun, data)?;
+        for warning in migration.iter().flat_map(super::migration_warnings) {
+            eprintln!("warning: {warning}");
+        }
         print_next_steps(&self.out, order);
         Ok(())
     }

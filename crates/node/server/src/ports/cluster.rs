@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::admission::Approval;
+use twinkeep_core::audit::Retention;
 use twinkeep_core::clock::{Clock, now_ms};
 use twinkeep_core::health::Disk;
 use twinkeep_core::id::{Epoch, NodeId};
@@ -36,6 +37,7 @@ use super::snapshot_saver::SnapshotSaver;
 use crate::admin::removal;
 use crate::admin::root_rotation::RootRotation;
 use crate::admin::unseal::{SealCause, Unsealer};
+use crate::admin::version::Raise;
 use crate::admin::voters::Voters;
 use crate::identity::{Identity, JoinPass, PinnedPeer};
 use crate::node::possession::PossessionChecker;
@@ -329,9 +331,10 @@ impl ClusterControl for Cluster {
         &self,
         actor: &CallerName,
         to: Option<ClusterVersion>,
+        retention: Option<Retention>,
         deadline: Instant,
     ) -> Result<RaisedVersion, ClusterError> {
-        self.raise(actor, to, deadline).await
+        Raise { control: &self.control, me: self.me, actor, to, retention, deadline }.run().await
     }
 
     async fn stage_root(

@@ -94,7 +94,7 @@ impl ControlPlane for Control {
     fn replication(&self) -> Option<ReplicationStatus> {
         let applied = self.node.replication().applied();
         let applied = applied.borrow();
-        applied.has_modes.then(|| ReplicationStatus {
+        applied.is_initialized.then(|| ReplicationStatus {
             mode: applied.mode.clone(),
             since_ms: applied.since_ms,
             revision: applied.revision.map_or(0, |revision| revision.get()),

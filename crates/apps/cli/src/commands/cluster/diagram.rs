@@ -134,6 +134,7 @@ fn condition(node: &Node) -> (String, Paint) {
         None => (up_to_date.to_owned(), Paint::Plain),
     };
     match (&node.own, node.reachable) {
+        (Some(own), _) if own.needs_migration => ("needs migration".to_owned(), Paint::Warning),
         (Some(own), _) if own.disk_unconfirmed => ("disk not confirmed".to_owned(), Paint::Warning),
         (Some(own), _) if own.sealed_by_operator => {
             ("sealed by an operator".to_owned(), Paint::Warning)
@@ -160,7 +161,7 @@ pub(super) struct Sign {
 pub(super) fn sign(node: &Node) -> Sign {
     let (sign, paint) = match (&node.own, node.reachable) {
         (Some(own), _) if own.sealed => ('✕', Paint::Warning),
-        (Some(own), _) if own.disk_unconfirmed => ('●', Paint::Warning),
+        (Some(own), _) if own.disk_unconfirmed || own.needs_migration => ('●', Paint::Warning),
         (Some(_), _) if node.leads => ('★', Paint::Leads),
         (Some(_), _) => ('●', Paint::Good),
         (None, Some(true)) if node.is_witness() && node.leads => ('★', Paint::Leads),
@@ -242,6 +243,7 @@ pub(super) mod tests {
                 sealed_by_operator: false,
                 auto_unseal: Vec::new(),
                 disk_unconfirmed: false,
+                needs_migration: false,
                 audit_blocked: false,
                 applied_index,
                 software_version: "1.0.0".to_owned(),

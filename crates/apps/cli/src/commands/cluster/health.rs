@@ -91,6 +91,10 @@ impl Health {
         let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
         let helps = if unconfirmed.is_none() && all().any(sealed) { "unseal" } else { "doctor" };
         wrong.extend(unconfirmed.map(|ids| format!("disk not confirmed: {ids}")));
+        let unmigrated = ids(&|node| node.own.as_ref().is_some_and(|own| own.needs_migration));
+        wrong.extend(unmigrated.map(|ids| {
+            format!("serving no callers until `twinkeep cluster raise-version --socket`: {ids}")
+        }));
         let has_bad_disk = |node: &Node| survey.disks.contains_key(&node.node_id);
         let is_blocked = |node: &Node| node.own.as_ref().is_some_and(|own| own.audit_blocked);
         let blocked = ids(&|node| is_blocked(node) && !has_bad_disk(node));

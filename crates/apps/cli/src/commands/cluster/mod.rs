@@ -47,6 +47,8 @@ pub(crate) enum Cluster {
     Online(Online),
     Bootstrap(bootstrap::Bootstrap),
     RotateRoot(Box<root::RotateRoot>),
+    /// Raise the cluster version once every node runs the newer release. This is irreversible.
+    RaiseVersion(version::RaiseVersion),
 }
 
 /// The commands that make a few calls to a running cluster.
@@ -78,8 +80,6 @@ pub(crate) enum Online {
         /// The new name. Another node that has this name loses it.
         name: String,
     },
-    /// Raise the cluster version once every node runs the newer release. This is irreversible.
-    RaiseVersion(version::RaiseVersion),
     /// Set the cluster time back to the nodes' time, after wrong clocks moved it into the future.
     SetClock(clock::SetClock),
     /// Change the timing profile. Each node adopts it at its next start.
@@ -118,6 +118,7 @@ impl Cluster {
         match self {
             Self::Online(online) => online.run(context).await.map(|()| ExitCode::SUCCESS),
             Self::Bootstrap(bootstrap) => bootstrap.run(context).await,
+            Self::RaiseVersion(raise) => raise.run(context).await.map(|()| ExitCode::SUCCESS),
             Self::RotateRoot(rotate) => rotate.run(context).await,
         }
     }
@@ -159,7 +160,6 @@ impl Online {
             Self::SetTiming(set) => set.run(&client, format).await,
             Self::RateLimits(limits) => limits.run(&client, pinned, format).await,
             Self::SetClock(set) => set.run(&client, format).await,
-            Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node, skip_audit_flush, .. } => {
                 let node_id = names::id(&client, &node).await?;
                 // Afterwards nobody lists it any more.

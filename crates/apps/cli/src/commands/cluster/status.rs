@@ -116,6 +116,9 @@ pub(super) struct NodeReport {
     pub(super) sealed_by_operator: bool,
     pub(super) auto_unseal: Vec<String>,
     pub(super) disk_unconfirmed: bool,
+    /// Whether it serves no callers until the cluster is migrated; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_migration: bool,
     /// Whether it refuses calls because its audit log accepts no records; absent if not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) audit_blocked: bool,
@@ -270,7 +273,7 @@ impl Node {
 
 impl NodeReport {
     pub(super) fn uses_keys(&self) -> bool {
-        !self.sealed && !self.disk_unconfirmed
+        !self.sealed && !self.disk_unconfirmed && !self.needs_migration
     }
 
     fn of(address: String, status: v1::GetStatusResponse) -> Self {
@@ -281,6 +284,7 @@ impl NodeReport {
             sealed_by_operator: seal.sealed_by_operator,
             auto_unseal: seal.auto_unseal,
             disk_unconfirmed: status.disk_unconfirmed,
+            needs_migration: status.needs_migration,
             audit_blocked: status.observations.is_some_and(|observed| observed.audit_blocked),
             applied_index: status.applied_index,
             software_version: status.software_version,

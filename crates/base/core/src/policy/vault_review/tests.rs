@@ -15,7 +15,7 @@ fn rules(pattern: &'static str) -> impl Strategy<Value = Vec<(String, &'static s
 }
 
 fn is_withheld(acl: &VaultAcl, capability: Capability, path: &str) -> bool {
-    acl.grants(capability, path, false) && !acl.grants(capability, path, true)
+    acl.grants_in_vault(capability, path) && !acl.grants(capability, path)
 }
 
 proptest! {
@@ -38,7 +38,8 @@ proptest! {
             level = next;
         }
         let exists = folders.iter().any(|path| is_withheld(&acl, Capability::List, path));
-        prop_assert_eq!(!acl.withheld_lists().unwrap().is_empty(), exists);
+        let withheld = acl.folders_where(|without, with| lists(without) && !lists(with));
+        prop_assert_eq!(!withheld.unwrap().is_empty(), exists);
     }
 
     #[test]
@@ -60,5 +61,5 @@ proptest! {
 #[test]
 fn review_of_too_many_wildcards_is_refused() {
     let many = (0..300).map(|number| (format!("m/+/{number}/*"), "list")).collect();
-    assert_eq!(acl(MountEngine::Kv1, many).withheld_lists(), Err(TooManyWildcards));
+    assert_eq!(acl(MountEngine::Kv1, many).disputed_lists(), Err(TooManyWildcards));
 }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::Incarnation;
+use twinkeep_core::legacy::Rules;
 use twinkeep_core::record::stamp::Stamp;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, RecoveryRecord, RestoreRecord};
 use twinkeep_core::state::{Fault, Read, Write};
@@ -22,22 +23,24 @@ pub(super) struct Branch<'a> {
     pub(super) is_own: bool,
     /// It once had each record of the point that was created before this time.
     shared_ms: UnixMs,
+    /// Whether it stored stamps before its migration.
+    has_stamps: bool,
+    /// The same for the point.
+    point_has_stamps: bool,
 }
 
 impl<'a> Branch<'a> {
     /// Relates the last states of incarnations, oldest first, to the point at `index`.
     pub(super) fn all(
-        point: &dyn Read,
+        (point, point_version): (&dyn Read, ClusterVersion),
         index: u64,
-        states: &[&'a dyn Read],
+        states: &[(&'a dyn Read, ClusterVersion)],
     ) -> Result<Vec<Self>, Fault> {
         let incarnation = cluster_of(point)?.incarnation;
         let restore_id = RestoreRecord::load(point, &())?.map(|restore| restore.id);
         let mut all = Vec::<Self>::new();
-        for &state in states {
+        for &(state, version) in states {
             let cluster = cluster_of(state)?;
-            // This release would miss the kinds of revocation that only a later one has.
-            cluster.version.check_understood()?;
             let restore = RestoreRecord::load(state, &())?;
             let is_own = cluster.incarnation == incarnation
                 && restore.as_ref().map(|restore| restore.id) == restore_id;
@@ -58,7 +61,9 @@ impl<'a> Branch<'a> {
                     parents.map(|parent| parent.shared_ms).min().unwrap_or(0)
                 }
             };
-            all.push(Self { state, cluster, is_own, shared_ms });
+            let [has_stamps, point_has_stamps] =
+                [version, point_version].map(|saved| Rules::of(saved).has_stamps());
+            all.push(Self { state, cluster, is_own, shared_ms, has_stamps, point_has_stamps });
         }
         Ok(all)
     }
@@ -73,15 +78,10 @@ impl<'a> Branch<'a> {
         created_ms < self.shared_ms
     }
 
-    /// Tells whether it revoked a credential that the point has and that it lacks. Before cluster
-    /// version 23 no row says so, and the only evidence is that it once had the credential.
-    pub(super) fn has_revoked(
-        &self,
-        id: &dyn Display,
-        created_ms: UnixMs,
-        point: ClusterVersion,
-    ) -> Result<bool, Fault> {
-        let lacks_stamps = point.min(self.cluster.version) < ClusterVersion::BACKUP_HISTORY;
+    /// Tells whether it revoked a credential that the point has and that it lacks. Without stamps,
+    /// the only evidence is that it once had the credential.
+    pub(super) fn has_revoked(&self, id: &dyn Display, created_ms: UnixMs) -> Result<bool, Fault> {
+        let lacks_stamps = !(self.has_stamps && self.point_has_stamps);
         Ok(self.is_own
             || Stamp::Revoked.get(self.state, id)?.is_some()
             || (lacks_stamps && self.once_had(created_ms)))
@@ -94,7 +94,7 @@ pub(super) struct Setting<'a>(pub(super) Stamp, pub(super) &'a dyn Display);
 impl Setting<'_> {
     /// Returns the branch that changed the setting last; `None` if that is the point.
     ///
-    /// Changes before cluster version 23 have no stamp. `estimate` dates those, or returns `None`
+    /// Changes in old data have no stamp. `estimate` dates those, or returns `None`
     /// if a state says nothing about the setting. Its second argument is `None` for the point.
     pub(super) fn changed_last<'b, 'c>(
         &self,
@@ -113,7 +113,11 @@ impl Setting<'_> {
         let has_stamp = stamps.iter().any(|(.., stamp)| stamp.is_some());
         let (mut last, mut last_ms) = (None, None);
         for (branch, state, stamp) in stamps {
-            let is_exact = stamp.is_some() || (has_stamp && Stamp::is_kept(state)?);
+            let keeps_stamps = match branch {
+                Some(branch) => branch.has_stamps,
+                None => branches.iter().all(|branch| branch.point_has_stamps),
+            };
+            let is_exact = stamp.is_some() || (has_stamp && keeps_stamps);
             let at_ms = if is_exact { stamp } else { estimate(state, branch)? };
             // Of equal stamps, the oldest incarnation has the original, and the others have copies.
             if at_ms > last_ms {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use twinkeep_core::key::KeyState::{Disabled, Enabled, PendingDeletion, PendingImport};
 use twinkeep_core::record::stamp::Stamp;
-use twinkeep_core::record::{ClusterVersion, KeyRecord, Record};
+use twinkeep_core::record::{KeyRecord, Record};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::transit::Transit;
 
@@ -16,7 +16,6 @@ use crate::apply::Apply;
 
 pub(super) fn apply_again(
     apply: &mut Apply<'_>,
-    version: ClusterVersion,
     branches: &[Branch<'_>],
     carried: &mut CarriedOver,
 ) -> Result<(), Fault> {
@@ -69,7 +68,7 @@ pub(super) fn apply_again(
         }
         let state = Setting(Stamp::KeyState, &id);
         if let Some((branch, later)) = last(&state, apply.state)? {
-            if later.is_disabled() && !key.is_disabled() && disable(&mut key, version) {
+            if later.is_disabled() && !key.is_disabled() && disable(&mut key) {
                 carried.applied.push(item.with(Effect::Access, "disabled", branch));
             }
             if later.is_disabled() == key.is_disabled() {
@@ -85,12 +84,10 @@ pub(super) fn apply_again(
 }
 
 /// Tells whether the key could be disabled.
-fn disable(key: &mut KeyRecord, version: ClusterVersion) -> bool {
+fn disable(key: &mut KeyRecord) -> bool {
     match key.state {
         Enabled => key.state = Disabled,
-        PendingDeletion | PendingImport if version >= ClusterVersion::LIFECYCLE => {
-            key.lifecycle.was_disabled = true
-        }
+        PendingDeletion | PendingImport => key.lifecycle.was_disabled = true,
         _ => return false,
     }
     true

@@ -15,18 +15,17 @@ mod rows;
 
 use std::collections::BTreeMap;
 
-use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::ca;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{CredentialId, Details, Serial};
-use twinkeep_core::id::{Incarnation, InstanceId, NodeId, Revision};
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::id::{Incarnation, InstanceId, NodeId};
+use twinkeep_core::record::{ClusterVersion, NodeRecord, Record};
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Read, Table, Write};
 
 use self::branch::Branch;
 pub use self::rows::unknown_rows;
-use super::{Apply, NODE_ID_ROW, given_node_id, next_revision};
+use super::{Apply, NODE_ID_ROW, cluster_of, given_node_id};
 
 /// Why a difference matters, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,32 +111,32 @@ pub fn trust_changes(point: &dyn Read, newest: &dyn Read) -> Result<Vec<&'static
 }
 
 /// Applies the revocations and key disables of `others` to `point`, and lists the remaining
-/// differences. It repeats no deletion, and writes only what the point's cluster version stores.
-/// `others` are the last states of incarnations, oldest first.
+/// differences. It repeats no deletion. `others` are the last states of incarnations, oldest first.
+/// All states must have been [migrated](super::legacy::migrate), and each comes with the version
+/// that it had before.
 ///
 /// `index` is the point's log index, and `now_ms` the clock of the machine where this is done.
 ///
 /// # Errors
 /// [`Fault`] when a store fails or has no cluster.
 pub fn carry_over(
-    point: &mut dyn Write,
-    others: &[&dyn Read],
+    (point, saved_at): (&mut dyn Write, ClusterVersion),
+    others: &[(&dyn Read, ClusterVersion)],
     index: u64,
     now_ms: UnixMs,
     verifier: &dyn SignatureVerifier,
 ) -> Result<CarriedOver, Fault> {
     let cluster = cluster_of(&*point)?;
-    cluster.version.check_understood()?;
-    let branches = Branch::all(&*point, index, others)?;
-    for other in others {
+    let branches = Branch::all((&*point, saved_at), index, others)?;
+    for (other, _) in others {
         let known = highest_node_id(&*point)?;
         if let Some(highest) = highest_node_id(*other)?.filter(|id| Some(*id) > known) {
             point.put(Table::Cluster, NODE_ID_ROW, highest.get().to_be_bytes().to_vec());
         }
     }
-    let mut apply = offline(point, &cluster, index, now_ms, verifier);
+    let mut apply = Apply::offline(point, &cluster, index, now_ms, verifier);
     let mut carried = revoke::apply_again(&mut apply, &cluster, &branches)?;
-    disable::apply_again(&mut apply, cluster.version, &branches, &mut carried)?;
+    disable::apply_again(&mut apply, &branches, &mut carried)?;
     for branch in &branches {
         carried.review.extend(review::differences(&*point, branch)?);
     }
@@ -162,8 +161,7 @@ fn merged(items: Vec<Item>) -> Vec<Item> {
     unique.into_iter().map(|(item, incarnations)| Item { incarnations, ..item }).collect()
 }
 
-/// Makes the caller of a new certificate a cluster admin, and records the certificate if the
-/// cluster version has such records.
+/// Makes the caller of a new certificate a cluster admin, and records the certificate.
 ///
 /// # Errors
 /// [`Fault`] when the store fails or has no cluster.
@@ -175,34 +173,9 @@ pub fn add_admin(
     verifier: &dyn SignatureVerifier,
 ) -> Result<(), Fault> {
     let cluster = cluster_of(&*state)?;
-    cluster.version.check_understood()?;
-    if cluster.version >= ClusterVersion::SECRETS {
-        let mut apply = offline(state, &cluster, index, details.created_ms, verifier);
-        apply.restore_admin(&details.caller)?;
-        return apply.replace_credential(CredentialId::Certificate(serial), details);
-    }
-    let old = Binding::load(&*state, &details.caller)?;
-    let revision = old.as_ref().map_or(Ok(Revision::FIRST), |old| next_revision(old.revision))?;
-    let mut binding = Binding { revision, ..old.unwrap_or_else(|| Binding::empty(details.caller)) };
-    binding.grants.push(Grant { role: Role::Admin, scope: Scope::Cluster });
-    binding.grants.sort_unstable();
-    binding.grants.dedup();
-    binding.store(state);
-    Ok(())
-}
-
-fn offline<'a>(
-    state: &'a mut dyn Write,
-    cluster: &ClusterRecord,
-    index: u64,
-    now_ms: UnixMs,
-    verifier: &'a dyn SignatureVerifier,
-) -> Apply<'a> {
-    Apply { state, index, epoch: cluster.epoch, signed_ms: now_ms, verifier, cached_cluster: None }
-}
-
-fn cluster_of(state: &dyn Read) -> Result<ClusterRecord, Fault> {
-    ClusterRecord::load(state, &())?.ok_or_else(|| Fault::new("the cluster is not initialized"))
+    let mut apply = Apply::offline(state, &cluster, index, details.created_ms, verifier);
+    apply.restore_admin(&details.caller)?;
+    apply.replace_credential(CredentialId::Certificate(serial), details)
 }
 
 fn highest_node_id(state: &dyn Read) -> Result<Option<NodeId>, Fault> {

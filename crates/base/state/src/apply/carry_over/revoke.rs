@@ -10,7 +10,7 @@ use twinkeep_core::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers}
 use twinkeep_core::login::{LoginRole, SecretId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::stamp::Stamp;
-use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Pages, Record};
+use twinkeep_core::record::{Binding, ClusterRecord, Pages, Record};
 use twinkeep_core::state::{Fault, Read};
 
 use super::branch::{Branch, Setting};
@@ -25,8 +25,6 @@ const WITH_CHAIN: &str = "revoked with its chain of renewals";
 struct Revoker<'a, 'b> {
     apply: &'a mut Apply<'b>,
     now_ms: UnixMs,
-    /// The point's cluster version.
-    version: ClusterVersion,
     /// The CAs that the point trusts.
     cas: Vec<CaSet>,
     carried: CarriedOver,
@@ -43,7 +41,6 @@ pub(super) fn apply_again(
         now_ms: apply.signed_ms,
         cas: ca::trusted(&*apply.state, cluster)?,
         apply,
-        version: cluster.version,
         carried: CarriedOver::default(),
         has_revoked_admin: false,
     };
@@ -83,7 +80,7 @@ impl Revoker<'_, '_> {
         for change in changes::<Credential>(self.point(), branch.state, Credential::PREFIX)? {
             let revoked = match change {
                 // Without a record, a token is invalid, but a certificate is valid.
-                Added(new) if new.revoked_ms.is_some() && self.can_accept(&new) => new,
+                Added(new) if new.revoked_ms.is_some() && works_without_record(&new) => new,
                 Changed(old, new) if old.revoked_ms.is_none() && new.revoked_ms.is_some() => {
                     Credential { revoked_ms: new.revoked_ms, ..old }
                 }
@@ -127,7 +124,7 @@ impl Revoker<'_, '_> {
         for change in changes::<Credential>(self.point(), branch.state, Credential::PREFIX)? {
             if let Added(new @ Credential { revoked_ms: None, .. }) = change
                 && let Some(details) = new.details.as_ref().filter(|one| one.renewal_of.is_some())
-                && self.can_accept(&new)
+                && works_without_record(&new)
             {
                 renewals.entry(details.caller.clone()).or_default().push(new);
             }
@@ -172,17 +169,11 @@ impl Revoker<'_, '_> {
                 None => (Effect::Access, "issued after the point, and may be valid: revoke it"),
             };
             self.carried.review.push(credential_item(&new, effect, detail, branch));
-            if is_accepted == Some(true) && self.version >= ClusterVersion::SECRETS {
+            if is_accepted == Some(true) {
                 self.apply.save_credential(&new)?;
             }
         }
         Ok(())
-    }
-
-    /// Tells whether a credential could work at the point without a record.
-    fn can_accept(&self, credential: &Credential) -> bool {
-        matches!(credential.id, CredentialId::Certificate(_))
-            && (generation(credential) == 0 || self.version >= ClusterVersion::ROOT_ROTATION)
     }
 
     fn revoke(
@@ -191,11 +182,6 @@ impl Revoker<'_, '_> {
         detail: &str,
         branch: &Branch<'_>,
     ) -> Result<(), Fault> {
-        if self.version < ClusterVersion::SECRETS {
-            let detail = "valid again: raise the cluster version, then revoke it";
-            self.carried.review.push(credential_item(revoked, Effect::NotRevoked, detail, branch));
-            return Ok(());
-        }
         self.apply.save_credential(revoked)?;
         let caller = revoked.details.as_ref().map(|details| &details.caller);
         self.note_revocation(credential_item(revoked, Effect::Access, detail, branch), caller)
@@ -205,7 +191,7 @@ impl Revoker<'_, '_> {
         for change in changes::<AccessKey>(self.point(), branch.state, AccessKey::PREFIX)? {
             let key = match change {
                 Changed(old, new) if new.revoked_ms.is_some() => old,
-                Removed(old) if branch.has_revoked(&old.id, old.created_ms, self.version)? => old,
+                Removed(old) if branch.has_revoked(&old.id, old.created_ms)? => old,
                 Added(_) | Changed(..) | Removed(_) => continue,
             };
             if key.revoked_ms.is_none() {
@@ -221,7 +207,7 @@ impl Revoker<'_, '_> {
     fn client_keys(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
         for change in changes::<ClientKey>(self.point(), branch.state, ClientKey::PREFIX)? {
             if let Removed(key) = change
-                && branch.has_revoked(&key.id, key.created_ms, self.version)?
+                && branch.has_revoked(&key.id, key.created_ms)?
             {
                 key.revoke(self.apply.state)?;
                 let detail = format!("removed (access point {})", key.access_point);
@@ -343,4 +329,9 @@ fn generation(certificate: &Credential) -> u32 {
 
 fn issuer<'a>(cas: &'a [CaSet], certificate: &Credential) -> Option<&'a CaSet> {
     cas.iter().find(|set| set.generation == generation(certificate))
+}
+
+/// Tells whether a credential could work at the point without a record.
+const fn works_without_record(credential: &Credential) -> bool {
+    matches!(credential.id, CredentialId::Certificate(_))
 }

@@ -1,5 +1,4 @@
-//! ListAccessChanges: the policies that have warnings. No caller loses access between the cluster
-//! versions that a node serves, so the list of changes is empty.
+//! ListAccessChanges: what raising the cluster version changes, or the policies that have warnings.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use prost::Message as _;
@@ -11,6 +10,7 @@ use twinkeep_pipeline::limits::{PAGE_BYTES_MAX, check};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
+use twinkeep_state::upgrade::Preview;
 
 use super::Cluster;
 use crate::handlers::policies;
@@ -34,7 +34,15 @@ impl Handle<op::ListAccessChanges> for Cluster {
 
         match request.key_policy_warnings {
             true => warnings_page(call, &from).await,
-            false => Ok(v1::ListAccessChangesResponse::default()),
+            false => {
+                let Preview { notes, needs_audit_retention, .. } =
+                    Preview::of(&*call.records().control().view())?;
+                Ok(v1::ListAccessChangesResponse {
+                    notes,
+                    needs_audit_retention,
+                    ..Default::default()
+                })
+            }
         }
     }
 }

@@ -42,6 +42,7 @@ impl Handle<op::GetStatus> for Cluster {
             seal: Some(self.cluster.seal_status()),
             disk_unconfirmed: !control.is_disk_confirmed(),
             cluster_version: record.version.0,
+            needs_migration: record.version.needs_migration(),
             timing_profile: record.timing_profile().to_string(),
             rate_limits: super::rate_limits::current(&*view)?,
             cluster_time_unix_ms: now_ms(&*view)?,

@@ -1,5 +1,6 @@
 //! RaiseClusterVersion.
 
+use twinkeep_core::audit::Retention;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::ports::RaisedVersion;
@@ -26,8 +27,10 @@ impl Handle<op::RaiseClusterVersion> for Cluster {
                 return Err(Invalid::OutOfRange { field, number, range }.into());
             }
         };
+        let retention = request.limit_audit_logs.map(Retention::chosen);
         self.changes.require_approval(call, None).await?;
-        let raised = self.cluster.raise_version(call.caller(), to, call.deadline()).await?;
+        let raised =
+            self.cluster.raise_version(call.caller(), to, retention, call.deadline()).await?;
         self.changes.discard_approval(call).await;
         let RaisedVersion { from, to, reached } = raised;
         Ok(v1::RaiseClusterVersionResponse {

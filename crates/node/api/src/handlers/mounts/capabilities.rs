@@ -56,7 +56,7 @@ impl Directory<'_> {
         Ok(match (action, mount.alias(name)) {
             (Permission::GenerateRandom, _) => Some(
                 caller.holds(action)
-                    && !caller.binding.refuses_vault_request(action, request, true)
+                    && !caller.binding.refuses_vault_request(action, request)
                     && caller
                         .decide(&Request::new(action, Subject::Cluster, namespace.source))
                         .denied_by

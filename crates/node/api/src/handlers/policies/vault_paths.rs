@@ -81,7 +81,7 @@ fn candidates(acl: &VaultAcl, engine: MountEngine, asked: &Request<'_>) -> Vec<P
     for route in routes {
         for name in &names {
             let mut paths = route.paths(&acl.mount, name);
-            paths.retain(|path| acl.grants(route.capability, path, true));
+            paths.retain(|path| acl.grants(route.capability, path));
             found.extend(paths.into_iter().map(|path| Path {
                 request: VaultRequest::needing(route.capability, path),
                 capability: route.capability,

@@ -98,6 +98,7 @@ impl ClusterControl for FakeCluster {
         &self,
         _: &CallerName,
         to: Option<ClusterVersion>,
+        _: Option<twinkeep_core::audit::Retention>,
         _: Instant,
     ) -> Result<RaisedVersion, ClusterError> {
         let reached = Reached { index: self.control.applied_index(), durability: None };

@@ -268,7 +268,11 @@ request!(PreferZoneRequest, |m, a| match m.zone.as_str() {
 response!(PreferZoneResponse);
 request!(ListAccessChangesRequest, |_m, _a| ());
 response!(ListAccessChangesResponse);
-request!(RaiseClusterVersionRequest, |_m, _a| ());
+request!(RaiseClusterVersionRequest, |m, a| {
+    if let Some(is_limited) = m.limit_audit_logs {
+        a.detail("limit-audit-logs", is_limited);
+    }
+});
 response!(RaiseClusterVersionResponse, |m, a| {
     a.detail("from-version", m.from);
     a.detail("to-version", m.to);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use tonic::Code;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_envelope::OpenKey;
@@ -90,10 +89,7 @@ async fn from_peer(
     };
     let response = UnsealServiceClient::new(connection.channel).release_root_key(request).await;
     *assembly.pending_unseal.lock() = None;
-    let response = response.map_err(|status| match status.code() {
-        Code::Unimplemented => anyhow!("its release does not support auto-unseal"),
-        _ => anyhow!("{}", status.message()),
-    })?;
+    let response = response.map_err(|status| anyhow!("{}", status.message()))?;
     let sealed = response.into_inner().sealed_root_key;
     Ok(receiver.receive(assembly.me.cluster, assembly.me.node, &exporter, &sealed)?)
 }

@@ -4,14 +4,13 @@ use anyhow::Context as _;
 use twinkeep_core::ca::{self, CaRecord};
 use twinkeep_core::clock::{Clock as _, DAY_MS, Utc};
 use twinkeep_core::id::Revision;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _, SealedRecord};
+use twinkeep_core::record::{ClusterRecord, Record as _, SealedRecord};
 use twinkeep_core::state::Write as _;
 use twinkeep_pki::Validity;
 use twinkeep_pki::certificate::{created_ms, end_unix};
-use twinkeep_storage::state::Applied;
 
 use super::file::cluster;
-use super::point::Point;
+use super::point::{Point, next_marker};
 use super::report::warn;
 use crate::admin::authorities::Authorities;
 use crate::clock::SystemClock;
@@ -46,13 +45,12 @@ pub(super) fn check_expiry(point: &Point<'_>) -> anyhow::Result<Option<String>> 
 pub(super) fn replace(point: &Point<'_>) -> anyhow::Result<()> {
     let cluster = cluster(&point.state)?;
     let record = next_record(point, &cluster)?;
-    let generation = record.as_ref().map_or(0, |record| record.issuing);
+    let generation = record.issuing;
     let lifetime = ca::lifetime(0).map_err(anyhow::Error::msg)?;
     let validity = Validity::starting(SystemClock.unix_ms() / 1000, lifetime);
     let new = Authorities::create(cluster.id, generation, validity)?;
     let keys = new.sealed(&point.root.keyring(&point.state)?, generation)?;
 
-    let marker = point.state.applied()?.context("the saved snapshot is empty")?;
     let mut transaction = point.state.begin();
     for old in ca::trusted(&transaction, &cluster)? {
         for name in ca::NAMES {
@@ -61,20 +59,14 @@ pub(super) fn replace(point: &Point<'_>) -> anyhow::Result<()> {
         }
     }
     keys.iter().for_each(|key| key.store(&mut transaction));
-    if let Some(record) = record {
-        record.store(&mut transaction);
-    }
+    record.store(&mut transaction);
     ClusterRecord { roots: new.roots(), ..cluster }.store(&mut transaction);
-    // The store commits only under a new index. The restore replaces this marker.
-    point.state.commit(transaction, &Applied { index: marker.index + 1, ..marker })?;
+    point.state.commit(transaction, &next_marker(&point.state)?)?;
     Ok(())
 }
 
-/// Returns the record of the new generation; `None` if the cluster version has only generation 0.
-fn next_record(point: &Point<'_>, cluster: &ClusterRecord) -> anyhow::Result<Option<CaRecord>> {
-    if cluster.version < ClusterVersion::ROOT_ROTATION {
-        return Ok(None);
-    }
+/// Returns the record of the new generation.
+fn next_record(point: &Point<'_>, cluster: &ClusterRecord) -> anyhow::Result<CaRecord> {
     let (mut last, first_created_ms, revision) = match CaRecord::load(&point.state.latest(), &())? {
         Some(old) => (
             old.last,
@@ -87,5 +79,5 @@ fn next_record(point: &Point<'_>, cluster: &ClusterRecord) -> anyhow::Result<Opt
         last = last.max(CaRecord::load(&other.state.latest(), &())?.map_or(0, |other| other.last));
     }
     let issuing = last.checked_add(1).context("there is no higher CA generation")?;
-    Ok(Some(CaRecord { issuing, other: None, last: issuing, first_created_ms, revision }))
+    Ok(CaRecord { issuing, other: None, last: issuing, first_created_ms, revision })
 }

@@ -193,7 +193,7 @@ impl OpenedSnapshot<'_> {
 }
 
 pub(super) fn check_understood(version: ClusterVersion) -> anyhow::Result<()> {
-    version.check_understood().context("this software is too old to restore the snapshot")
+    version.check_understood().context("this release cannot restore the snapshot")
 }
 
 pub(super) fn cluster(state: &StateDb) -> anyhow::Result<ClusterRecord> {

@@ -207,13 +207,13 @@ impl SnapshotRestore {
             let source = Source::open(io::stdin().lock(), bundles, scratch)?;
             let catalog = self.bucket.list(&source)?;
             check_cluster(catalog.cluster())?;
-            return self.bucket.build(&source, &catalog);
+            return self.bucket.build(&source, &catalog)?.migrated();
         };
         let snapshot = bundles.open(file, file.display().to_string())?;
         let (root, about) = (snapshot.root, snapshot.about);
         check_cluster(about.cluster)?;
         eprintln!("restore: {}", describe(&about));
-        Point::of_snapshot(snapshot.unpack(scratch)?, root, &about)
+        Point::of_snapshot(snapshot.unpack(scratch)?, root, &about)?.migrated()
     }
 }
 

@@ -6,7 +6,6 @@ use anyhow::{Context as _, ensure};
 use twinkeep_core::id::Incarnation;
 
 use super::admin::Admin;
-use super::file::{check_understood, cluster};
 use super::first_node::NodeArgs;
 use super::point::Point;
 use super::report::{Report, warn};
@@ -25,7 +24,6 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(options: &'a NodeArgs, point: &Point<'_>) -> anyhow::Result<Self> {
-        check_understood(cluster(&point.state)?.version)?;
         let (id, mut missing) = (random()?, point.missing.clone());
         let begins = incarnation(options.incarnation, point, &mut missing)?;
         if options.new_cas {

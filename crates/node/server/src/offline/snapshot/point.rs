@@ -9,12 +9,14 @@ use twinkeep_core::state::Read;
 use twinkeep_delivery::snapshots::Name;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_keyring::saved::SnapshotInfo;
+use twinkeep_state::legacy;
 use twinkeep_state::recovery::{CarriedOver, carry_over};
+use twinkeep_state::upgrade::Preview;
 use twinkeep_storage::StateDb;
 use twinkeep_storage::state::Applied;
 
 use super::admin::Admin;
-use super::file::Root;
+use super::file::{Root, check_understood, cluster};
 use super::source::Replayed;
 use crate::clock::SystemClock;
 
@@ -40,6 +42,8 @@ pub(super) struct Point<'a> {
     pub(super) missing: Vec<String>,
     /// The parts of the history that the restore goes on without.
     pub(super) unknown: Vec<String>,
+    /// What [`Self::migrated`] has changed in `state`.
+    pub(super) migration: Option<Preview>,
 }
 
 /// Where in a bucket a point comes from.
@@ -73,7 +77,16 @@ impl<'a> Point<'a> {
             origin: None,
             missing: Vec::new(),
             unknown: Vec::new(),
+            migration: None,
         })
+    }
+
+    /// Migrates each state of an earlier release. No log can be replayed on them afterwards.
+    pub(super) fn migrated(self) -> anyhow::Result<Self> {
+        for other in &self.others {
+            migrate(&other.state)?;
+        }
+        Ok(Self { migration: migrate(&self.state)?, ..self })
     }
 
     /// Returns the last state of the highest incarnation.
@@ -86,17 +99,20 @@ impl<'a> Point<'a> {
     /// Repeats the revocations and key disables of the other states, and adds a new admin. Returns
     /// `None` if there are no other states.
     pub(super) fn amend(&self, admin: Option<&Admin<'_>>) -> anyhow::Result<Option<CarriedOver>> {
-        let marker = self.state.applied()?.context("the saved snapshot is empty")?;
-        // The store commits only under a new index. The restore replaces this marker.
-        let marker = Applied { index: marker.index + 1, ..marker };
+        let marker = next_marker(&self.state)?;
         let (mut transaction, index) = (self.state.begin(), marker.index);
         let mut carried = None;
         if !self.others.is_empty() {
             let views: Vec<_> = self.others.iter().map(|other| other.state.latest()).collect();
-            let views: Vec<_> = views.iter().map(|view| view as &dyn Read).collect();
+            let versions = self.others.iter().map(|other| other.version);
+            let others: Vec<_> = views.iter().map(|view| view as &dyn Read).zip(versions).collect();
+            let version = match &self.migration {
+                Some(migration) => migration.from,
+                None => cluster(&self.state)?.version,
+            };
+            let point = (&mut transaction as _, version);
             let now_ms = SystemClock.unix_ms();
-            carried =
-                Some(carry_over(&mut transaction, &views, self.index, now_ms, &CommandVerifier)?);
+            carried = Some(carry_over(point, &others, self.index, now_ms, &CommandVerifier)?);
         }
         if let Some(admin) = admin {
             admin.add_to(&mut transaction, index)?;
@@ -127,4 +143,21 @@ impl<'a> Point<'a> {
         history.audit_keys.dedup();
         Ok(history)
     }
+}
+
+/// Returns the marker for a change to a scratch state. The store commits only under a new index,
+/// and the restore replaces this marker.
+pub(super) fn next_marker(state: &StateDb) -> anyhow::Result<Applied> {
+    let marker = state.applied()?.context("the saved snapshot is empty")?;
+    Ok(Applied { index: marker.index + 1, ..marker })
+}
+
+fn migrate(state: &StateDb) -> anyhow::Result<Option<Preview>> {
+    check_understood(cluster(state)?.version)?;
+    let (marker, mut transaction) = (next_marker(state)?, state.begin());
+    let migration = legacy::migrate(&mut transaction, marker.index, &CommandVerifier)?;
+    if migration.is_some() {
+        state.commit(transaction, &marker)?;
+    }
+    Ok(migration)
 }

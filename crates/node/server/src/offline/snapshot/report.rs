@@ -6,11 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use twinkeep_core::backup::Backups;
 use twinkeep_core::clock::{Clock as _, UnixMs};
-use twinkeep_core::record::ClusterVersion;
 use twinkeep_files::text::plain;
 use twinkeep_state::recovery::{CarriedOver, Item};
 
-use super::file::cluster;
 use super::point::{Origin, Point};
 use crate::clock::SystemClock;
 use crate::identity::DataDir;
@@ -29,11 +27,10 @@ pub(super) struct Report {
     unix_ms: UnixMs,
     complete_ms: UnixMs,
     carried: Option<CarriedOver>,
-    version: ClusterVersion,
     has_schedule: bool,
     /// The incarnations that the point was compared with.
     compared: Vec<String>,
-    /// What the restore cannot know.
+    /// What the restore cannot know, and what a migration has changed.
     warnings: Vec<String>,
 }
 
@@ -54,7 +51,6 @@ impl Report {
             unix_ms: point.unix_ms,
             complete_ms: point.complete_ms,
             carried,
-            version: cluster(&point.state)?.version,
             has_schedule: Backups::current(&point.state.latest())?.schedule.is_some(),
         })
     }
@@ -134,19 +130,10 @@ impl Report {
             "the audit log is not in the backup: before you wipe a previous node, copy `audit` \
              from its data directory to your archive"
         );
-        let needed = ClusterVersion::CONTINUOUS_BACKUP;
-        if self.version >= needed {
-            println!(
-                "if audit records are delivered to a bucket, acknowledge the lost nodes with \
+        println!(
+            "if audit records are delivered to a bucket, acknowledge the lost nodes with \
                  `twinkeep audit acknowledge`"
-            );
-        } else {
-            println!(
-                "below cluster version {}, the numbers of lost key and secret versions are used \
-                 again, and the audit trail does not record the restore",
-                needed.0
-            );
-        }
+        );
     }
 }
 
@@ -170,6 +157,7 @@ fn warnings(point: &Point<'_>) -> Vec<String> {
                 .to_owned(),
         );
     }
+    all.extend(point.migration.iter().flat_map(crate::offline::migration_warnings));
     all
 }
 

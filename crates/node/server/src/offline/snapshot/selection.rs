@@ -136,6 +136,7 @@ impl BucketArgs {
             }),
             missing: Vec::new(),
             unknown: Vec::new(),
+            migration: None,
         };
         (point.missing, point.unknown) = problems.conclude(self.accept_loss, base.name.incarnation);
         point.missing.extend(choice);

@@ -17,7 +17,7 @@ use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::backup::LogBackup;
 use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::id::{ClusterId, Epoch, NodeId};
-use twinkeep_core::record::{Record as _, RestoreRecord};
+use twinkeep_core::record::{ClusterVersion, Record as _, RestoreRecord};
 use twinkeep_delivery::log::{self, Chain, Finding, Folder, Scan};
 use twinkeep_delivery::snapshots::{self, Name, Stored};
 use twinkeep_delivery::{Access, Bucket, receipts};
@@ -78,6 +78,8 @@ pub(super) struct Replayed {
     pub(super) findings: Vec<Finding>,
     /// The highest epoch that a log object claims, whoever signed it.
     pub(super) claimed_epoch: Option<Epoch>,
+    /// The cluster version at the end of the replay, before any migration.
+    pub(super) version: ClusterVersion,
 }
 
 impl<'a> Source<'a> {
@@ -257,6 +259,7 @@ impl<'a> Source<'a> {
         let complete_ms = if has_signed_time { signed_ms } else { now_ms(&state.latest())? };
         let is_reached = has_stopped || matches!(until, Until::Time(ms) if ms <= signed_ms);
         Ok(Replayed {
+            version: cluster(&state)?.version,
             state,
             folder: base.folder,
             snapshot: base.name,

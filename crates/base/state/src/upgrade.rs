@@ -1,0 +1,46 @@
+//! Tells an operator what raising the cluster version changes.
+
+use twinkeep_core::audit;
+use twinkeep_core::legacy::access_changes;
+use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
+use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::state::{Fault, Read};
+
+use crate::apply::cluster_of;
+
+/// The effects of raising a cluster to the newest version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Preview {
+    /// The cluster's version.
+    pub from: ClusterVersion,
+    /// One sentence for each change of access or of a default.
+    pub notes: Vec<String>,
+    /// Whether the raise finds no audit retention. Its default deletes records, so only a person may
+    /// choose it.
+    pub needs_audit_retention: bool,
+}
+
+impl Preview {
+    /// Reads what raising this state would change.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails, has no cluster, or has an unknown version.
+    pub fn of(state: &dyn Read) -> Result<Self, Fault> {
+        let from = cluster_of(state)?.version;
+        let mut notes = Vec::from_iter(access_changes(from));
+        if from < ClusterVersion::NEWEST && RateLimitsRecord::load(state, &())?.is_none() {
+            let RateLimits { instance_writes, instance_reads, caller_writes, caller_reads } =
+                RateLimits::INITIAL;
+            notes.push(format!(
+                "from cluster version {}, management calls are limited to {caller_writes} writes \
+                 and {caller_reads} reads per second for each caller, and to {instance_writes} \
+                 and {instance_reads} for each instance; an admin can change that with `twinkeep \
+                 cluster rate-limits`",
+                ClusterVersion::NEWEST.0
+            ));
+        }
+        let needs_audit_retention =
+            from < ClusterVersion::NEWEST && audit::Settings::load(state, &())?.is_none();
+        Ok(Self { from, notes, needs_audit_retention })
+    }
+}
