@@ -99,7 +99,7 @@ def test_mutated_configuration_loads_or_raises_config_error():
         ({}, "exactly one"),
         ({"token": "hunter2\nx"}, "one token"),
         ({"token_file": "hunter2"}, "cannot read token_file"),
-        ({"token_file": "utf16"}, "UTF-16"),
+        ({"token_file": "latin"}, "save it as UTF-8"),
         ({"token": "t", "instance": ""}, "instance is invalid"),
         ({"token": "t", "instance": "main/alias"}, "instance is invalid"),
         ({"certificate": "node.pem"}, "together"),
@@ -109,20 +109,35 @@ def test_mutated_configuration_loads_or_raises_config_error():
 )
 def test_bad_setting_is_named_without_its_secret(pki, monkeypatch, settings, message):
     monkeypatch.chdir(pki)
-    write("utf16", "hunter2", "utf-16")
+    write("latin", "hunter2ä", "latin-1")
     write("large", "x" * (2**20 + 1))
     with pytest.raises(errors.ConfigError, match=message) as raised:
         twinkeep.Client(**{"endpoints": "127.0.0.1:1", "root": "node.pem", **settings})
     assert "hunter2" not in str(raised.value)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_files_may_come_from_windows(pki, monkeypatch, encoding):
+    monkeypatch.chdir(pki)
+    for name, text in [("pem", Path("node.pem").read_text()), ("key", Path("node.key").read_text())]:
+        write(f"saved.{name}", "\ufeff" + text.replace("\n", "\r\n"), encoding)
+    write("saved.token", "\ufeffhunter2\r\n", encoding)
+    with_token = _credentials.Credentials("saved.pem", None, None, None, "saved.token", False)
+    assert with_token.metadata == (("authorization", "Bearer hunter2"),)
+    clean = _credentials.Credentials("node.pem", "node.pem", "node.key", None, None, False)
+    saved = _credentials.Credentials("saved.pem", "saved.pem", "saved.key", None, None, False)
+    assert saved.tls.get_ca_certs() == clean.tls.get_ca_certs() != []
+    with pytest.raises(errors.ConfigError, match="not the PEM key of"):
+        _credentials.Credentials("saved.pem", "other.pem", "saved.key", None, None, False)
+
+
 def test_half_written_file_is_not_adopted(pki, monkeypatch):
     write("key", "")
     validate = _credentials._validate
 
-    def finish_writing_first(paths):
+    def finish_writing_first(*arguments):
         write("key", (pki / "node.key").read_text())
-        validate(paths)
+        validate(*arguments)
 
     monkeypatch.setattr(_credentials, "_validate", finish_writing_first)
     with pytest.raises(errors.ConfigError, match="changed while"):

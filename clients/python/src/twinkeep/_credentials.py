@@ -1,9 +1,14 @@
 """The trusted root and the caller's certificate or token."""
 
 import re
+import secrets
 import ssl
+import tempfile
+from contextlib import ExitStack
 from pathlib import Path
-from typing import NoReturn
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
 
 from . import _fork
 from ._files import StrPath, as_path, read_text
@@ -47,8 +52,8 @@ class Credentials:
         pems = self._read_pems()
         if pems == self._pems:
             return False
-        with _fork.current().tls_lock:
-            tls = _validate(self._paths)
+        with _fork.current().tls_lock, ExitStack() as copies:
+            tls = _validate(self._paths, pems, copies)
         # The ssl module loads only files, so it may have seen other contents.
         if pems != self._read_pems():
             raise ConfigError("the certificate files changed while they were being read; try again")
@@ -67,11 +72,25 @@ def authorization(setting: str, token: str) -> Metadata:
     return (("authorization", f"Bearer {token.strip()}"),)
 
 
-def _validate(paths: dict[str, Path]) -> ssl.SSLContext:
+def _validate(paths: dict[str, Path], pems: dict[str, bytes], copies: ExitStack) -> ssl.SSLContext:
     """Loads the files, or names the faulty one."""
+    copy_password = secrets.token_hex(32).encode()
 
-    def refuse_password() -> NoReturn:
-        raise ConfigError(f"private_key {paths['private_key']} is encrypted; decrypt it with `openssl pkey`")
+    def loadable(name: str) -> Path:
+        """Returns the file, or a copy in UTF-8: the ssl module loads only files, and no UTF-16."""
+        pem = pems[name]
+        if paths[name].read_bytes().endswith(pem):
+            return paths[name]
+        copy = Path(copies.enter_context(tempfile.TemporaryDirectory()), name)
+        copy.write_bytes(_encrypted(pem, copy_password) if name == "private_key" else _certificates(pem))
+        return copy
+
+    def password() -> bytes:
+        if b"ENCRYPTED" in pems["private_key"]:
+            raise ConfigError(
+                f"private_key {paths['private_key']} is encrypted; decrypt it with `openssl pkey`"
+            )
+        return copy_password
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
@@ -79,13 +98,28 @@ def _validate(paths: dict[str, Path]) -> ssl.SSLContext:
         # The caller's own certificate is only parsed. It must not become a trusted root.
         store = context if name == "root" else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
-            store.load_verify_locations(paths[name])
+            store.load_verify_locations(loadable(name))
         except OSError:
             raise ConfigError(f"{name} {paths[name]} is not a PEM certificate") from None
     if "certificate" in paths:
         certificate, key = paths["certificate"], paths["private_key"]
         try:
-            context.load_cert_chain(certificate, key, refuse_password)
-        except OSError:
+            context.load_cert_chain(loadable("certificate"), loadable("private_key"), password)
+        except (OSError, ValueError, UnsupportedAlgorithm):
             raise ConfigError(f"private_key {key} is not the PEM key of {certificate}") from None
     return context
+
+
+def _certificates(pem: bytes) -> bytes:
+    """Leaves out a private key in the same file."""
+    return b"\n".join(re.findall(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----", pem))
+
+
+def _encrypted(pem: bytes, password: bytes) -> bytes:
+    """Returns a private key that is safe to write to a temporary file."""
+    try:
+        key = serialization.load_pem_private_key(pem, None)
+    except TypeError:  # It is already encrypted.
+        return pem
+    encryption = serialization.BestAvailableEncryption(password)
+    return key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)

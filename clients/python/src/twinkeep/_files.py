@@ -3,6 +3,8 @@
 import os
 from pathlib import Path
 
+import webencodings  # type: ignore[import-untyped]
+
 from .errors import ConfigError
 
 StrPath = str | os.PathLike[str]
@@ -17,7 +19,7 @@ def as_path(setting: str, value: StrPath) -> Path:
 
 
 def read_text(path: Path, label: str) -> str:
-    """Reads UTF-8 with an optional byte order mark. Errors call the file `label`."""
+    """Reads UTF-8, or UTF-16 with a byte order mark. Errors call the file `label`."""
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
@@ -25,7 +27,8 @@ def read_text(path: Path, label: str) -> str:
         raise ConfigError(f"cannot read {label}: {error.strerror}") from None
     if len(data) > FILE_BYTES_MAX:
         raise ConfigError(f"{label} is larger than 1 MiB")
-    text = data.decode("utf-8-sig", "replace")
-    if "\0" in text or "\ufffd" in text:
-        raise ConfigError(f"{label} is binary or in an encoding such as UTF-16; save it as UTF-8 text")
+    try:
+        text: str = webencodings.decode(data, webencodings.UTF8, errors="strict")[0]
+    except UnicodeError:
+        raise ConfigError(f"{label} is binary or in a legacy encoding; save it as UTF-8 text") from None
     return text
