@@ -10,7 +10,7 @@ use twinkeep_pki::{credential, pem};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ =
-        (input::secret_line(bytes), pem::read_certificates(bytes), pem::read_private_key(bytes));
+        (input::Decoder::default().line(bytes), pem::read_certificates(bytes), pem::read_private_key(bytes));
     if let Err(error) = json::check_unique_keys(bytes, str::to_owned) {
         assert!(!error.to_string().contains(text::is_unsafe));
     }
@@ -21,7 +21,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     );
     let Ok(read) = input::text_from(bytes) else { return };
     assert!(!text::plain(&read).contains(text::is_unsafe));
-    assert_eq!(input::passphrases(&read).next(), Some(read.as_str()));
+    assert_eq!(*input::passphrases(&read)[0], read);
     let _ = (
         twinkeep_orders::as_share(&read),
         OrderFile::parse(&read),

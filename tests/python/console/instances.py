@@ -114,8 +114,8 @@ def hardware_instance_is_enabled_disconnected_and_reconnected(cluster, user):
     create(user, "signing", "Hardware")
     expect(user.field("User")).to_have_value("kmsuser")
     values = {"Zone a: hsm-a": True, "Zone b: hsm-b": True, "Password": "wrong-password"}
-    user.refused("Enable instance", {**values, upload: domain.encode("utf-16")}, upload, "UTF-16")
-    from_windows = domain.replace("\n", "\r\n").encode("utf-8-sig")
+    user.refused("Enable instance", {**values, upload: b"\xe4" + domain.encode()}, upload, "UTF-8")
+    from_windows = domain.replace("\n", "\r\n").encode("utf-16")
     user.refused("Enable instance", {"Password": "wrong-password", upload: from_windows}, "Password", "HSM")
     expect(user.field("Password")).to_have_value("")
     assert "wrong-password" not in user.page.content()

@@ -143,7 +143,7 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
         r"umask 077
           for file in callers/{app.pem,app.key,endpoint-root.pem,recovery-bundle} operator-1.age; do
               (printf '\xef\xbb\xbf'; sed 's/^/  /; s/$/\r/' $file) >edited-${file##*/}
-              iconv -t UTF-16 $file >wide-${file##*/}
+              (printf 'M\xfcller\n'; cat $file) >latin-${file##*/}
           done
           sed 's/PRIVATE KEY/ENCRYPTED PRIVATE KEY/' callers/app.key >locked.key
           truncate -s 1G huge",
@@ -157,8 +157,7 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
     };
     let (root, certificate, key) = ("edited-endpoint-root.pem", "edited-app.pem", "edited-app.key");
     cluster.succeeds(&list(root, certificate, key))?;
-    cluster.fails(&list("wide-endpoint-root.pem", certificate, key), 1, "UTF-16")?;
-    cluster.fails(&list(root, certificate, "wide-app.key"), 1, "UTF-16")?;
+    cluster.succeeds(&list("latin-endpoint-root.pem", "latin-app.pem", "latin-app.key"))?;
     cluster.fails(&list(root, certificate, "locked.key"), 1, "private key is encrypted")?;
     cluster.fails(&list("huge", certificate, key), 1, "over the limit")?;
 
@@ -169,7 +168,7 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
         )
     };
     cluster.succeeds(&verify("edited-recovery-bundle"))?;
-    cluster.fails(&verify("wide-recovery-bundle"), 1, "UTF-16")?;
+    cluster.fails(&verify("latin-recovery-bundle"), 1, "not UTF-8 text (byte 2)")?;
     for command in [
         "twinkeep --config huge key list",
         "twinkeepd run --config huge",
@@ -183,7 +182,9 @@ async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::R
         r#"twinkeep seal https://{a1}
            printf '\xef\xbb\xbf%s\r\n' "$(<passphrase)" | twinkeep unseal {a1}"#
     ))?;
-    cluster.fails("iconv -t UTF-16 passphrase | twinkeep unseal", 1, "UTF-16")?;
+    cluster.succeeds(&format!(
+        "twinkeep seal https://{a1}; iconv -t UTF-16 passphrase | twinkeep unseal {a1}"
+    ))?;
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use twinkeep_client::v1;
 use twinkeep_core::clock::parse_time_or_utc;
+use twinkeep_files::input::{decode_str, text_from};
 use zeroize::Zeroizing;
 
 use crate::problem::{Problem, Result};
@@ -46,11 +47,11 @@ impl Input {
     }
 
     pub(crate) fn text(&self, name: &str) -> String {
-        self.raw(name).trim_start_matches('\u{feff}').trim().to_owned()
+        decode_str(self.raw(name)).trim().to_owned()
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        !self.raw(name).trim_start_matches('\u{feff}').trim().is_empty()
+        !decode_str(self.raw(name)).trim().is_empty()
     }
 
     /// Returns the field `next` if it is a page of this context, and otherwise `default`.
@@ -146,7 +147,7 @@ impl Input {
     }
 
     pub(crate) fn text_file(&self, name: &str) -> Result<String> {
-        twinkeep_files::input::text_from(&Zeroizing::new(self.bytes(name)?)[..])
+        text_from(&Zeroizing::new(self.bytes(name)?)[..])
             .map_err(|error| Problem::field(name, error.to_string()))
     }
 }

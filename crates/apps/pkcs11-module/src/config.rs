@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use cryptoki_sys::CKR_GENERAL_ERROR;
 use serde::Deserialize;
+use twinkeep_files::input;
 use zeroize::Zeroizing;
 
 use crate::{Result, explain};
@@ -66,7 +67,9 @@ impl Config {
         Ok(config)
     }
 
-    pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = input::decode_secret(bytes).map_err(|error| error.to_string())?;
+        let text = text.as_bytes();
         let mut config: Self = toml::from_slice(text).map_err(|error| {
             // The error's own text quotes the line, which may be a misplaced token.
             let before = text.iter().take(error.span().map_or(0, |span| span.start));

@@ -54,7 +54,7 @@ fn with_token_file(slot: &mut Slot) -> Result<Agent> {
     let path = slot.instance.token_file.as_ref().ok_or(CKR_USER_NOT_LOGGED_IN)?;
     let read = read_file(path)
         .map_err(|error| error.to_string())
-        .and_then(|text| bearer(&text).ok_or_else(|| "expected one token in UTF-8".to_owned()));
+        .and_then(|text| bearer(&text).ok_or_else(|| "expected one token".to_owned()));
     // Not the path, which may be a misplaced token.
     let problem = |cause| format!("the token-file of {}: {cause}", slot.instance.label());
     let bearer = match (read.map_err(problem), slot.file_token.clone()) {
@@ -77,7 +77,8 @@ fn with_token_file(slot: &mut Slot) -> Result<Agent> {
 /// Accepts only what is safe in an HTTP header.
 pub(crate) fn bearer(text: &[u8]) -> Option<Bearer> {
     let text = Some(text).filter(|text| text.len() <= PIN_BYTES_MAX)?;
-    let token = str::from_utf8(text).ok()?.trim_start_matches('\u{feff}').trim();
+    let text = twinkeep_files::input::decode_secret(text).ok()?;
+    let token = text.trim();
     let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     is_token.then(|| token.to_owned().into())
 }

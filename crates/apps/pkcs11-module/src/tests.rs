@@ -68,6 +68,18 @@ fn configuration_errors_name_the_field_and_quote_no_token() {
 }
 
 #[test]
+fn configuration_and_token_may_be_utf16() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let wide = |text: &str| -> Vec<u8> {
+            format!("\u{feff}{text}\r\n").encode_utf16().flat_map(order).collect()
+        };
+        let config = Config::parse(&wide(&format!("{CONFIG}keys = ['a']"))).unwrap();
+        assert_eq!(config.instances[0].keys.as_deref().unwrap(), ["a"]);
+        assert_eq!(*login::bearer(&wide("token")).unwrap(), "token");
+    }
+}
+
+#[test]
 fn pin_is_one_word() {
     assert_eq!(*login::bearer("\u{feff}token\r\n".as_bytes()).unwrap(), "token");
     for pin in ["", "a\r\nHost: b", "a\0", &"a".repeat(login::PIN_BYTES_MAX + 1)] {

@@ -93,7 +93,7 @@ fn builder(config: &Value) -> anyhow::Result<Builder> {
             "ca_pem" => builder.root(text),
             "certificate_file" => builder.identity_files(text, config["private_key_file"].as_str()),
             "token_file" => builder.token_file(text),
-            "token" => builder.token(twinkeep_files::input::without_bom(text).trim()),
+            "token" => builder.token(twinkeep_files::input::decode_str(text).trim()),
             _ => builder,
         };
     }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::input::without_bom;
+use crate::input::decode_str;
 
 /// Returns the members of an object. There is no error, because the parser's can quote the secret.
 #[must_use]
 pub fn parse(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
-    serde_json::from_str(without_bom(str::from_utf8(json).ok()?)).ok()
+    serde_json::from_str(decode_str(str::from_utf8(json).ok()?)).ok()
 }
 
 /// Returns a string's text, or any other value as compact JSON. `None` if the string is not

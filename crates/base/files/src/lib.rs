@@ -1,7 +1,7 @@
 //! Reads and parses the files that people supply: configurations, policies, PEM files and secrets.
 //!
-//! [`input`] reads a file up to a size limit, and [`text`] and [`json`] parse it. Errors never
-//! quote the input, which may be a key file given by mistake.
+//! [`input`] reads a file up to a size limit and decodes it, and [`text`] and [`json`] parse it.
+//! Errors never quote the input, which may be a key file given by mistake.
 
 pub mod input;
 pub mod json;

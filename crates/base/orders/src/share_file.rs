@@ -12,7 +12,7 @@
 use twinkeep_core::id::NodeId;
 use zeroize::Zeroizing;
 
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use twinkeep_pki::certificate::SpkiSha256;
 
 const SHARE_PREFIX: &str = "tkshare1";
@@ -42,7 +42,7 @@ pub fn share_file(share: &str, keys: &[(NodeId, SpkiSha256)]) -> Zeroizing<Strin
 /// begin as a share does.
 #[must_use]
 pub fn as_share(text: &str) -> Option<&str> {
-    let mut rest = without_bom(text).trim_start();
+    let mut rest = decode_str(text).trim_start();
     while rest.starts_with('#') {
         rest = rest.split_once('\n')?.1.trim_start();
     }
@@ -57,7 +57,7 @@ pub fn as_share(text: &str) -> Option<&str> {
 /// [`InvalidPin`] for a malformed pin. Skipping it could leave the share without any.
 pub fn share_pins(text: &str) -> Result<Vec<SpkiSha256>, InvalidPin> {
     let mut keys = Vec::new();
-    for (index, line) in without_bom(text).lines().enumerate() {
+    for (index, line) in decode_str(text).lines().enumerate() {
         for part in line.split('#').map(str::trim_start) {
             if let Some((start, rest)) = part.split_at_checked(PIN.len())
                 && start.eq_ignore_ascii_case(PIN)

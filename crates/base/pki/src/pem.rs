@@ -9,6 +9,7 @@ use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{
     CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer,
 };
+use twinkeep_files::input::decode_str;
 use zeroize::Zeroizing;
 
 use crate::key::PrivateKey;
@@ -159,11 +160,12 @@ pub enum NotPem {
     UnsupportedKey,
 }
 
-/// Returns the lines without byte order marks and surrounding white space. A mark can begin any
-/// line of concatenated files.
+/// Returns the lines without surrounding white space. Each is decoded as the start of a file,
+/// because files may have been concatenated.
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| matches!(byte, b'\n' | b'\r'))
-        .map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii())
+        .map(|line| str::from_utf8(line).map_or(line, |line| decode_str(line).as_bytes()))
+        .map(<[u8]>::trim_ascii)
 }
 
 /// Returns the [`lines`] in a form in which the parser skips no block.

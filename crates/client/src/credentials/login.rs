@@ -106,12 +106,12 @@ impl Login {
 fn read(name: &str, value: Option<&Value>) -> Result<String, String> {
     let text = match value {
         None => return Ok(String::new()),
-        Some(Value::Text(text)) => text.clone(),
+        Some(Value::Text(text)) => input::decode_str(text).to_owned().into(),
         Some(Value::File(path)) => {
             input::secret(path).map_err(|error| format!("cannot read the {name} file: {error}"))?
         }
     };
-    let text = input::without_bom(&text).trim();
+    let text = text.trim();
     if !(1..=BEARER_BYTES_MAX).contains(&text.len()) || text.contains(char::is_control) {
         return Err(format!("the {name} must be one line of 1 to {BEARER_BYTES_MAX} bytes"));
     }

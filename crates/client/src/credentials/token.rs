@@ -50,7 +50,7 @@ impl TokenSource {
                 }
             })?,
         };
-        header(input::without_bom(&text).trim()).ok_or_else(|| BuildError::Read {
+        header(input::decode_str(&text).trim()).ok_or_else(|| BuildError::Read {
             path: if let Self::File(path) = self { path.clone() } else { "the token".into() },
             source: io::Error::new(
                 io::ErrorKind::InvalidData,

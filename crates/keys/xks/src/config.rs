@@ -35,14 +35,14 @@ impl ConfigFile {
         if text.len() > Self::BYTES_MAX {
             return Err(format!("the file is larger than {} bytes", Self::BYTES_MAX));
         }
-        let bytes = twinkeep_files::input::without_bom(text).as_bytes();
+        let bytes = text.as_bytes();
         if let Err(error) = twinkeep_files::json::check_unique_keys(bytes, str::to_ascii_lowercase)
             && error.is_data()
         {
             return Err(error.to_string());
         }
         let mut file = Self::default();
-        file.take(json(text.trim_start_matches('\u{feff}'))?, "the file", &mut BTreeSet::new())?;
+        file.take(json(text)?, "the file", &mut BTreeSet::new())?;
         Ok(file)
     }
 
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \
+    const FILE: &str = "{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \
          \"certificateFingerprint\": \
          [\"ab\", \"cd\"],\r\n \"XksProxyAuthenticationCredential\": {\"AccessKeyId\": \"ID\", \
          \"RawSecretAccessKey\": \"canary-canary-canary-canary-canary-canary-canary\"}}\r\n";

@@ -295,10 +295,11 @@ fn ask_operators(order: &OrderFile, path: &Path, needed: u32) -> anyhow::Result<
     read_approvals(io::stdin().lock(), needed as usize)
 }
 
-fn read_approvals(input: impl io::BufRead, needed: usize) -> anyhow::Result<Vec<Approval>> {
+fn read_approvals(mut source: impl io::Read, needed: usize) -> anyhow::Result<Vec<Approval>> {
     let mut approvals: Vec<Approval> = Vec::new();
-    for line in input.lines() {
-        match line?.trim() {
+    let mut decoder = twinkeep_files::input::Decoder::default();
+    while let Some(line) = Some(decoder.line(&mut source)?).filter(|line| !line.is_empty()) {
+        match line.trim() {
             "" => {}
             line => match line.parse::<Approval>() {
                 Ok(approval) => {

@@ -82,19 +82,17 @@ pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
     Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
 }
 
-/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding, line breaks
-/// and a byte order mark.
+/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding and line breaks.
 pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     const ANY_PADDING: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,
         GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
     );
-    twinkeep_files::input::refuse_utf16(text)?;
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-    let digits = text.iter().filter(|c| !c.is_ascii_whitespace()).map(|c| match c {
+    let text = twinkeep_files::input::decode_lossy(text);
+    let digits = text.bytes().filter(|c| !c.is_ascii_whitespace()).map(|c| match c {
         b'-' => b'+',
         b'_' => b'/',
-        c => *c,
+        c => c,
     });
     ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("omit `--base64` for binary input")
 }

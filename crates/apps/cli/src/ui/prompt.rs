@@ -1,7 +1,7 @@
 //! Reads secrets from a file, from standard input, or from the terminal without echo.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use twinkeep_files::input::{
-    LINE_BYTES_MAX, SECRET_BYTES_MAX, exact_line, secret_from, secret_line, without_bom,
-};
+use twinkeep_files::input::{Decoder, LINE_BYTES_MAX, SECRET_BYTES_MAX};
 use zeroize::Zeroizing;
 
 use super::exit::Usage;
@@ -25,11 +23,11 @@ const INPUT_IDLE_MAX: Duration = Duration::from_secs(1);
 /// the terminal.
 pub(crate) fn read_line(path: Option<PathBuf>, what: &str) -> anyhow::Result<Zeroizing<String>> {
     let secret = match path {
-        Some(path) => first_line(BufReader::new(open(&path)?)),
+        Some(path) => first_line(&mut Decoder::default(), open(&path)?),
         None if io::stdin().is_terminal() => {
-            ask(what).map(|line| Zeroizing::new(line.trim_end().to_owned()))
+            ask(what).and_then(|line| first_line(&mut Decoder::default(), &line[..]))
         }
-        None => first_line(io::stdin().lock()),
+        None => first_line(&mut Decoder::default(), io::stdin().lock()),
     };
     secret.with_context(|| format!("cannot read the {what}"))
 }
@@ -57,12 +55,12 @@ fn all_lines(
     source: impl Read + Send + 'static,
     has_more: fn(&str) -> bool,
 ) -> io::Result<Zeroizing<String>> {
-    let mut source = BufReader::new(source);
-    let first = first_line(&mut source)?;
+    let (mut decoder, mut source) = (Decoder::default(), BufReader::new(source));
+    let first = first_line(&mut decoder, &mut source)?;
     if !has_more(&first) {
         return Ok(first);
     }
-    let rest = secret_from(read_until_idle(source)?.as_slice())?;
+    let rest = decoder.rest(read_until_idle(source)?.as_slice())?;
     Ok(Zeroizing::new([first.as_str(), "\n", rest.as_str()].concat()))
 }
 
@@ -105,7 +103,7 @@ pub(crate) fn read_access_key_secret(
 ) -> anyhow::Result<Zeroizing<String>> {
     let source = if path.is_some() { "--secret-file" } else { "the input" };
     let line = read_line(path, "access key's secret")?;
-    let secret = without_bom(&line).trim();
+    let secret = line.trim();
     match other_form(secret, id.trim()) {
         Some(form) => {
             Err(Usage(format!("{source} {form}; give only the access key's secret, on one line"))
@@ -141,24 +139,30 @@ fn other_form(line: &str, id: &str) -> Option<&'static str> {
     }
 }
 
-fn first_line(mut source: impl BufRead) -> io::Result<Zeroizing<String>> {
+/// Returns the first line that is not blank, without trailing white space.
+fn first_line(decoder: &mut Decoder, mut source: impl Read) -> io::Result<Zeroizing<String>> {
     for _ in 0..LINES_MAX {
-        let line = secret_line(&mut source)?;
-        if !without_bom(&line).is_empty() {
-            return Ok(line);
+        let line = decoder.line(&mut source)?;
+        if !line.trim_end().is_empty() {
+            return Ok(Zeroizing::new(line.trim_end().to_owned()));
         }
     }
     Ok(Zeroizing::new(String::new()))
 }
 
 /// Asks on the terminal, without echo. Returns the line as it was typed.
-pub(crate) fn ask(what: &str) -> io::Result<Zeroizing<String>> {
+pub(crate) fn ask(what: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     eprint!("{what}: ");
     let no_echo = NoEcho::begin()?;
-    let line = exact_line(io::stdin().lock());
+    let mut line = Zeroizing::new(Vec::with_capacity(LINE_BYTES_MAX + 1));
+    let read = io::stdin().lock().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line);
     drop(no_echo);
     eprintln!();
-    line
+    if read? > LINE_BYTES_MAX {
+        return Err(io::Error::other(format!("the line is longer than {LINE_BYTES_MAX} bytes")));
+    }
+    line.pop_if(|last| *last == b'\n');
+    Ok(line)
 }
 
 /// Tells whether no standard stream is redirected.
@@ -208,6 +212,7 @@ mod tests {
 
     #[test]
     fn secret_is_the_first_line_without_its_line_ending() {
+        let secret_line = |bytes: &[u8]| first_line(&mut Decoder::default(), bytes);
         assert_eq!(*secret_line(&b"tkshare1abc\r\nmore"[..]).unwrap(), "tkshare1abc");
         assert_eq!(*secret_line(&b"pass phrase"[..]).unwrap(), "pass phrase");
         assert!(secret_line(&[b'x'; LINE_BYTES_MAX + 1][..]).is_err());
@@ -223,10 +228,13 @@ mod tests {
     #[test]
     fn pipe_that_stays_open_gives_a_share_with_its_pins() {
         let text = "tkshare1qq\n# node-key 1 07\n";
-        let (reader, mut writer) = io::pipe().unwrap();
-        writer.write_all(text.as_bytes()).unwrap();
-        assert_eq!(*all_lines(reader, |_| true).unwrap(), text);
-        drop(writer);
+        let wide = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes().to_vec(), wide] {
+            let (reader, mut writer) = io::pipe().unwrap();
+            writer.write_all(&bytes).unwrap();
+            assert_eq!(*all_lines(reader, |_| true).unwrap(), text);
+            drop(writer);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use twinkeep_core::key::KeySpec;
 use twinkeep_crypto::PublicKey;
 use twinkeep_crypto::import::{Checked, WrappingKey};
 use twinkeep_envelope::SecretBytes;
-use twinkeep_files::input::refuse_utf16;
+use twinkeep_files::input;
 use twinkeep_pki::credential::private_key_from_pem;
 
 /// Largest file with key material.
@@ -59,8 +59,7 @@ pub fn check(
         raw.is_hmac()
             && !matches!(rest, b"\n" | b"\r\n")
             && !is_text(&secret)
-            && !bytes.starts_with("\u{feff}".as_bytes())
-            && refuse_utf16(bytes).is_ok()
+            && input::marked_encoding(bytes).is_none()
     };
     let rest = raw.secret_bytes().and_then(|usual| bytes.get(usual..));
     if rest.is_some_and(|rest| rest.is_empty() || is_long_hmac(rest)) {
@@ -68,8 +67,9 @@ pub fn check(
             .map(|checked| (raw, checked))
             .map_err(|error| error.to_string());
     }
-    refuse_utf16(bytes).map_err(|error| error.to_string())?;
-    let is_pem = bytes.windows(11).any(|window| window == b"-----BEGIN ");
+    // Only PEM is read from the text. Raw keys and DER are used as they are.
+    let text = input::decode_lossy(bytes);
+    let is_pem = text.contains("-----BEGIN ");
     let is_der = bytes.first() == Some(&SEQUENCE) && !bytes.is_ascii();
     let pair = |der: &[u8]| Checked::private_key(spec, der).map_err(|error| error.to_string());
     match (spec.map(KeySpec::is_asymmetric), is_pem) {
@@ -77,18 +77,18 @@ pub fn check(
             "this is PEM, and {raw} takes raw bytes; leave {field} out for a private key"
         )),
         (_, true) => {
-            pair(private_key_from_pem(bytes).map_err(|error| error.to_string())?.secret_der())
+            let key = private_key_from_pem(text.as_bytes()).map_err(|error| error.to_string())?;
+            pair(key.secret_der())
         }
         (Some(true), false) => pair(bytes),
         (None, false) if is_der => pair(bytes),
-        _ => Err(wrong_length(bytes, raw, field)),
+        _ => Err(wrong_length(bytes, &text, raw, field)),
     }
 }
 
-fn wrong_length(bytes: &[u8], spec: KeySpec, field: &str) -> String {
+fn wrong_length(bytes: &[u8], text: &str, spec: KeySpec, field: &str) -> String {
     let expected = spec.secret_bytes().unwrap_or_default();
-    let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).trim_ascii();
-    let remedy = match text {
+    let remedy = match text.as_bytes().trim_ascii() {
         [] => "give a file with the key",
         text if text.iter().all(|byte| byte.is_ascii_hexdigit() || byte.is_ascii_whitespace()) => {
             "it is hex text: convert it with `xxd -r -p`"
@@ -159,6 +159,22 @@ mod tests {
                 check(SecretBytes::copy_of(&bytes), None, "--spec").ok().map(|(spec, _)| spec);
             prop_assert_eq!(spec, (bytes.len() == 32).then_some(KeySpec::Aes256));
         }
+    }
+
+    #[test]
+    fn only_pem_is_decoded() {
+        let key = twinkeep_pki::PrivateKey::generate().unwrap();
+        let wide = |text: &str| -> Vec<u8> {
+            format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+        };
+        let spec = |bytes: &[u8], spec| {
+            check(SecretBytes::copy_of(bytes), spec, "--spec").map(|(spec, _)| spec)
+        };
+        let pem = twinkeep_pki::pem::danger_private_key(&key);
+        assert_eq!(spec(&wide(&pem), None), Ok(spec(pem.as_bytes(), None).unwrap()));
+        assert_eq!(spec(&wide("fifteen letters"), None), Ok(KeySpec::Aes256));
+        let hex = spec(&wide(&"0f".repeat(32)), Some("HMAC_256".parse().unwrap()));
+        assert!(hex.unwrap_err().contains("xxd -r -p"));
     }
 
     #[test]

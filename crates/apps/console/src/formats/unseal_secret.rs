@@ -1,7 +1,6 @@
 //! An unseal share with its pinned node keys, or a passphrase.
 
 use twinkeep_client::v1;
-use twinkeep_files::input;
 use twinkeep_pki::certificate::SpkiSha256;
 use zeroize::Zeroizing;
 
@@ -22,7 +21,7 @@ impl Secret {
     /// # Errors
     /// What is wrong with the text, without quoting it.
     pub fn parse(text: Zeroizing<String>) -> Result<Self, String> {
-        let visible = input::without_bom(&text).trim_start();
+        let visible = text.trim_start();
         if visible.is_empty() {
             return Err("no share and no passphrase was given".to_owned());
         }
@@ -66,6 +65,6 @@ impl Secret {
 /// a passphrase, and must keep its pins.
 #[must_use]
 pub fn may_have_pins(text: &str) -> bool {
-    input::without_bom(text).trim_start().starts_with('#')
+    text.trim_start().starts_with('#')
         || text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"tkshare"))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 use twinkeep_core::policy::{Effect, Glob, Statement};
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 
 use crate::Value;
 
@@ -48,7 +48,7 @@ fn texts(value: &Json) -> Vec<&str> {
 /// Returns the lines of a state; none if it is null or its document is unknown.
 pub(super) fn lines(state: &Value) -> Vec<Line> {
     let statements = if state["template"].is_empty() {
-        let text = without_bom(state["document"].as_str());
+        let text = decode_str(state["document"].as_str());
         serde_json::from_str::<Json>(text).unwrap_or_default()["Statement"].clone()
     } else {
         json!({

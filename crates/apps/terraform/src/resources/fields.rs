@@ -119,5 +119,5 @@ pub(super) fn stale_grace_from_api(when_stale: Option<v1::WhenStale>) -> Option<
 
 /// Removes the byte order mark and the line ending that `file()` keeps.
 pub(super) fn credential(value: &Value) -> String {
-    twinkeep_files::input::without_bom(value.as_str()).trim_end_matches(['\r', '\n']).to_owned()
+    twinkeep_files::input::decode_str(value.as_str()).trim_end_matches(['\r', '\n']).to_owned()
 }

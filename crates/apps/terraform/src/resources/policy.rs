@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use twinkeep_client::v1::{self, PolicyTarget};
 use twinkeep_core::secret::SecretName;
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 
 use super::{Resource, SHARED_RECORDS, already_exists, checks, found};
 use crate::connection::Session;
@@ -123,7 +123,7 @@ impl Resource for Policy {
 async fn put(session: &Session, wanted: &Value) -> Result<()> {
     let request = v1::PutPolicyRequest {
         target: Some(target(wanted)),
-        document: without_bom(wanted["document"].as_str()).to_owned(),
+        document: decode_str(wanted["document"].as_str()).to_owned(),
         template: wanted["template"].string(),
         resources: wanted["resources"].strings(),
         principals: wanted["principals"].strings(),
@@ -225,7 +225,7 @@ fn parse(id: &str) -> Result<PolicyTarget> {
 }
 
 fn check_json(text: &str) -> Result<(), String> {
-    serde_json::from_str::<serde::de::IgnoredAny>(without_bom(text))
+    serde_json::from_str::<serde::de::IgnoredAny>(decode_str(text))
         .map(drop)
         .map_err(|error| format!("it is not JSON: {error}"))
 }

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use twinkeep_proto::v1;
 use zeroize::Zeroize as _;
 
@@ -81,7 +81,7 @@ fn rds_account(value: &str, rotates: bool) -> Option<String> {
     if !rotates && !value.contains(RDS_MARKER) {
         return None;
     }
-    let mut members: Map<_, _> = serde_json::from_str(without_bom(value)).ok()?;
+    let mut members: Map<_, _> = serde_json::from_str(decode_str(value)).ok()?;
     let is_marked = members.remove(RDS_MARKER).is_some();
     for (ours, theirs) in [("username", "AccountName"), ("password", "AccountPassword")] {
         let member = if is_marked { members.remove(ours)? } else { members.get(ours)?.clone() };

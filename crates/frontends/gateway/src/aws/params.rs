@@ -60,13 +60,12 @@ pub(super) struct Params(Map<String, Value>);
 impl Params {
     /// Parses a body whose members are among the `known` names, which spaces separate.
     pub(super) fn parse(body: &[u8], known: &str) -> Result<Self, Error> {
+        let malformed = || Code::SERIALIZATION.with("the body must be a JSON object in UTF-8");
+        let text = twinkeep_files::input::decode(body).ok_or_else(malformed)?;
+        let body = text.as_bytes().trim_ascii();
         check_shape(body).map_err(|problem| Code::SERIALIZATION.with(problem))?;
-        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
         let members = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
-        let mut params =
-            Self(members.map_err(|_| {
-                Code::SERIALIZATION.with("the body must be a JSON object in UTF-8")
-            })?);
+        let mut params = Self(members.map_err(|_| malformed())?);
         params.0.retain(|_, value| !value.is_null());
         if let Some(name) = params.0.keys().find(|name| !known.split(' ').any(|own| own == *name)) {
             return Err(match REFUSED.iter().find(|(refused, ..)| refused == name) {

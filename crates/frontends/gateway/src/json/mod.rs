@@ -84,10 +84,9 @@ fn assert_typed_agrees<M: FromJson + prost::Message + PartialEq>(
 
 fn parse_any_form(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
     let message = &schema.descriptor;
-    if body.starts_with(&[0xff, 0xfe]) || body.starts_with(&[0xfe, 0xff]) {
-        return Err("the body is UTF-16; send UTF-8".to_owned());
-    }
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let text =
+        twinkeep_files::input::decode(body).ok_or("the body is not valid JSON: send UTF-8")?;
+    let body = text.as_bytes();
     if body.trim_ascii().is_empty() {
         return strict::check(schema, &Value::Null, "").map(|()| Vec::new());
     }

@@ -20,7 +20,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
-use super::params::{Params, is_form, parse_body, parse_form, wipe, without_bom};
+use super::params::{Params, decode_body, is_form, parse_body, parse_form, wipe};
 use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
 use crate::audit;
@@ -359,7 +359,7 @@ impl Incoming {
             return Ok(());
         }
         let read = read_large_body(body, bytes_max, &self.head.extensions).await;
-        self.body = read.map_err(|error| match error {
+        let bytes = read.map_err(|error| match error {
             BodyError::TooLarge => Error::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!("the body is over the limit of {bytes_max} bytes; split the request"),
@@ -369,6 +369,7 @@ impl Incoming {
                 Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")
             }
         })?;
+        self.body = decode_body(bytes)?;
         // Elsewhere, a mistyped JSON body would be read as a form and could replace a secret.
         let takes_form = self.target.path.starts_with("auth/");
         self.target.params = if takes_form && is_form(header(&self.head, &CONTENT_TYPE), &self.body)
@@ -404,7 +405,7 @@ impl Incoming {
             extensions: &self.head.extensions,
             route,
             params: Params(&self.target.params),
-            body: without_bom(&self.body),
+            body: &self.body,
             token: &self.token,
             named_instance: named_instance(&self.head),
             is_read_only: self.head.headers.contains_key(READ_ONLY),

@@ -19,13 +19,17 @@ use crate::json::check_shape;
 static LENIENT: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
-pub(super) fn without_bom(body: &[u8]) -> &[u8] {
-    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+/// Returns a body in UTF-8. The result keeps the body's memory reservation.
+pub(super) fn decode_body(body: Bytes) -> Result<Bytes, Error> {
+    let malformed = || Error::invalid("failed to parse JSON input: send one object, in UTF-8");
+    Ok(match twinkeep_files::input::decode(&body).ok_or_else(malformed)? {
+        Cow::Borrowed(text) => body.slice_ref(text.as_bytes()),
+        Cow::Owned(text) => twinkeep_net::budget::attach(text.into(), body.clone()),
+    })
 }
 
 /// Parses a JSON object. An empty body and `null` have no parameters.
 pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
-    let body = without_bom(body);
     if body.trim_ascii().is_empty() {
         return Ok(Map::new());
     }
@@ -52,13 +56,13 @@ pub(super) fn is_form(content_type: &str, body: &[u8]) -> bool {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded")
         && body.contains(&b'=')
-        && !matches!(without_bom(body).trim_ascii().first(), Some(b'{' | b'['))
+        && !matches!(body.trim_ascii().first(), Some(b'{' | b'['))
 }
 
 /// Parses a form. Each value is a string.
 pub(super) fn parse_form(body: &[u8]) -> Result<Map<String, Value>, Error> {
     let mut fields = Map::new();
-    for (name, value) in form_urlencoded::parse(without_bom(body).trim_ascii()) {
+    for (name, value) in form_urlencoded::parse(body.trim_ascii()) {
         if let Some(mut earlier) = fields.insert(name.into_owned(), value.into_owned().into()) {
             fields.values_mut().chain([&mut earlier]).for_each(wipe);
             return Err(Error::invalid("a field of the form has several values; send it once"));

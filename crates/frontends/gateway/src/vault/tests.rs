@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 use serde_json::json;
 use twinkeep_core::mount::{MountEngine, Mounts};
 
-use super::params::{Params, parse_body};
+use super::params::{Params, decode_body, parse_body};
 use super::target::{Target, Verb, arguments};
 use super::transit::encoding;
 use super::{SECTIONS, parse_errors};
@@ -57,7 +57,11 @@ fn form_is_told_from_json_and_names_each_field_once() {
 #[test]
 fn types_are_as_loose_as_in_vault() {
     let body = json!({"n": "7", "f": "True", "d": "1h30m0s", "b": "aG\r\nk=\n", "z": null});
-    let object = parse_body(format!("\u{feff}{body}\r\n").as_bytes()).unwrap();
+    let saved = format!("\u{feff}{body}\r\n");
+    let wide: Vec<_> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let parse = |bytes: Vec<u8>| parse_body(&decode_body(bytes.into()).unwrap()).unwrap();
+    let object = parse(saved.into_bytes());
+    assert_eq!(parse(wide), object);
     let params = Params(&object);
     assert_eq!(params.number("n").unwrap(), Some(7));
     assert_eq!(params.number("z").unwrap(), None);

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use twinkeep_core::secret::AccountName;
 use twinkeep_database::Login;
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use zeroize::Zeroizing;
 
 /// Most bytes of a password.
@@ -74,5 +74,5 @@ impl Credential {
 
 fn members(value: &[u8]) -> Result<BTreeMap<String, &RawValue>, &'static str> {
     let text = std::str::from_utf8(value).map_err(|_| "the value must be JSON in UTF-8")?;
-    serde_json::from_str(without_bom(text)).map_err(|_| SHAPE)
+    serde_json::from_str(decode_str(text)).map_err(|_| SHAPE)
 }

@@ -20,7 +20,7 @@ use twinkeep_core::policy::{
     Test, Values, VaultAcl, touches,
 };
 use twinkeep_core::tag::TagKey;
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use twinkeep_files::text::plain;
 
 /// Most bytes of a document.
@@ -221,7 +221,7 @@ pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
                 text.len()
             ));
         }
-        let mut json = serde_json::Deserializer::from_str(without_bom(text));
+        let mut json = serde_json::Deserializer::from_str(decode_str(text));
         let document: Document =
             serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string())?;
         json.end().map_err(|error| error.to_string())?;

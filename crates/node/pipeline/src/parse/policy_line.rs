@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 
 use super::policy_document::BYTES_MAX;
 
@@ -24,7 +24,7 @@ pub fn locate<'a>(document: &str, problem: &'a str) -> (&'a str, u32) {
     if document.len() > BYTES_MAX {
         return (problem, 0);
     }
-    let document = without_bom(document);
+    let document = decode_str(document);
     let (mut value, mut path) = (document, problem);
     for _ in 0..PATH_STEPS_MAX {
         (value, path) = step(value, path).unwrap_or((value, path));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use zeroize::Zeroizing;
 
 /// Most levels of objects in a patch.
@@ -37,7 +37,7 @@ pub fn members(json: &RawValue) -> Result<BTreeMap<String, &RawValue>, Malformed
 
 /// Parses an object.
 pub fn object(bytes: &[u8]) -> Result<&RawValue, Malformed> {
-    let json = serde_json::from_str(without_bom(str::from_utf8(bytes).map_err(|_| Malformed)?))?;
+    let json = serde_json::from_str(decode_str(str::from_utf8(bytes).map_err(|_| Malformed)?))?;
     if is_object(json) { Ok(json) } else { Err(Malformed) }
 }
 

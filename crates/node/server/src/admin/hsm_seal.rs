@@ -9,7 +9,6 @@ use ring::rand::SystemRandom;
 use twinkeep_core::id::{ClusterId, NodeId, Revision};
 use twinkeep_core::record::{SealKind, SealRecord, SealedRecord};
 use twinkeep_envelope::{OpenKey, SecretBytes};
-use twinkeep_files::input;
 use twinkeep_keyring::{SealKey, seal};
 use twinkeep_pkcs11::seal::Guard;
 use twinkeep_pkcs11::{Credential, Installation};
@@ -109,7 +108,7 @@ impl HsmSeal {
     fn password(&self) -> anyhow::Result<SecretBytes> {
         let path = self.config.seal_password_file.as_ref().context(UNCONFIGURED)?;
         let text = read_secret(path)?;
-        let line = input::without_bom(&text).lines().next();
+        let line = text.lines().next();
         let line = line.filter(|line| !line.is_empty()).context("it is empty")?;
         Ok(SecretBytes::copy_of(line.as_bytes()))
     }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use twinkeep_envelope::OpenKey;
-use twinkeep_files::input;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::auto_unseal::{Holder, HostCredential, Ticket};
 use twinkeep_raft::NodeIdentity;
@@ -163,7 +162,7 @@ fn read_credential(name: &str) -> anyhow::Result<HostCredential> {
         )
     })?;
     let text = read_secret(&Path::new(&directory).join(name))?;
-    Ok(HostCredential::parse(input::without_bom(&text))?)
+    Ok(HostCredential::parse(&text)?)
 }
 
 /// Deletes all tickets and wrapped root keys.

@@ -114,15 +114,16 @@ impl Unsealer {
             self.check_not_exiting()?;
         }
         match secret {
-            UnsealSecret::Share(text) => self.offer_share(input::without_bom(&text), trigger)?,
+            UnsealSecret::Share(text) => self.offer_share(input::decode_str(&text), trigger)?,
             UnsealSecret::Passphrase(text) => {
                 let seal = self
                     .seal_of(|kind| matches!(kind, SealKind::Passphrase { .. }), "a passphrase")?;
                 let open = |words: &str| {
                     seal::passphrase::open(&seal, &SecretBytes::copy_of(words.as_bytes()))
                 };
-                let key = open(&text)
-                    .or_else(|error| input::passphrases(&text).nth(1).map_or(Err(error), open))
+                let others = input::passphrases(&text).into_iter().skip(1);
+                let key = others
+                    .fold(open(&text), |opened, words| opened.or_else(|_| open(&words)))
                     .map_err(|error| self.wrong_secret(&error))?;
                 self.open(&key, trigger)?;
             }

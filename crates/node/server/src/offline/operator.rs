@@ -57,10 +57,7 @@ fn generate(path: &Path) -> anyhow::Result<Identity> {
 /// Reads an operator's key file.
 pub(super) fn identity(path: &Path) -> anyhow::Result<Identity> {
     let text = input::secret(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let line = input::without_bom(&text)
-        .lines()
-        .map(str::trim)
-        .find(|line| !line.is_empty() && !line.starts_with('#'));
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
     line.and_then(Identity::parse)
         .with_context(|| format!("{} contains no operator key", path.display()))
 }

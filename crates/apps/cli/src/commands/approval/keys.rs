@@ -36,7 +36,7 @@ impl Key {
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Identity> {
     let text = input::secret(path).with_context(|| format!("cannot read {}", shown(path)))?;
-    Identity::parse(input::without_bom(&text)).with_context(|| {
+    Identity::parse(&text).with_context(|| {
         format!("{} has no approver key; give the file from `twinkeep approval key`", shown(path))
     })
 }

@@ -67,8 +67,8 @@ fn public_key_der(path: &Path) -> anyhow::Result<Vec<u8>> {
         name(path),
         MAX >> 10
     );
-    twinkeep_files::input::refuse_utf16(&bytes).with_context(|| name(path))?;
-    Ok(match pem::read_public_key(&bytes) {
+    let text = twinkeep_files::input::decode_lossy(&bytes);
+    Ok(match pem::read_public_key(text.as_bytes()) {
         Ok(der) => der,
         Err(NotPem::Der | NotPem::Missing(_) | NotPem::OtherKind { .. }) => bytes.to_vec(),
         Err(form) => bail!("{}: {form}", name(path)),

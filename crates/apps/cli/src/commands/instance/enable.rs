@@ -88,11 +88,7 @@ impl Enable {
             user: self.user.unwrap_or_default(),
             security_domain_pem: self.security_domain.map(read).transpose()?.unwrap_or_default(),
             password: match connects {
-                true => input::without_bom(&read_line(
-                    self.password_file,
-                    "password of the HSM's user",
-                )?)
-                .to_owned(),
+                true => read_line(self.password_file, "password of the HSM's user")?.to_string(),
                 false => String::new(),
             },
             allow_move: self.allow_move,

@@ -72,14 +72,12 @@ impl Connection {
             (Some(file), _) => {
                 input::secret(file).with_context(|| format!("cannot read {}", shown(file)))?
             }
-            (None, Some(token)) => Zeroizing::new(token),
+            (None, Some(token)) => input::decode_secret(Zeroizing::new(token).as_bytes())?,
             (None, None) => std::env::home_dir()
                 .and_then(|home| input::secret(home.join(".vault-token")).ok())
                 .unwrap_or_default(),
         };
-        let token = HeaderValue::from_str(input::without_bom(&token).trim())
-            .ok()
-            .filter(|token| !token.is_empty());
+        let token = HeaderValue::from_str(token.trim()).ok().filter(|token| !token.is_empty());
         let mut token = token.ok_or_else(|| {
             let remedy = "run `vault login`, set VAULT_TOKEN, or pass --vault-token-file";
             Usage(format!("expected one line with a token for Vault: {remedy}"))

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::secret::VALUE_BYTES_MAX;
-use twinkeep_files::input::refuse_utf16;
+use twinkeep_files::input::marked_encoding;
 use zeroize::Zeroizing;
 
 use super::view::Version;
@@ -79,8 +79,7 @@ pub(super) fn read_input(file: Option<&Path>) -> anyhow::Result<Zeroizing<Vec<u8
             .and_then(bounded)
             .with_context(|| format!("cannot read {}", shown(path))),
         None if io::stdin().is_terminal() => {
-            let line = ask("value (one line)").context("cannot read the value")?;
-            Ok(Zeroizing::new(line.as_bytes().to_vec()))
+            ask("value (one line)").context("cannot read the value")
         }
         None => bounded(io::stdin().lock()).context("cannot read standard input"),
     }
@@ -113,15 +112,10 @@ impl Source {
                  `printf %s` writes none"
             );
         }
-        if value.starts_with("\u{feff}".as_bytes()) {
+        if let Some(encoding) = marked_encoding(&value) {
             eprintln!(
-                "twinkeep: warning: the value starts with a byte order mark, which is stored too"
-            );
-        }
-        if refuse_utf16(&value).is_err() {
-            eprintln!(
-                "twinkeep: warning: the value looks like UTF-16 text, and is stored as it is; \
-                 most programs expect UTF-8, which `iconv -f UTF-16 -t UTF-8` writes"
+                "twinkeep: warning: the value looks like {encoding} with a byte order mark, and is \
+                 stored as it is; most programs expect UTF-8 without one"
             );
         }
         Ok((Bytes::from_owner(value), binary, self.version_id.unwrap_or_default()))

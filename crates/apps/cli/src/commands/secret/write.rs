@@ -11,6 +11,7 @@ use super::value::{Source, read_input};
 use super::view::Changed;
 use crate::ui::duration;
 use crate::ui::effect::{Effect, effect};
+use crate::ui::exit::Usage;
 use crate::ui::parse::{not_empty, tag};
 
 #[derive(Debug, clap::Args)]
@@ -117,10 +118,12 @@ pub(crate) struct Patch {
 impl Patch {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<Changed> {
         let Self { which, file, only_if } = self;
+        let patch = twinkeep_files::input::secret_from(&read_input(file.as_deref())?[..])
+            .map_err(|error| Usage(format!("cannot read the patch: {error}")))?;
         let request = about!(
             which,
             PatchSecretValueRequest {
-                patch: Bytes::from_owner(read_input(file.as_deref())?),
+                patch: Bytes::from_owner(patch),
                 expected_version_id: only_if.if_version.unwrap_or_default(),
                 expected_revision: only_if.if_revision.unwrap_or(0)
             }

@@ -183,7 +183,7 @@ impl<'a> Params<'a> {
         example: &str,
     ) -> Result<T, Error> {
         let Some(text) = self.get(name) else { return Ok(T::default()) };
-        let text = text.trim_start_matches('\u{feff}');
+        let text = twinkeep_files::input::decode_str(text);
         let parsed: T = serde_json::from_str(text)
             .map_err(|_| invalid(name, &format!("JSON such as {example}")))?;
         check_unique_keys(text.as_bytes(), str::to_owned)

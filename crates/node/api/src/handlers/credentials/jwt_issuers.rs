@@ -7,7 +7,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{Record as _, Token};
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
@@ -83,7 +83,7 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
     // An issuer without rules serves only login roles.
     check("issuer.rules", wire.rules.len(), 64, "give fewer")?;
     let issuer = text("issuer.issuer", &wire.issuer)?;
-    let keys = match (without_bom(&wire.jwks).trim(), wire.jwks_url.as_str()) {
+    let keys = match (decode_str(&wire.jwks).trim(), wire.jwks_url.as_str()) {
         ("", "") => {
             field::parse_with("issuer.issuer", &issuer, https_url).map(|_| KeySource::Discovery)?
         }

@@ -13,7 +13,7 @@ mod principals;
 use serde_json::Value;
 use twinkeep_core::arn::Account;
 use twinkeep_core::policy::{Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement};
-use twinkeep_files::input::without_bom;
+use twinkeep_files::input::decode_str;
 
 use self::document::{VERSIONS, Written};
 use self::principals::Seen;
@@ -44,7 +44,7 @@ pub fn default_document(account: Account) -> Value {
 /// # Errors
 /// The place and kind of the first mistake, safe to print.
 pub fn parse(text: &str, account: Account, arn: &str) -> Result<(Policy, Vec<String>), String> {
-    let text = without_bom(text);
+    let text = decode_str(text);
     let json = (text.len() <= BYTES_MAX).then(|| serde_json::from_str::<Value>(text).ok());
     match json.flatten().filter(document::is_aws) {
         Some(json) => translate(text, json, account, arn).map_err(printable),

@@ -19,25 +19,28 @@ pub(super) fn choose(
     must_change: bool,
 ) -> Result<SecretBytes, String> {
     let is_current = |secret: &SecretBytes| passphrase::open(current, secret).is_ok();
+    // Only a passphrase that works today: nobody may know what else a file holds.
+    let current_in = |text: &str| {
+        let meant = input::passphrases(text).into_iter();
+        meant.map(|words| SecretBytes::copy_of(words.as_bytes())).find(is_current)
+    };
+    let is_unchanged = |given: &SecretBytes| match str::from_utf8(given.danger_expose()) {
+        Ok(text) => current_in(text).is_some(),
+        Err(_) => is_current(given),
+    };
     let why = match (given, file) {
         (Some(given), _) if is_short(&given) => {
             format!("it has fewer than {PASSPHRASE_LEN_MIN} characters")
         }
-        (Some(given), _) if !must_change || !is_current(&given) => return Ok(given),
+        (Some(given), _) if !must_change || !is_unchanged(&given) => return Ok(given),
         (Some(_), _) => "it must change after a compromise".to_owned(),
         (None, _) if must_change => "it must change after a compromise".to_owned(),
         (None, None) => "this node has no unseal.passphrase-file".to_owned(),
         (None, Some(path)) => match read_secret(path) {
-            Ok(text) => {
-                // Only a passphrase that works today: nobody may know what else the file holds.
-                let found = input::passphrases(text.trim_end_matches('\n'))
-                    .map(|words| SecretBytes::copy_of(words.as_bytes()))
-                    .find(is_current);
-                match found {
-                    Some(found) => return Ok(found),
-                    None => "unseal.passphrase-file does not hold the current one".to_owned(),
-                }
-            }
+            Ok(text) => match current_in(text.trim_end_matches('\n')) {
+                Some(found) => return Ok(found),
+                None => "unseal.passphrase-file does not hold the current one".to_owned(),
+            },
             Err(error) => format!("unseal.passphrase-file: {error:#}"),
         },
     };
@@ -60,9 +63,18 @@ mod tests {
     const NEW: &str = "a passphrase for the future";
 
     fn chosen(given: Option<&str>, in_file: Option<&str>, must_change: bool) -> String {
+        chosen_for(OLD, given, in_file, must_change)
+    }
+
+    fn chosen_for(
+        current: &str,
+        given: Option<&str>,
+        in_file: Option<&str>,
+        must_change: bool,
+    ) -> String {
         let secret = |text: &str| SecretBytes::copy_of(text.as_bytes());
         let cost = Cost { memory_kib: 64, passes: 1, lanes: 1 };
-        let (seal, _) = passphrase::create(&secret(OLD), cost, &SystemRandom::new()).unwrap();
+        let (seal, _) = passphrase::create(&secret(current), cost, &SystemRandom::new()).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), in_file.unwrap_or_default()).unwrap();
         match choose(&seal, given.map(secret), in_file.map(|_| file.path()), must_change) {
@@ -79,6 +91,16 @@ mod tests {
         assert!(chosen(None, Some(NEW), false).contains("does not hold the current one"));
         assert!(chosen(None, None, false).contains("has no unseal.passphrase-file"));
         assert!(chosen(Some("short"), None, false).contains("fewer than"));
+    }
+
+    #[test]
+    fn stored_passphrase_may_include_a_byte_order_mark_and_a_carriage_return() {
+        let file = format!("\u{feff}{OLD}\r\n");
+        for current in [format!("\u{feff}{OLD}"), format!("\u{feff}{OLD}\r"), format!("{OLD}\r")] {
+            assert_eq!(chosen_for(&current, None, Some(&file), false), current);
+        }
+        let same_file = chosen_for(&format!("\u{feff}{OLD}"), Some(OLD), None, true);
+        assert!(same_file.contains("must change"), "{same_file}");
     }
 
     #[test]

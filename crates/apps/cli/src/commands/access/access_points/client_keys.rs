@@ -128,7 +128,7 @@ impl Create {
             Some(path) => {
                 let text = input::secret(path)
                     .with_context(|| format!("--password-file: cannot read {}", shown(path)))?;
-                input::without_bom(&text).trim().to_owned()
+                text.trim().to_owned()
             }
             // The prefix supplies the two required character classes.
             None => format!("Tk{}", hex::encode(random::bytes(16)?)),

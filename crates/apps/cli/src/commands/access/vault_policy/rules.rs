@@ -39,9 +39,7 @@ pub(super) struct Rule {
 pub(crate) fn is_vault_policy(text: &str) -> bool {
     match syntax::parse(text) {
         Ok(members) => members.iter().any(|member| member.name == "path"),
-        Err(_) => text
-            .lines()
-            .any(|line| line.trim_start_matches(['\u{feff}', ' ', '\t']).starts_with("path")),
+        Err(_) => text.lines().any(|line| line.trim_start_matches([' ', '\t']).starts_with("path")),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Member>, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("the policy is over the limit of {BYTES_MAX} bytes"));
     }
-    let mut reader = Reader { rest: text.trim_start_matches('\u{feff}'), line: 1 };
+    let mut reader = Reader { rest: twinkeep_files::input::decode_str(text), line: 1 };
     reader.document().map_err(|problem| format!("line {}: {problem}", reader.line))
 }
 

@@ -43,7 +43,7 @@ impl Results {
         for line in lines.filter_map(|line| line.strip_prefix(RESULT.as_bytes())) {
             let (name, value) = str::from_utf8(line).ok()?.split_once(' ')?;
             let value = Zeroizing::new(STANDARD.decode(value).ok()?);
-            results.insert(name.to_owned(), String::from_utf8_lossy(&value).into_owned().into());
+            results.insert(name.to_owned(), twinkeep_files::input::decode_lossy(&value));
         }
         results.contains_key("done").then_some(Self(results))
     }

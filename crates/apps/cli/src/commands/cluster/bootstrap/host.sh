@@ -100,8 +100,8 @@ install_drop_in() {
     [ "$(id -u)" = 0 ] || return 0
     mkdir -p "${file%/*}"
     printf %s "$1" >"$file.new"
-    # A member that is enrolled with a credential would stay sealed without it.
-    if [ -z "$credential" ] && [ -e "$data/identity.toml" ] && grep -q '^credential *=' "$config" &&
+    # A member that is enrolled with a credential would stay sealed without it. The configuration may be UTF-16.
+    if [ -z "$credential" ] && [ -e "$data/identity.toml" ] && tr -d '\000' <"$config" | grep -q '^credential *=' &&
         kept=$(grep -s -e ^LoadCredentialEncrypted= -e ^DeviceAllow= "$file"); then
         printf '\n[Service]\n%s\n' "$kept" >>"$file.new"
     fi

@@ -93,7 +93,7 @@ pub(super) async fn prepare<'a>(
                 "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; \
                  check the host, or pass that cluster's directory as --out"
             );
-            let (on_host, generated) = (host_config(&found), found.get("generated"));
+            let (on_host, generated) = (found.get("config"), found.get("generated"));
             change = ConfigChange::find(
                 host,
                 on_host.unwrap_or_default(),
@@ -165,14 +165,10 @@ pub(super) async fn install_drop_in(host: Host<'_>, config: &str) -> anyhow::Res
     Ok(())
 }
 
-fn host_config(found: &Results) -> Option<&str> {
-    found.get("config").map(|text| text.trim_start_matches('\u{feff}'))
-}
-
 /// Refuses to replace the configuration of another node, or to undo settings that were edited on
 /// the host.
 fn check_replaceable(found: &Results, config: &str, path: &str) -> anyhow::Result<()> {
-    let Some(old) = host_config(found) else { return Ok(()) };
+    let Some(old) = found.get("config") else { return Ok(()) };
     ensure!(
         old.lines().next() == config.lines().next(),
         "{path} was not generated for this node and data directory; check the host, or move the \

@@ -72,7 +72,7 @@ fn read(path: Option<PathBuf>) -> anyhow::Result<Option<Zeroizing<String>>> {
     let read = |path: PathBuf| {
         input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))
     };
-    Ok(path.map(read).transpose()?.map(|text| input::without_bom(&text).to_owned().into()))
+    path.map(read).transpose()
 }
 
 fn usage(text: impl Into<String>) -> anyhow::Error {
@@ -142,7 +142,7 @@ impl Connect {
         let request = v1::ConnectExternalRequest {
             instance_id: before.instance.context(NO_INSTANCE)?.instance_id,
             proxy: Some(proxy),
-            secret_access_key: input::without_bom(&secret).trim().to_owned(),
+            secret_access_key: secret.trim().to_owned(),
             client_key_pem: key.map(|pem| pem.to_string()).unwrap_or_default(),
             min_state_index: 0,
         };

@@ -49,11 +49,7 @@ impl Connect {
             zones: self.via,
             user: self.user.unwrap_or_default(),
             security_domain_pem: self.security_domain.map(read).transpose()?.unwrap_or_default(),
-            password: input::without_bom(&read_line(
-                self.password_file,
-                "password of the HSM's user",
-            )?)
-            .to_owned(),
+            password: read_line(self.password_file, "password of the HSM's user")?.to_string(),
             rotate_after: self.rotate_after.unwrap_or_default(),
             min_state_index: 0,
         };

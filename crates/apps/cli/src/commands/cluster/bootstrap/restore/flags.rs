@@ -131,7 +131,7 @@ impl RestoreFlags {
         for path in &self.identities {
             let text =
                 input::secret(path).with_context(|| format!("cannot read {}", shown(path)))?;
-            let identity = Identity::parse(input::without_bom(&text));
+            let identity = Identity::parse(&text);
             identities
                 .push(identity.with_context(|| format!("{} has no operator key", shown(path)))?);
         }

@@ -154,7 +154,7 @@ impl Layout {
 
     fn check_credential(&self, path: &Path) -> anyhow::Result<()> {
         let (text, real) = (input::secret(path)?, path.canonicalize()?);
-        let digits = input::without_bom(&text).trim();
+        let digits = text.trim();
         ensure!(
             digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
             "the file does not have 64 hexadecimal digits"
@@ -181,7 +181,7 @@ impl Layout {
             _ => self.credentials.join(name),
         };
         let text = input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))?;
-        let current = hex::encode(digest(&SHA256, input::without_bom(&text).trim().as_bytes()));
+        let current = hex::encode(digest(&SHA256, text.trim().as_bytes()));
         let file = path.metadata()?;
         let enrolled =
             self.data.join("unseal-root-key").metadata().context("it is not enrolled")?;
@@ -200,7 +200,7 @@ impl Layout {
     pub(super) fn check_not_moved(&self) -> anyhow::Result<()> {
         // A mistake in the cluster file must not keep a container from starting.
         let saved = || {
-            let text = fs::read_to_string(self.setup.join(CLUSTER_FILE)).ok()?;
+            let text = input::text(self.setup.join(CLUSTER_FILE)).ok()?;
             let cluster = ClusterFile::parse(&text).ok()?;
             Some(PathBuf::from(own_node(&cluster).ok()?.expand(&cluster.hosts.config_dir)))
         };
