@@ -157,24 +157,13 @@ pub fn columns<const N: usize>(
     head: [&str; N],
     rows: &[[String; N]],
 ) -> io::Result<()> {
-    let head = head.map(str::to_owned);
-    let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| plain(cell))).collect();
-    let mut widths = [0; N];
-    for row in std::iter::once(&head).chain(&rows) {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::NOTHING).set_header(head);
+    table.add_rows(rows.iter().map(|row| row.each_ref().map(|cell| plain(cell))));
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    for row in std::iter::once(&head).chain(&rows) {
-        let mut text = String::new();
-        for (width, cell) in widths.iter().zip(row) {
-            let pad = width - cell.chars().count();
-            text.push_str(cell);
-            text.extend(std::iter::repeat_n(' ', pad + 2));
-        }
-        writeln!(out, "{}", text.trim_end())?;
-    }
-    Ok(())
+    writeln!(out, "{}", table.trim_fmt())
 }
 
 /// Escapes a text as [`plain`] does, but keeps its line breaks.
@@ -332,6 +321,13 @@ mod tests {
         let rows = [["1".to_owned(), "ärger".to_owned(), "x".to_owned()]];
         columns(&mut out, ["id", "a", "b"], &rows).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), "id  a      b\n1   ärger  x\n");
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let mut out = Vec::new();
+        columns(&mut out, ["NAME", "ID"], &[["订单库".to_owned(), "1".to_owned()]]).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), "NAME    ID\n订单库  1\n");
     }
 
     #[test]
