@@ -22,7 +22,7 @@
 //! locking the client out of its cluster, or making it forget a recovery.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -159,14 +159,9 @@ fn write(file: &Path, seen: ClusterIncarnation) -> io::Result<()> {
     if read(file).ok().flatten().is_some_and(newer) {
         return Ok(());
     }
-    let fresh = sibling(".new");
-    let mut out = File::create(&fresh)?;
     let ClusterIncarnation { cluster, incarnation } = seen;
-    write!(out, "{TITLE}\ncluster {cluster}\nincarnation {incarnation}\n")?;
-    out.sync_all()?;
-    fs::rename(&fresh, file)?;
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    let text = format!("{TITLE}\ncluster {cluster}\nincarnation {incarnation}\n");
+    twinkeep_sysmem::file::replace(file, &sibling(".new"), 0o666, text.as_bytes())
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! An LRU cache of unwrapped data keys for decryption, bounded in size and age.
 
-use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use lru::LruCache;
 use ring::digest;
 use tokio::time::Instant;
 
@@ -14,16 +15,11 @@ type Digest = [u8; 32];
 
 /// The cache.
 pub(super) struct KeyCache {
-    entries: HashMap<Digest, Entry>,
-    /// Entries in order of last use.
-    order: BTreeMap<u64, Digest>,
-    uses: u64,
-    max: usize,
+    entries: LruCache<Digest, Entry>,
 }
 
 struct Entry {
     pending_fetch: SharedFetch<Arc<DataKey>>,
-    used: u64,
     expires: Instant,
 }
 
@@ -37,7 +33,7 @@ impl Entry {
 
 impl KeyCache {
     pub(super) fn new(max: usize) -> Self {
-        Self { entries: HashMap::new(), order: BTreeMap::new(), uses: 0, max }
+        Self { entries: LruCache::sparse(NonZeroUsize::new(max).unwrap_or(NonZeroUsize::MIN)) }
     }
 
     /// Returns the cached or pending result of unwrapping a data key, or starts a fetch.
@@ -49,47 +45,22 @@ impl KeyCache {
         fetch: impl FnOnce() -> SharedFetch<Arc<DataKey>>,
     ) -> SharedFetch<Arc<DataKey>> {
         let digest = digest_of(wrapped);
-        self.uses += 1;
-        let used = self.uses;
-        if let Some(entry) = self.entries.get_mut(&digest).filter(|entry| entry.is_usable(now)) {
-            self.order.remove(&entry.used);
-            self.order.insert(used, digest);
-            entry.used = used;
+        if let Some(entry) = self.entries.get(&digest).filter(|entry| entry.is_usable(now)) {
             return entry.pending_fetch.clone();
         }
-        self.remove(&digest);
-        while self.entries.len() >= self.max
-            && let Some((_, oldest)) = self.order.pop_first()
-        {
-            self.entries.remove(&oldest);
-        }
         let pending_fetch = fetch();
-        self.order.insert(used, digest);
-        self.entries.insert(digest, Entry { pending_fetch: pending_fetch.clone(), used, expires });
+        self.entries.put(digest, Entry { pending_fetch: pending_fetch.clone(), expires });
         pending_fetch
     }
 
     /// Removes an entry, so that a failed fetch is not cached.
     pub(super) fn forget(&mut self, wrapped: &[u8]) {
-        self.remove(&digest_of(wrapped));
+        self.entries.pop(&digest_of(wrapped));
     }
 
     /// Removes expired entries.
     pub(super) fn expire(&mut self, now: Instant) {
-        let order = &mut self.order;
-        self.entries.retain(|_, entry| {
-            let keep = entry.is_usable(now);
-            if !keep {
-                order.remove(&entry.used);
-            }
-            keep
-        });
-    }
-
-    fn remove(&mut self, digest: &Digest) {
-        if let Some(entry) = self.entries.remove(digest) {
-            self.order.remove(&entry.used);
-        }
+        self.entries.retain(|_, entry| entry.is_usable(now));
     }
 }
 
@@ -134,7 +105,7 @@ mod tests {
         assert!(fetches(&mut cache, b"c", now));
         assert!(!fetches(&mut cache, b"a", now));
         assert!(fetches(&mut cache, b"b", now));
-        assert_eq!((cache.entries.len(), cache.order.len()), (2, 2));
+        assert_eq!(cache.entries.len(), 2);
     }
 
     #[test]
@@ -153,9 +124,9 @@ mod tests {
         let later = now + Duration::from_secs(10);
         assert!(fetches(&mut cache, b"a", later));
         cache.expire(later);
-        assert_eq!((cache.entries.len(), cache.order.len()), (1, 1));
+        assert_eq!(cache.entries.len(), 1);
         cache.expire(later + Duration::from_secs(10));
-        assert_eq!((cache.entries.len(), cache.order.len()), (0, 0));
+        assert_eq!(cache.entries.len(), 0);
         assert!(fetches(&mut cache, b"b", later));
         cache.forget(b"b");
         assert!(fetches(&mut cache, b"b", later));
