@@ -1,7 +1,8 @@
 //! Counters per node and per client, and their Prometheus format.
 
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use twinkeep_net::prometheus;
 
 /// A monotonic counter. An increment is one relaxed atomic addition.
 #[derive(Debug, Default)]
@@ -240,27 +241,19 @@ impl Activity {
     pub fn prometheus(&self) -> String {
         let mut out = String::new();
         for (name, kind, help, value) in CLIENT_METRICS {
-            let value = value(self);
-            writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
-                .expect("a String takes every byte");
+            prometheus::family(&mut out, name, kind, help);
+            prometheus::sample(&mut out, name, &[], value(self));
         }
         for (name, kind, help, value) in NODE_METRICS {
-            writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}")
-                .expect("a String takes every byte");
+            prometheus::family(&mut out, name, kind, help);
             for node in &self.nodes {
-                let (peer, zone) =
-                    (label(&node.address), label(node.zone.as_deref().unwrap_or("")));
-                writeln!(out, "{name}{{peer=\"{peer}\",zone=\"{zone}\"}} {}", value(node))
-                    .expect("a String takes every byte");
+                let labels =
+                    [("peer", &*node.address), ("zone", node.zone.as_deref().unwrap_or(""))];
+                prometheus::sample(&mut out, name, &labels, value(node));
             }
         }
         out
     }
-}
-
-/// Escapes a label value, because addresses and zones come from the cluster.
-fn label(text: &str) -> String {
-    text.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n")
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use twinkeep_net::prometheus;
+
 /// The response to one scrape. Names get the prefix `twinkeep_agent_`.
 #[derive(Default)]
 pub(crate) struct Exposition {
@@ -22,21 +24,13 @@ impl Exposition {
 
     /// Adds a sample to the metric that was started last.
     pub(crate) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) -> &mut Self {
-        let label = |(name, value): &(&str, &str)| {
-            let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            format!("{name}=\"{value}\"")
-        };
-        let labels = labels.iter().map(label).collect::<Vec<_>>().join(",");
-        self.text += &match labels.is_empty() {
-            true => format!("{} {value}\n", self.name),
-            false => format!("{}{{{labels}}} {value}\n", self.name),
-        };
+        prometheus::sample(&mut self.text, &self.name, labels, value);
         self
     }
 
     fn start(&mut self, kind: &str, name: &str, help: &str) -> &mut Self {
         self.name = format!("twinkeep_agent_{name}");
-        self.text += &format!("# HELP {0} {help}\n# TYPE {0} {kind}\n", self.name);
+        prometheus::family(&mut self.text, &self.name, kind, help);
         self
     }
 }

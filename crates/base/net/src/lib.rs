@@ -3,6 +3,7 @@
 //! [`server`] and [`connect`] take their TLS configurations from [`twinkeep_pki::tls`]. Both run
 //! over [`transport`], which is the kernel's TCP or a simulated network. The integration tests of
 //! `twinkeep-pki` cover the handshakes and limits. [`budget`] limits the memory of requests.
+//! [`prometheus`] writes the responses of metrics listeners.
 
 #[macro_use]
 mod forward;
@@ -13,6 +14,7 @@ mod coalesce;
 pub mod connect;
 mod counted;
 pub mod http2;
+pub mod prometheus;
 pub mod proxy;
 mod read_ahead;
 mod resolver;

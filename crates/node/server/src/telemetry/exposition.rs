@@ -4,7 +4,8 @@
 //! series are its cumulative buckets, its sum and its count.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+
+use twinkeep_net::prometheus;
 
 use super::histogram::Snapshot;
 use super::registry::{Description, Labels, Value};
@@ -20,8 +21,10 @@ pub(super) fn text(
     let mut out = String::new();
     let mut family = None;
     for ((name, labels), value) in series {
-        if family.as_ref() != Some(&name) {
-            head(&mut out, &name, described.get(&name));
+        if family.as_ref() != Some(&name)
+            && let Some(Description { kind, help }) = described.get(&name)
+        {
+            prometheus::family(&mut out, &name, kind.name(), help);
         }
         match value {
             Value::Counter(count) => line(&mut out, &name, &labels, None, &count.to_string()),
@@ -31,13 +34,6 @@ pub(super) fn text(
         family = Some(name);
     }
     out
-}
-
-fn head(out: &mut String, name: &str, description: Option<&Description>) {
-    let Some(Description { kind, help }) = description else { return };
-    let help = help.replace('\\', r"\\").replace('\n', r"\n");
-    writeln!(out, "# HELP {name} {help}\n# TYPE {name} {}", kind.name())
-        .expect("writing to a string cannot fail");
 }
 
 fn histogram(out: &mut String, name: &str, labels: &Labels, snapshot: &Snapshot) {
@@ -51,19 +47,9 @@ fn histogram(out: &mut String, name: &str, labels: &Labels, snapshot: &Snapshot)
 }
 
 fn line(out: &mut String, name: &str, labels: &Labels, bound: Option<&str>, value: &str) {
-    out.push_str(name);
     let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let mut opened = false;
-    for (label, of) in labels.chain(bound.map(|bound| ("le", bound))) {
-        out.push(if opened { ',' } else { '{' });
-        opened = true;
-        let of = of.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        write!(out, "{label}=\"{of}\"").expect("writing to a string cannot fail");
-    }
-    if opened {
-        out.push('}');
-    }
-    writeln!(out, " {value}").expect("writing to a string cannot fail");
+    let labels: Vec<_> = labels.chain(bound.map(|bound| ("le", bound))).collect();
+    prometheus::sample(out, name, &labels, value);
 }
 
 fn number(value: f64) -> String {
