@@ -3,6 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use jiff::civil::date;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -50,16 +53,22 @@ impl Utc {
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000);
-        let text = time.ok().and_then(|time| time.format(&Rfc3339).ok());
-        f.pad(text.as_deref().unwrap_or("after the year 9999"))
+        f.pad(&rfc3339(i128::from(self.0) * 1_000_000))
     }
+}
+
+/// As [`Utc`], for nanoseconds since the Unix epoch.
+#[must_use]
+pub fn rfc3339(unix_ns: impl Into<i128>) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(unix_ns.into());
+    let text = time.ok().and_then(|time| time.format(&Rfc3339).ok());
+    text.unwrap_or_else(|| "after the year 9999".to_owned())
 }
 
 /// Parses a time with a zone, from 1970 on. Digits beyond milliseconds are dropped.
 ///
-/// Besides RFC 3339, it accepts a space before the time and before the zone, a time without
-/// seconds, and the zones `UTC`, `+08` and `+0800`.
+/// Besides RFC 3339, it accepts ISO 8601's shorter forms, a space before the time, and the zone
+/// ` UTC`, as the console shows it.
 #[must_use]
 pub fn parse_time(text: &str) -> Option<UnixMs> {
     parse(text, None)
@@ -68,26 +77,17 @@ pub fn parse_time(text: &str) -> Option<UnixMs> {
 /// As [`parse_time`], but a time without a zone is UTC, and a date is its midnight in UTC.
 #[must_use]
 pub fn parse_time_or_utc(text: &str) -> Option<UnixMs> {
-    parse(text, Some("Z"))
+    parse(text, Some(Offset::UTC))
 }
 
-fn parse(text: &str, default_zone: Option<&str>) -> Option<UnixMs> {
-    let (date, rest) = text.trim().split_at_checked("2030-01-31".len())?;
-    let rest = if rest.is_empty() { "00:00" } else { rest.strip_prefix(['T', 't', ' '])? };
-    let zone_start = rest.find(|c: char| !matches!(c, '0'..='9' | ':' | '.'));
-    let (time, zone) = rest.split_at(zone_start.unwrap_or(rest.len()));
-    let seconds = if time.len() == "09:00".len() { ":00" } else { "" };
-    let zone = match zone.trim_start() {
-        "" => default_zone?.to_owned(),
-        "Z" | "z" | "UTC" => "Z".to_owned(),
-        offset if offset.starts_with(['+', '-']) => match offset.split_at_checked("+08".len())? {
-            (hours, "") => format!("{hours}:00"),
-            (hours, minutes) => format!("{hours}:{}", minutes.strip_prefix(':').unwrap_or(minutes)),
-        },
-        _ => return None,
-    };
-    let time = OffsetDateTime::parse(&format!("{date}T{time}{seconds}{zone}"), &Rfc3339).ok()?;
-    UnixMs::try_from(time.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
+fn parse(text: &str, default_zone: Option<Offset>) -> Option<UnixMs> {
+    let text = text.trim().replace(" UTC", "Z");
+    let pieces = Pieces::parse(&text).ok().filter(|all| all.time_zone_annotation().is_none())?;
+    let offset = pieces.to_numeric_offset().or(default_zone)?;
+    // Not through a `Timestamp`, whose range ends before 9999-12-31.
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let since = local.duration_since(date(1970, 1, 1).into()) - offset.duration_since(Offset::UTC);
+    UnixMs::try_from(since.as_nanos().div_euclid(1_000_000)).ok()
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
             " 2030-01-30t16:00:00.0009z\r\n",
             "2030-01-30 16:00:00 UTC",
             "2030-01-31T00:00:00.000+08:00",
-            "2030-01-31 00:00:00 +0800",
+            "2030-01-31 00:00:00+0800",
             "2030-01-31T00:00+08",
             "2030-01-30T12:30:00-03:30",
         ] {
@@ -125,12 +125,18 @@ mod tests {
     }
 
     #[test]
+    fn last_day_is_accepted() {
+        assert_eq!(parse_time("9999-12-31T23:59:59.999Z"), Some(253_402_300_799_999));
+    }
+
+    #[test]
     fn impossible_and_ambiguous_times_are_refused() {
         for text in [
             "",
             "2030-02-30",
             "01/02/2030",
-            "2030-01-31T09",
+            "2030-01-31T09:00[Asia/Shanghai]",
+            "1896019200",
             "2030-01-31+08:00",
             "2030-01-31 09:00 PM",
             "2030-01-31 09:00:00 CST",

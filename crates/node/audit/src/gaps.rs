@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tracing::{debug, error, warn};
 use twinkeep_core::clock::Clock;
+use twinkeep_core::clock::rfc3339;
 
 use crate::directory::Directory;
 use crate::frame::Head;
 use crate::head_file::{Parent, Saved};
-use crate::json::rfc3339;
 use crate::log::Identity;
 use crate::pruned::Marker;
 

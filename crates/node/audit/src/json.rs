@@ -9,8 +9,7 @@
 use std::io::Write as _;
 use std::net::SocketAddr;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use twinkeep_core::clock::rfc3339;
 use twinkeep_core::id::{ClusterId, InstanceId, KeyId, RequestId};
 
 use crate::call::{Call, Context, Decision, PrincipalKind, Resource, Surface};
@@ -180,16 +179,6 @@ fn put_mark(json: &mut Object<'_>, mark: &Mark) {
         }
     };
     json.text("mark", name);
-}
-
-/// Returns a time as RFC 3339 writes it. One outside its years, which no clock shows, is written as
-/// the number it is rather than not at all.
-#[must_use]
-pub fn rfc3339(unix_ns: u64) -> String {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ns))
-        .ok()
-        .and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_else(|| unix_ns.to_string())
 }
 
 const fn principal_kind(kind: PrincipalKind) -> &'static str {

@@ -49,7 +49,6 @@ pub use crate::call::Call;
 pub use crate::error::{AppendError, OpenError, Outage};
 pub use crate::filter::Filter;
 pub use crate::frame::{Chain, Head, InvalidHead};
-pub use crate::json::rfc3339;
 pub use crate::log::{Identity, LOSS_WINDOW, Log, Options, Permit, Status};
 pub use crate::queue::SLOW_AFTER;
 pub use crate::record::Record;

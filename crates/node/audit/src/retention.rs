@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 
 use metrics::{counter, gauge};
 use twinkeep_core::audit::Retention;
+use twinkeep_core::clock::rfc3339;
 
 use crate::compressed;
 use crate::directory::{Directory, MARKER, Stored};
 use crate::frame::Head;
-use crate::json::rfc3339;
 use crate::log::{Identity, Shared};
 use crate::metrics::{PRUNED_SEGMENTS_TOTAL, STORED_BYTES};
 use crate::pruned::Marker;

@@ -5,8 +5,9 @@
 
 use std::io::Write as _;
 
+use twinkeep_audit::Call;
 use twinkeep_audit::record::Stamp;
-use twinkeep_audit::{Call, rfc3339};
+use twinkeep_core::clock::rfc3339;
 use twinkeep_core::id::InstanceId;
 
 /// Appends the line of a call, with its end.

@@ -8,8 +8,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use serde::Serialize;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use twinkeep_core::clock::Utc;
 use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
 
@@ -216,8 +215,7 @@ fn header_value(warning: &str) -> HeaderValue {
 
 /// Writes a time as RFC 3339, in UTC.
 pub(super) fn time(unix_ms: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+    Utc(unix_ms).to_string()
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! What a verification found.
 
 use std::{fmt, io};
+use twinkeep_core::clock::rfc3339;
 
 use crate::frame::Head;
-use crate::json::rfc3339;
 use crate::record::InvalidRecord;
 use crate::segment::InvalidHeader;
 

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
-use twinkeep_audit::rfc3339;
 use twinkeep_audit::signed::{self, DOCUMENT_BYTES_MAX, Document, PublicKey};
+use twinkeep_core::clock::Utc;
 use twinkeep_core::id::InstanceId;
 
 use self::ends::{Evidence, Problem, TrailId, Unlisted, Verdict};
@@ -107,7 +107,7 @@ fn replaced_before_joining(chains: &Chains, node: u64) -> Vec<PublicKey> {
 }
 
 pub(crate) fn time(unix_ms: u64) -> String {
-    rfc3339(unix_ms.saturating_mul(1_000_000))
+    Utc(unix_ms).to_string()
 }
 
 /// Verifies the trails in a bucket. `keys` are the cluster's audit keys, one for each root key.

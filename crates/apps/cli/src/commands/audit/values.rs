@@ -28,7 +28,7 @@ pub(super) fn bytes(text: &str) -> Result<u64, &'static str> {
 
 /// Reads a duration in whole seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
-    let duration = humantime::parse_duration(text.trim())
+    let duration = crate::ui::duration::parse(text)
         .ok()
         .filter(|duration| duration.subsec_nanos() == 0 && !duration.is_zero());
     duration

@@ -341,7 +341,7 @@ impl Settings {
             .filter(|_| !self.disables_expiry())
             .unwrap_or("0s");
         let seconds =
-            humantime::parse_duration(after).ok().and_then(|time| time.as_secs().try_into().ok());
+            crate::ui::duration::parse(after).ok().and_then(|time| time.as_secs().try_into().ok());
         let seconds =
             seconds.with_context(|| format!("delete_version_after {after} is out of range"))?;
         Ok(v1::SecretSettings {

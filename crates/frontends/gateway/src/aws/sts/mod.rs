@@ -10,10 +10,9 @@ use bytes::Bytes;
 use http::request::Parts;
 use prost::Message as _;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use twinkeep_api::Operations;
 use twinkeep_core::arn::Account;
+use twinkeep_core::clock::Utc;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::login::{STS_MOUNT, SessionName};
 use twinkeep_core::name::CallerName;
@@ -157,8 +156,7 @@ async fn assume(
 }
 
 fn timestamp(unix_ms: u64) -> String {
-    let time = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_secs(unix_ms / 1000);
-    time.format(&Rfc3339).unwrap_or_default()
+    Utc::from_seconds(unix_ms / 1000).to_string()
 }
 
 /// Describes a JWT that Login has verified.
