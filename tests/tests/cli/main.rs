@@ -8,6 +8,7 @@ mod console;
 mod doctor;
 mod drill;
 mod examples;
+mod file_forms;
 mod files;
 mod first_use;
 mod operations;

@@ -41,6 +41,8 @@ extern crate twinkeep_cli_base;
 
 mod commands;
 mod context;
+#[cfg(test)]
+mod file_options;
 mod help;
 mod invocation;
 mod manual;

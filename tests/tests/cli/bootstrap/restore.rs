@@ -62,6 +62,12 @@ fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
     shell.exits(&on_old_host, 1, &["already has a node"])?;
 
     shell.succeeds("rm -r .config; mv saved/recovery/{operator-2.age,shares/share-2.txt} .")?;
+    // The second operator saved these with PowerShell.
+    shell.succeeds(
+        r"for file in operator-2.age share-2.txt; do
+              sed 's/$/\r/' $file | iconv -t UTF-16 >wide; cat wide >$file; rm wide
+          done",
+    )?;
     restore("", 7, &["1 of 2 keys", "none from operator-2"])?;
     restore("--identity operator-2.age", 1, &["an old node still responds at 127.0.1.1:7100"])?;
     shell.succeeds(KILL)?;

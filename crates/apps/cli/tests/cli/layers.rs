@@ -12,7 +12,7 @@ fn imports_point_to_lower_layers() {
             &["context"],
             &["service"],
             &["commands"],
-            &["help", "invocation", "manual", "reference", "rpcs"],
+            &["help", "invocation", "manual", "reference", "file_options", "rpcs"],
         ],
     );
 }
