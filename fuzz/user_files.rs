@@ -9,8 +9,8 @@ use twinkeep_orders::{AdminOrderFile, OrderFile, RecoveryOrderFile};
 use twinkeep_pki::{credential, pem};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _ =
-        (input::Decoder::default().line(bytes), pem::read_certificates(bytes), pem::read_private_key(bytes));
+    let _ = (input::Decoder::default().line(bytes), input::decode_lossy(bytes));
+    let _ = (pem::read_certificates(bytes), pem::read_private_key(bytes));
     if let Err(error) = json::check_unique_keys(bytes, str::to_owned) {
         assert!(!error.to_string().contains(text::is_unsafe));
     }

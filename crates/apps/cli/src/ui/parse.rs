@@ -82,7 +82,7 @@ pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
     Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
 }
 
-/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding and line breaks.
+/// Decodes standard or URL-safe base64, with or without padding and line breaks.
 pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     const ANY_PADDING: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,
