@@ -31,4 +31,6 @@ def read_text(path: Path, label: str) -> str:
         text: str = webencodings.decode(data, webencodings.UTF8, errors="strict")[0]
     except UnicodeError:
         raise ConfigError(f"{label} is binary or in a legacy encoding; save it as UTF-8 text") from None
+    if "\0" in text:
+        raise ConfigError(f"{label} contains a NUL character; save it as UTF-8 text")
     return text

@@ -165,9 +165,14 @@ impl Decoder {
     }
 
     fn push(&mut self, bytes: &[u8], text: &mut String, is_last: bool) -> io::Result<()> {
+        let start = text.len();
         let (result, len) = self.decoder.decode_to_string_without_replacement(bytes, text, is_last);
         self.bytes_read += len;
         match result {
+            // Nobody can type it, so it must not become a part of a passphrase or a password.
+            DecoderResult::InputEmpty if text[start..].contains('\0') => {
+                Err(invalid("it contains a NUL character; save it as UTF-8 text"))
+            }
             DecoderResult::InputEmpty => Ok(()),
             DecoderResult::OutputFull => Err(io::ErrorKind::OutOfMemory.into()),
             DecoderResult::Malformed(bad, after) => Err(invalid(format!(
@@ -216,6 +221,16 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
+
+    #[test]
+    fn utf16_without_a_mark_does_not_become_a_passphrase() {
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = "secret".encode_utf16().flat_map(order).collect();
+            for read in [secret_from(&bytes[..]), Decoder::default().line(&bytes[..])] {
+                assert!(read.unwrap_err().to_string().contains("save it as UTF-8"));
+            }
+        }
+    }
 
     #[test]
     fn endless_input_is_refused_at_the_limit() {

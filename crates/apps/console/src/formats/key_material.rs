@@ -59,6 +59,8 @@ pub fn check(
         raw.is_hmac()
             && !matches!(rest, b"\n" | b"\r\n")
             && !is_text(&secret)
+            // ASCII in UTF-16, which no random key resembles.
+            && !(bytes.is_ascii() && bytes.iter().filter(|byte| **byte == 0).count() * 2 == bytes.len())
             && input::marked_encoding(bytes).is_none()
     };
     let rest = raw.secret_bytes().and_then(|usual| bytes.get(usual..));
