@@ -187,7 +187,7 @@ impl Client {
     }
 
     /// Returns a client that adds this reason to the approval requests that its calls open. The
-    /// reason is one line of at most 256 characters, and needs cluster version 26.
+    /// reason is one line of at most 256 characters.
     ///
     /// If the reason cannot be stored, the call's error says so, and the call does not wait.
     #[must_use]

@@ -130,52 +130,57 @@ const ACCESS_CHANGES: &[(u32, &str)] = &[
     (
         15,
         "a caller's unqualified names resolve only in its default instances, which start as the \
-          instances that it has access to",
+         instances that it has access to",
     ),
     (
         15,
         "a caller cannot give itself any permission by changing tags or aliases, unless it may \
-          replace the policy",
+         replace the policy; cluster-wide policies also bind an instance's admin",
+    ),
+    (
+        15,
+        "an instance's admins can use only its assigned HSM, and deliver audit records only to a \
+         bucket or to its assigned directory",
     ),
     (15, "kms:UpdateSecret also allows re-encrypting a secret under another key"),
     (19, "AccessKeys also work on the AWS KMS API"),
     (
         19,
         "KEY_USER, and patterns such as kms:*, also allow DeriveSharedSecret, Encapsulate and \
-          Decapsulate",
+         Decapsulate",
     ),
     (
         20,
         "tokens and JWTs also work on the Vault API, and KEY_ADMIN can set a transit key's \
-          minimum versions",
+         minimum versions",
     ),
     (
         20,
-        "kms:UpdateSecretVersionStage also allows deleting a secret's versions, and \
-          kms:DeleteSecret destroying them",
+        "kms:UpdateSecretVersionStage also allows deleting a secret's versions, \
+         kms:DeleteSecret destroying them, and kms:UpdateSecret changing its settings",
     ),
     (21, "patterns such as kms:* and kms:*Secret* also allow rotating secrets"),
     (
         22,
         "re-encrypting into another instance needs kms:Decrypt on the source key, or an Allow \
-          with kms:DestinationInstance",
+         with kms:DestinationInstance",
     ),
     (22, "a Deny on an alias also stops creating that alias, and stays with a key that loses it"),
     (22, "choosing an imported or external key for a secret needs kms:GetSecretValue"),
     (
         22,
         "a caller that is denied the use of a name cannot give it to imported or external key \
-          material",
+         material",
     ),
     (
         22,
         "action patterns also match rewrapping, patching, and deleting, undeleting or destroying \
-          versions; a Deny of kms:Decrypt no longer stops rewrapping under the same key",
+         versions; a Deny of kms:Decrypt no longer stops rewrapping under the same key",
     ),
     (
         22,
         "a cluster-wide policy resolves names only in the instances that its resources can \
-          match, and only a cluster admin can give a second instance to a caller without a default",
+         match, and only a cluster admin can give a second instance to a caller without a default",
     ),
     (22, "OPERATOR and UNSEALER cannot read an instance's Vault mounts"),
     (24, "an instance's admin can create login roles, and so credentials for that instance"),
@@ -184,32 +189,32 @@ const ACCESS_CHANGES: &[(u32, &str)] = &[
     (
         26,
         "an ARN in an AWS key policy matches only with the same account, kind and path, and \
-          account conditions test the credential's account",
+         account conditions test the credential's account",
     ),
     (
         26,
         "the access of a caller that has only login roles and no default instance is local to \
-          those roles' instances",
+         those roles' instances",
     ),
     (
         26,
         "a Vault list needs `list` on the folder with and without its final /, and a rule \
-          without `update` on sign, verify or hmac also denies the paths with a hash",
+         without `update` on sign, verify or hmac also denies the paths with a hash",
     ),
     (
         26,
         "a token from a JWT login without a role cannot create credentials, login roles or \
-          issuers",
+         issuers",
     ),
     (
         26,
         "giving a used alias to imported or external key material needs the right to decrypt \
-          with all of the instance's keys, or to set its policies",
+         with all of the instance's keys, or to set its policies",
     ),
     (
         26,
         "under an approval rule, an admin's write that erases a secret version needs approval, \
-          and adding a Deny on use needs none",
+         and adding a Deny on use needs none",
     ),
 ];
 

@@ -51,8 +51,8 @@ impl TimingProfile {
         }
     }
 
-    /// Returns the value for the cluster record. The default is left out, so that older releases
-    /// see the bytes they know.
+    /// Returns the value for the cluster record. The default is left out, because the stored
+    /// record has no such field then.
     #[must_use]
     pub fn stored(self) -> Option<Self> {
         (self != Self::Default).then_some(self)

@@ -124,7 +124,7 @@ async fn bad_tag_code(link: &Link, probe: &HsmCiphertext) -> Result<String, Faul
 
 fn candidates(quirks: &Quirks, rsa_bits_max: u32) -> Vec<Offer> {
     let may_work = |spec: &KeySpec| {
-        // It follows from AES_256, and older members could not read findings that name it.
+        // It follows from AES_256, so stored findings do not name it.
         *spec != KeySpec::Aes256Gcm
             && *spec != KeySpec::Hmac224
             && !spec.is_post_quantum()

@@ -46,7 +46,6 @@ pub(crate) struct Ruled<'a> {
     is_unruled: bool,
     /// Whether a login role's successor would need the role id that the old role still has.
     keeps_role_id: bool,
-    restrictions_exempt: bool,
 }
 
 impl<'a> Ruled<'a> {
@@ -101,7 +100,6 @@ impl<'a> Ruled<'a> {
             && !config["role_id"].is_empty()
             && change.affects(&["name"])
             && !change.affects(&["role_id", "mount", "instance_id"]);
-        let restrictions_exempt = rules.restrictions_exempt;
         Ok((is_certain || is_possible).then_some(Self {
             kind,
             action,
@@ -109,7 +107,6 @@ impl<'a> Ruled<'a> {
             is_certain,
             is_unruled: is_known && !is_certain,
             keeps_role_id,
-            restrictions_exempt,
         }))
     }
 
@@ -186,12 +183,10 @@ impl<'a> Ruled<'a> {
                 new["document"].has_unknown()
                     || self.action == Action::Update && old["role_replaced"].is_true()
                     || lost.iter().any(Line::is_deny)
-                    || gained.iter().any(|one| !(self.restrictions_exempt && one.only_denies_use()))
+                    || gained.iter().any(|one| !one.only_denies_use())
             }
             (BINDING | LOGIN_ROLE, Action::Destroy) | (SECRET, Action::Create) => false,
-            (LOGIN_ROLE, Action::Update) => {
-                !(self.restrictions_exempt && self.only_removes_callers())
-            }
+            (LOGIN_ROLE, Action::Update) => !self.only_removes_callers(),
             (KEY, Action::Create) => {
                 let is_set = |name| new[name].number().is_some_and(|number: u32| number > 1);
                 !new["tags"].is_empty()
@@ -280,7 +275,7 @@ impl<'a> Ruled<'a> {
             }));
         }
         // A successor is created first, so the old policy's deletion does not hold it up.
-        let is_exempt = |one: &Line| self.restrictions_exempt && one.only_denies_use();
+        let is_exempt = Line::only_denies_use;
         if !self.waits() || self.action == Action::Replace && gained.iter().all(is_exempt) {
             return steps;
         }
@@ -339,15 +334,7 @@ mod tests {
 
     fn update<'a>(kind: &'a str, old: &'a Value, new: &'a Value) -> Ruled<'a> {
         let (action, change) = (Action::Update, Change { old, new });
-        Ruled {
-            kind,
-            action,
-            change,
-            is_certain: true,
-            is_unruled: false,
-            keeps_role_id: false,
-            restrictions_exempt: true,
-        }
+        Ruled { kind, action, change, is_certain: true, is_unruled: false, keeps_role_id: false }
     }
 
     #[test]

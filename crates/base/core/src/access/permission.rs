@@ -238,8 +238,8 @@ impl Permission {
         }
     }
 
-    /// Returns the permission that includes this one, and that replaces it before cluster version
-    /// 22. PutSecretValue allows a patch only together with GetSecretValue.
+    /// Returns the permission that includes this one. PutSecretValue allows a patch only
+    /// together with GetSecretValue.
     #[must_use]
     pub const fn broader(self) -> Option<Self> {
         match self {

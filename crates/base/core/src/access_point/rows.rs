@@ -1,7 +1,7 @@
 //! The rows of access points, policies and network rules.
 //!
-//! The raise moves every entry of the [`Catalog`] to a row of its own and deletes the catalog's
-//! row. Readers therefore use that row while it exists, and need not know the version.
+//! A migration moves every entry of the [`Catalog`] to a row of its own and deletes the catalog's
+//! row. Until then, [`Definition::named`] uses that row, because old log entries need it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

@@ -335,7 +335,7 @@ impl Handle<op::SetXksProxy> for ExternalInstances {
 pub enum XksStatus {
     /// They can.
     Active,
-    /// This node does not reach the instance's HSM.
+    /// This node does not reach the instance's HSM, or its cluster must be migrated.
     Unavailable,
     /// The instance is not enabled, disconnected, expired or being released.
     Disabled,
@@ -357,6 +357,8 @@ impl Directory<'_> {
             if is_expired || instance.check_active().is_err() || check_connected(&instance).is_err()
             {
                 XksStatus::Disabled
+            } else if self.caches.records.cluster_version().ok()?.needs_migration() {
+                XksStatus::Unavailable
             } else if instance.kind == InstanceKind::Software
                 || self.ports.backends.hardware.serving().contains(&id)
             {

@@ -88,10 +88,10 @@ pub enum ClusterError {
          all records until the disk is full"
     )]
     RetentionNotChosen,
-    /// A raise of the version cannot replace the audit retention.
+    /// The choice would change the audit retention of a cluster that has one, or is not raised.
     #[error(
-        "the cluster already has another audit retention; omit the choice, and have an admin run \
-         `twinkeep audit retention` to change it"
+        "only a raise that finds no audit retention can choose one; omit the choice, and have an \
+         admin run `twinkeep audit retention`"
     )]
     RetentionStored,
     /// The remaining voters would have no reachable quorum.

@@ -19,7 +19,7 @@ pub enum FrontEnd {
     Grpc,
     /// A message on a gRPC crypto stream.
     GrpcStream,
-    /// The JSON API.  
+    /// The JSON API.
     Https,
 }
 
@@ -40,7 +40,7 @@ pub enum EncryptMode {
     /// As over gRPC.
     #[default]
     Plain,
-    /// The ciphertext gets the [text flag](twinkeep_envelope::text).  
+    /// The ciphertext gets the [text flag](twinkeep_envelope::text).
     Text,
     /// The ciphertext is decrypted once before it is returned, and after its checksum is computed.
     /// That is part of the Encrypt call, and has no permission, quota or audit record of its own.

@@ -141,7 +141,7 @@ pub struct PeerInfo {
     pub machine: Option<Machine>,
     /// What it has [published](crate::Node::publish).
     pub report: bytes::Bytes,
-    /// The results of its probes. An older node reports no fault.
+    /// The results of its probes.
     pub health: Report,
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Raise<'a> {
 
 impl Raise<'_> {
     /// Raises the version, unless it is already that high, and then stores the chosen retention.
-    /// A repetition finishes an interrupted call.
+    /// A call that is interrupted in between leaves the audit logs unlimited.
     pub(crate) async fn run(self) -> Result<RaisedVersion, ClusterError> {
         let Self { control, actor, deadline, .. } = self;
         let epoch = control.epoch().map_err(ControlError::Fault)?;
@@ -47,7 +47,9 @@ impl Raise<'_> {
         if to > from {
             self.check_supported(from, to)?;
         }
-        let retention = self.retention_to_store(to > from)?;
+        let stored = Settings::load(&*control.view(), &()).map_err(ControlError::Fault)?;
+        let stored = stored.map(|stored| stored.retention);
+        let retention = retention_to_store(stored, self.retention, to > from)?;
         let mut reached = if to > from {
             let command = Command::RaiseVersion { to, expected };
             let (_, reached) = control.command(epoch, actor, command, deadline).await?;
@@ -63,18 +65,6 @@ impl Raise<'_> {
             (_, reached) = control.command(epoch, actor, command, deadline).await?;
         }
         Ok(RaisedVersion { from, to, reached })
-    }
-
-    /// Requires a choice where no retention is stored, and refuses one that would replace a stored
-    /// retention.
-    fn retention_to_store(&self, raises: bool) -> Result<Option<Retention>, ClusterError> {
-        let stored = Settings::load(&*self.control.view(), &()).map_err(ControlError::Fault)?;
-        match (stored.map(|stored| stored.retention), self.retention) {
-            (None, None) if raises => Err(ClusterError::RetentionNotChosen),
-            (None, chosen) => Ok(chosen),
-            (Some(stored), Some(chosen)) if stored != chosen => Err(ClusterError::RetentionStored),
-            (Some(_), _) => Ok(None),
-        }
     }
 
     /// Returns the newest version that this node supports. Fails if another node supports a newer
@@ -115,6 +105,22 @@ impl Raise<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Requires a choice from a raise that finds no stored retention. Any other change of the retention
+/// needs an admin, and an approval where a rule asks for one.
+fn retention_to_store(
+    stored: Option<Retention>,
+    chosen: Option<Retention>,
+    raises: bool,
+) -> Result<Option<Retention>, ClusterError> {
+    if raises && stored.is_none() {
+        return chosen.map(Some).ok_or(ClusterError::RetentionNotChosen);
+    }
+    match chosen.is_none_or(|chosen| chosen == stored.unwrap_or_default()) {
+        true => Ok(None),
+        false => Err(ClusterError::RetentionStored),
     }
 }
 
@@ -160,6 +166,18 @@ mod tests {
         for silent in [read(6, 27), None] {
             assert!(blocker(silent).unwrap().starts_with("is unreachable"));
         }
+    }
+
+    #[test]
+    fn retention_is_chosen_only_by_a_raise_that_finds_none() {
+        let [limited, unlimited] = [true, false].map(Retention::chosen).map(Some);
+        let store = |stored, chosen, raises| retention_to_store(stored, chosen, raises).ok();
+        assert_eq!(store(None, limited, true), Some(limited));
+        assert_eq!(store(None, None, true), None);
+        assert_eq!(store(None, limited, false), None);
+        assert_eq!(store(unlimited, limited, true), None);
+        assert_eq!(store(limited, limited, false), Some(None));
+        assert_eq!(store(limited, None, true), Some(None));
     }
 
     #[test]

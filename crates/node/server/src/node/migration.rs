@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{sleep, sleep_until, timeout};
 use tonic::Status;
 use twinkeep_audit::call::Decision;
 use twinkeep_core::audit::Retention;
@@ -26,13 +26,15 @@ use crate::admin::version::{Raise, SILENT_MAX};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may be catching up before it asks for a migration.
 const QUIET_MAX: Duration = Duration::from_secs(2);
+/// How often a waiting leader looks for a node that would run the jobs.
+const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(3);
 /// Longest wait for the migration to be committed and applied. It reads most records once.
 const MIGRATION_MAX: Duration = Duration::from_secs(120);
 /// Longest wait for the cluster's current state.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 /// Waits until the cluster needs no migration.
-pub(super) async fn until_migrated(assembly: &Assembly) {
+async fn until_migrated(assembly: &Assembly) {
     while assembly.needs_migration() {
         sleep(POLL_INTERVAL).await;
     }
@@ -40,9 +42,25 @@ pub(super) async fn until_migrated(assembly: &Assembly) {
 
 /// Logs the remedy if the cluster needs a migration, and waits for it.
 pub(super) async fn ask_and_wait(assembly: &Assembly) {
-    if tokio::time::timeout(QUIET_MAX, until_migrated(assembly)).await.is_err() {
+    if timeout(QUIET_MAX, until_migrated(assembly)).await.is_err() {
         tracing::error!("{}", CallError::MigrationRequired);
-        until_migrated(assembly).await;
+        while timeout(STEP_DOWN_INTERVAL, until_migrated(assembly)).await.is_err() {
+            leave_leadership_to_older_nodes(assembly).await;
+        }
+    }
+}
+
+/// The leader runs the cluster's backups and rotations. While nodes of an earlier release still
+/// accept writes, one of them must therefore lead.
+async fn leave_leadership_to_older_nodes(assembly: &Assembly) {
+    let members = assembly.node().status().members;
+    let voters = members.iter().filter(|member| member.is_voter);
+    if voters.filter_map(|voter| voter.peer_status).any(|peer| {
+        peer.ago <= SILENT_MAX
+            && !peer.is_sealed
+            && peer.cluster_version_max < ClusterVersion::NEWEST
+    }) {
+        assembly.node().step_down_for_unsealed("this node runs no jobs until a migration").await;
     }
 }
 

@@ -41,7 +41,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const LOGIN_STAGGER: Duration = Duration::from_millis(150);
 /// Timeout for one attempt to report a refused password to the cluster.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Starts the stored reason of an instance whose password was refused. Older releases use it too.
+/// Starts the stored reason of an instance whose password was refused. Stored records have it.
 const REFUSED: &str = "the HSM refused the credential";
 /// Maximum number of configured endpoints in a response.
 const LISTED_MAX: usize = 256;
