@@ -63,6 +63,7 @@ mod limits;
 mod log_backup;
 mod logins;
 mod many_tenants;
+mod migration;
 mod node;
 mod non_interference;
 mod page_tokens;
