@@ -6,7 +6,9 @@ use std::process::Stdio;
 use anyhow::ensure;
 use twinkeep_tests::{eventually, program};
 
-use super::{Fixture, Running, check_contains, path};
+use super::fixture::{Fixture, Release, Running, V0_4, V0_5, path};
+use super::migration::REMEDY;
+use super::samples::check_contains;
 
 const SETUP: &str = "twinkeep setup --volume kms";
 const BACKUP: &str = "--bucket file://$PWD/kms/backup";
@@ -30,9 +32,10 @@ impl Host {
     }
 
     fn check_scripts(&self) -> anyhow::Result<()> {
-        let scripts = self.0.sample("host-scripts")?;
-        ensure!(scripts.lines().count() > 4, "too few samples");
-        scripts.lines().try_for_each(|script| self.shell(script).map(drop))
+        self.0
+            .recorded("host-scripts", 4)?
+            .iter()
+            .try_for_each(|script| self.shell(script).map(drop))
     }
 
     fn check_list(&self, command: &str, file: &str) -> anyhow::Result<()> {
@@ -48,6 +51,17 @@ impl Host {
         ensure!(self.shell(&format!("request {grant}"))? == id, "the request has another id");
         self.shell(&format!("approve bob {id}"))?;
         self.shell(&format!("twinkeep {grant}")).map(drop)
+    }
+
+    /// Migrates through the socket, which needs no approval. Until then, setup names that remedy.
+    fn migrate(&self) -> anyhow::Result<()> {
+        for command in ["twinkeep --timeout 2s secret get first", SETUP] {
+            eventually(|| {
+                let printed = self.shell(&format!("{command} 2>&1 || echo failed"))?;
+                Ok(ensure!(printed.contains(REMEDY) && printed.contains("failed"), "{printed}"))
+            })?;
+        }
+        eventually(|| self.shell(&format!("{REMEDY} kms/data/admin.sock --yes"))).map(drop)
     }
 
     fn raise_version(&self) -> anyhow::Result<()> {
@@ -101,11 +115,9 @@ timeout 240 twinkeep setup --volume kms --restore saved --backup $PWD/backup --a
     done
 done"#;
 
-#[test]
-fn setup_restores_a_backup_of_release_0_4_0_whose_certificates_have_expired() -> anyhow::Result<()>
-{
-    let Some(mut fixture) = Fixture::unpack("0.4.0", &["flock", "openssl"])? else { return Ok(()) };
-    fixture.clock_offset = format!("{:+}", fixture.clock_offset.parse::<i64>()? + 400 * 24 * 3600);
+fn check_restore_with_expired_certificates(release: Release) -> anyhow::Result<()> {
+    let Some(mut fixture) = Fixture::unpack(release, &[])? else { return Ok(()) };
+    fixture.skip_days(400);
     let host = Host(fixture);
     host.shell("mv kms/setup saved; mv kms/backup backup; rm -r kms .config")?;
     for caller in ["admin", "ops"] {
@@ -123,20 +135,34 @@ fn setup_restores_a_backup_of_release_0_4_0_whose_certificates_have_expired() ->
 }
 
 #[test]
-fn setup_of_release_0_4_0_starts_runs_again_and_keeps_its_approvals() -> anyhow::Result<()> {
-    let Some(fixture) = Fixture::unpack("0.4.0", &["flock"])? else { return Ok(()) };
+fn setup_restores_an_expired_backup_of_release_0_4_0() -> anyhow::Result<()> {
+    check_restore_with_expired_certificates(V0_4)
+}
+
+#[test]
+fn slow_setup_restores_an_expired_backup_of_release_0_5_0() -> anyhow::Result<()> {
+    check_restore_with_expired_certificates(V0_5)
+}
+
+fn check_upgrade(release: Release) -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack(release, &[])? else { return Ok(()) };
     let host = Host(fixture);
     host.check_backup()?;
     // The running node adds to the original.
     host.shell("cp -a kms/backup released-backup")?;
 
     let node = host.start()?;
+    if host.0.needs_migration() {
+        host.migrate()?;
+    }
     eventually(|| host.check_scripts())?;
     host.check_list("approval list-rules", "rules.json")?;
     host.check_list("approval list", "requests.json")?;
     host.complete_request("before")?;
     host.shell(SETUP)?;
-    host.raise_version()?;
+    if !host.0.needs_migration() {
+        host.raise_version()?;
+    }
     host.complete_request("after")?;
     drop(node);
 
@@ -149,4 +175,14 @@ fn setup_of_release_0_4_0_starts_runs_again_and_keeps_its_approvals() -> anyhow:
     let _node = host.restore()?;
     eventually(|| host.shell("twinkeep secret get first | cmp - ../samples/message"))?;
     host.check_list("approval list-rules", "rules.json")
+}
+
+#[test]
+fn setup_of_release_0_4_0_starts_runs_again_and_keeps_its_approvals() -> anyhow::Result<()> {
+    check_upgrade(V0_4)
+}
+
+#[test]
+fn setup_of_release_0_5_0_starts_runs_again_and_keeps_its_approvals() -> anyhow::Result<()> {
+    check_upgrade(V0_5)
 }
