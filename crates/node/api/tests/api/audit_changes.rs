@@ -455,8 +455,8 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "UndrainZone" UndrainZoneRequest { zone: "zone-a" } => "zone/zone-a";
         "PreferZone" PreferZoneRequest { zone: "zone-b" } => "zone/zone-b";
         "PreferZone" PreferZoneRequest {} => "action/prefer-none";
-        "RaiseClusterVersion" RaiseClusterVersionRequest { to: 7_u32 }
-            => "from-version/1 to-version/7";
+        "RaiseClusterVersion" RaiseClusterVersionRequest { to: 27_u32 }
+            => "from-version/26 to-version/27";
         "SetClusterClock" SetClusterClockRequest {} => "from-unix-ms/1* to-unix-ms/1*";
         "SetTimingProfile" SetTimingProfileRequest { profile: "wide-area" }
             => "force/false from-profile/default to-profile/wide-area";
