@@ -22,7 +22,7 @@ fn tool(path: &str) -> anyhow::Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn sdk_calls_every_action_and_shares_ciphertexts_with_grpc() -> anyhow::Result<()> {
     let python = tool("alibaba/bin/python")?;
-    if !in_private_network(&[&python, "curl"])? {
+    if !in_private_network(&[&python])? {
         return Ok(());
     }
     let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;

@@ -236,6 +236,8 @@ async fn instance_without_a_vpc_serves_and_can_be_managed_later() -> anyhow::Res
     let cluster = Cluster::small_with(&["--backend", "hsm"]).await?;
     cluster
         .succeeds("echo kept | twinkeep crypto encrypt --key $KEY -o old; twinkeep key create")?;
+    // Local callers are then outside the VPC.
+    cluster.succeeds(&format!("{ADMIN} network vpc remove-cidr vpc-dev --cidr 127.0.0.0/16"))?;
     cluster.until_caught_up().await?;
     let shown =
         field(&cluster, "hardware", "[.state, .vpc, .expires, .specification.keys, .usage.keys]")?;
