@@ -13,6 +13,5 @@ pub mod arn_conditions;
 pub mod command;
 pub mod idempotency;
 pub mod recovery;
-pub mod upgrade;
 
-pub use apply::legacy;
+pub use apply::{legacy, upgrade};

@@ -133,6 +133,7 @@ FINDING_KEY_HELD_BY_SECRETS = Secrets block a key's deletion
 FINDING_LINK_BROKEN = A link between nodes is broken
 FINDING_LONE_VOTER = A zone has only one data node
 FINDING_KEY_POLICY_WARNINGS = An AWS key policy has warnings
+FINDING_MIGRATION_REQUIRED = The cluster must be migrated
 FINDING_NO_DEFAULT_INSTANCE = Some callers have no default instance
 FINDING_NO_LEADER = The cluster has no leader
 FINDING_NO_MAJORITY = Too few nodes are up for a quorum

@@ -46,6 +46,7 @@ mod secret_keys;
 mod secrets;
 mod tokens;
 mod trial;
+pub mod upgrade;
 
 use std::time::Duration;
 

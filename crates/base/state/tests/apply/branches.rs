@@ -7,7 +7,7 @@ use twinkeep_core::credential::{
 };
 use twinkeep_core::lifecycle::LifecycleEdit;
 use twinkeep_core::record::{RecoveryRecord, RestoreRecord};
-use twinkeep_core::state::{Read, Table, Write as _};
+use twinkeep_core::state::{Table, Write as _};
 use twinkeep_state::recovery::CarriedOver;
 
 use super::carry_over::{add, certificate, copy, revoke, shown};
@@ -71,6 +71,7 @@ fn absence_from_a_branch_is_no_revocation() {
         let earlier = branch(&point, 2, |_| ());
         add_credentials(&mut point);
         let (restored, carried) = restore(&point, &[&earlier]);
+        carry_over::migrate(&mut point);
         assert!(carried.applied.is_empty() && restored.state == point.state, "{carried:?}");
         for kind in ["token", "AccessKey", "client key", "JWT issuer"] {
             assert!(carried.review.iter().any(|item| item.kind == kind), "{kind}: {carried:?}");

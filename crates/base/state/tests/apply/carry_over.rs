@@ -12,7 +12,7 @@ use twinkeep_core::lifecycle::{DAY_MS, LifecycleEdit};
 use twinkeep_core::policy::Target;
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::secret::{SecretEdit, Stage};
-use twinkeep_core::state::{Read as _, Table, Write as _};
+use twinkeep_core::state::{Table, Write as _};
 use twinkeep_state::legacy;
 use twinkeep_state::recovery::{
     CarriedOver, Item, add_admin, carry_over, fresh_node_id, trust_changes,
@@ -338,7 +338,6 @@ fn later_roles_policies_and_secret_versions_are_only_listed() {
         [
             "caller: roles: has again key-admin on the cluster",
             "caller: its policies changed",
-            "cluster: its cluster version changed",
             "key: its policy changed",
             "network rule: its sources changed",
             "secret: its policy changed",

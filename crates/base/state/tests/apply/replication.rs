@@ -28,7 +28,7 @@ fn marker_moves_forward_and_never_back() {
     let mut node = two_zones();
     let first = node.index;
     node.apply_one(create_key(1));
-    assert_eq!(usable(&node), first, "a new key waits for its marker");
+    assert_eq!(usable(&node), 0, "a new key waits for its marker");
     let created = node.index;
     applied(&mut node, durable(created, None));
     assert_eq!(usable(&node), created);

@@ -39,6 +39,6 @@ async fn only_examining_and_sealing_are_served_until_the_migration() {
 
     let expected = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap().revision;
     node.control.apply(None, Command::RaiseVersion { to: ClusterVersion::NEWEST, expected });
-    node.ok("admin", "ListKeys", json!({})).await;
+    node.ok("admin", "ListKeys", json!({"instanceId": "main"})).await;
     assert_eq!(node.operations.directory().xks_status(MAIN), Some(XksStatus::Active));
 }

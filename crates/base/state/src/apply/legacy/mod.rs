@@ -11,8 +11,8 @@ use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Write};
 
+use super::upgrade::Preview;
 use super::{Apply, cluster_of, now_ms};
-use crate::upgrade::Preview;
 
 /// Raises a state that [needs a migration](ClusterVersion::needs_migration) to the newest version,
 /// and leaves any other state as it is. Returns what was changed.

@@ -6,7 +6,7 @@ use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::state::{Fault, Read};
 
-use crate::apply::cluster_of;
+use super::cluster_of;
 
 /// The effects of raising a cluster to the newest version.
 #[derive(Clone, Debug, PartialEq, Eq)]
