@@ -181,6 +181,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot; \
              if an HSM lacks the key, see docs/runbook.md#hsm-key-missing"
         }
+        (Some(error), _) if error.reason() == Some(ErrorReason::MigrationRequired) => {
+            "see docs/operations/upgrade.md#migrate-an-earlier-release"
+        }
         (Some(error), _) if error.reason() == Some(ErrorReason::AuditBacklogFull) => {
             "an admin can fix the bucket, or run `twinkeep instance audit enable` with a larger \
              --max-backlog or --when-full DROP"

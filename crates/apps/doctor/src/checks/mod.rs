@@ -47,7 +47,9 @@ const DAY_S: u64 = 24 * 3600;
 
 /// Returns all findings, warnings first.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(migration(facts));
+    // Until then, the remedies for a needed zone and for mixed releases would be wrong.
+    let is_migrated = all.is_empty();
     all.extend(leader(facts));
     all.extend(progress::findings(facts));
     all.extend(facts.nodes.iter().flat_map(|node| node_findings(facts, node)));
@@ -58,7 +60,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(backups::finding(facts));
     all.extend(backups::log_findings(facts));
     all.extend(size::on_host(facts));
-    all.extend(slack(facts));
+    all.extend(slack(facts).into_iter().filter(|_| is_migrated));
     all.extend(replication(facts));
     all.extend(leadership(facts));
     all.extend(topology(facts));
@@ -73,7 +75,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(jobs::findings(facts));
     all.extend(timing::findings(facts));
     all.extend(settings::findings(facts));
-    all.extend(versions(facts));
+    all.extend(versions(facts).into_iter().filter(|_| is_migrated));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
     all.extend(expiring::findings(facts));
     all.extend(root_age::finding(facts));
@@ -584,6 +586,16 @@ fn pairs(facts: &Facts, read: impl Fn(&super::facts::Peer) -> u64) -> Vec<(u64, 
     pairs.into_iter().map(|((one, other), least)| (one, other, least)).collect()
 }
 
+fn migration(facts: &Facts) -> Option<Finding> {
+    facts.nodes.iter().any(|node| facts.needs_migration(node)).then(|| {
+        let version = facts.cluster_version;
+        let text = format!("nodes of this release serve no callers at cluster version {version}");
+        let hint = "if older nodes still serve, roll the upgraded ones back. Otherwise run \
+                    `twinkeep cluster raise-version --socket DATA_DIR/admin.sock` on one node";
+        warning("migration-required", text, hint)
+    })
+}
+
 fn versions(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut versions = std::collections::BTreeMap::<&str, std::collections::BTreeSet<u64>>::new();
@@ -609,14 +621,7 @@ fn versions(facts: &Facts) -> Vec<Finding> {
     let understood =
         facts.nodes.iter().filter_map(|n| n.own.as_ref()).map(|own| own.cluster_version_max).min();
     let present = facts.cluster_version;
-    if facts.nodes.iter().any(|node| facts.needs_migration(node)) {
-        let text = format!("nodes of this release serve no callers at cluster version {present}");
-        let hint = "run this release on all nodes, and then `twinkeep cluster raise-version \
-                    --socket DATA_DIR/admin.sock` on one of them";
-        found.push(warning("migration-required", text, hint));
-    } else if let Some(newest) =
-        understood.filter(|newest| *newest > present && versions.len() == 1)
-    {
+    if let Some(newest) = understood.filter(|newest| *newest > present && versions.len() == 1) {
         let text =
             format!("the cluster version is {present}, but every reachable node supports {newest}");
         found.push(warning(

@@ -506,7 +506,8 @@ fn cluster_that_needs_a_migration_is_not_reported_as_serving() {
     (1..=4).for_each(|id| report_of(&mut facts, id).cluster_version_max = 27);
     let report = crate::Report::of(&facts);
     assert!(!report.service.keys_usable);
-    assert!(report.findings.iter().any(|finding| finding.code == "migration-required"));
+    let codes = Vec::from_iter(report.findings.iter().map(|finding| finding.code));
+    assert_eq!(codes, ["migration-required"]);
 }
 
 #[test]

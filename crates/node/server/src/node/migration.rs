@@ -106,8 +106,9 @@ pub(super) async fn migrate(
 async fn preview(assembly: &Assembly) -> Result<MigrateClusterResponse, Status> {
     assembly.control.catch_up(Instant::now() + CATCH_UP_MAX).await.map_err(|error| {
         Status::unavailable(format!(
-            "the migration needs a quorum ({error}); start more nodes, or see `twinkeep recover \
-             plan` if they are lost"
+            "the migration needs a quorum ({error}); start the other nodes. If a zone is lost, \
+             restarted nodes wait for it until `twinkeep recover override`; `twinkeep doctor` \
+             names them"
         ))
     })?;
     let Preview { from, notes, needs_audit_retention } =
