@@ -10,6 +10,12 @@ use twinkeep_tests::eventually;
 
 use super::fixture::{Fixture, HOME, Release, V0_1, V0_2, V0_3, V0_4, V0_5, path};
 
+fn client_address(node: &str) -> anyhow::Result<String> {
+    let config = fs::read_to_string(path(node).join("twinkeepd.toml"))?;
+    let address = config.lines().find_map(|line| line.strip_prefix("client-address = "));
+    Ok(address.context("no client-address")?.trim_matches('"').to_owned())
+}
+
 impl Fixture {
     /// Upgrades the stored cluster, uses every sample and adds a node.
     fn check_upgrade(&self) -> anyhow::Result<()> {
@@ -60,18 +66,21 @@ impl Fixture {
         self.check_audit_logs()
     }
 
-    /// Returns the records that a1 has in its audit log.
+    /// Returns the number of records in a1's audit log.
     fn audit_records(&self) -> anyhow::Result<usize> {
-        let report = self.twinkeep("audit verify a1/data/audit --output json")?;
-        let count = serde_json::from_str::<Value>(&report)?["records"].as_u64();
-        Ok(count.with_context(|| format!("no count in {report}"))?.try_into()?)
+        let report = self.twinkeep("audit verify a1/data/audit")?;
+        let count = report.split(" records").next().and_then(|start| start.rsplit(' ').next());
+        count.and_then(|count| count.parse().ok()).with_context(|| format!("no count in {report}"))
     }
 
     /// Checks that a search finds the `count` records that the release wrote on a1.
     fn check_audit_search(&self, count: usize) -> anyhow::Result<()> {
-        let tail = format!("--as admin audit tail --node 127.0.1.1:7100 --after 0 --count {count}");
+        let node = client_address("a1")?;
+        let tail = format!("--as admin audit tail --node {node} --after 0 --count {count}");
         let kept = self.twinkeep(&format!("{tail} --output json"))?;
         ensure!(count > 100 && kept.lines().count() == count, "{count}: {kept}");
+        let last: Value = serde_json::from_str(kept.lines().last().context("no record")?)?;
+        ensure!(last["sequence"] == count, "earlier records are gone: {last}");
         let until = self.shell(r#"date -u --date="@$(<resume-at)" +%FT%TZ"#)?;
         let search = format!("--as admin audit search --output json --until {}", until.trim());
         let found = self.twinkeep(&search)?;
@@ -129,7 +138,8 @@ fn migration_asks_for_audit_retention_and_works_with_a_lost_member() -> anyhow::
 
     // The member that missed the migration gets it from the log.
     fixture.twinkeep("dev up")?;
-    eventually(|| fixture.twinkeep("--endpoint 127.0.2.1:7100 crypto decrypt samples/restored"))?;
+    let decrypt = format!("--endpoint {} crypto decrypt samples/restored", client_address("b1")?);
+    eventually(|| fixture.twinkeep(&decrypt))?;
     fixture.check_audited_migration()?;
     fixture.check_audit_search(records)
 }
