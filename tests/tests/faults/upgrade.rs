@@ -268,7 +268,11 @@ async fn upgraded_node_of_an_unraised_cluster_is_avoided_and_rolls_back() -> any
     for ciphertext in ciphertexts {
         decrypt(&client, ciphertext).await?;
     }
-    until(async || Ok(ensure!(readiness(&first)?.contains("200")))).await?;
+    until(async || {
+        ensure!(readiness(&first)?.contains("200"));
+        Ok(())
+    })
+    .await?;
     let audit = cluster.data(&first).join("audit").display().to_string();
     block_in_place(|| cluster.twinkeep(&["audit", "verify", &audit])).map(drop)
 }
@@ -292,13 +296,18 @@ async fn migration_waits_until_no_older_node_responds() -> anyhow::Result<()> {
     stop(&cluster, cluster.node("w")?).await?;
     until(async || {
         let migrated = migrate(&cluster, cluster.node("b1")?)?;
-        Ok(ensure!(migrated.status.success(), "{migrated:?}"))
+        ensure!(migrated.status.success(), "{migrated:?}");
+        Ok(())
     })
     .await?;
     for node in cluster.data_nodes() {
         let client = cluster.client_at("app", node)?;
         until(async || decrypt(&client, ciphertext.clone()).await).await?;
-        until(async || Ok(ensure!(readiness(node)?.contains("200")))).await?;
+        until(async || {
+            ensure!(readiness(node)?.contains("200"));
+            Ok(())
+        })
+        .await?;
     }
     ensure!(cluster.status().await?.cluster_version == ClusterVersion::NEWEST.0);
     block_in_place(|| cluster.start_all())?;

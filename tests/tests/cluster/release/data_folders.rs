@@ -107,7 +107,10 @@ fn data_of_release_0_1_0_serves_with_rate_limits_and_its_audit_records() -> anyh
     let records = fixture.audit_records()?;
     fixture.check_upgrade()?;
     fixture.check_default_rate_limits()?;
-    eventually(|| Ok(ensure!(path("a1/data/audit-delivery/cursor").exists())))?;
+    eventually(|| {
+        ensure!(path("a1/data/audit-delivery/cursor").exists());
+        Ok(())
+    })?;
     fixture.check_audit_search(records)?;
     ensure!(fixture.has_finding("audit-unlimited")?);
     // The ids of this release's keys differ from the UUIDs in their ARNs.
@@ -127,7 +130,8 @@ fn migration_asks_for_audit_retention_and_works_with_a_lost_member() -> anyhow::
     let raise = format!("twinkeep {} --yes", fixture.raise_arguments("a1"));
     eventually(|| {
         let ran = fixture.run_script(&raise)?;
-        Ok(ensure!(ran.code == 2 && ran.err.contains("--audit-retention"), "{ran:?}"))
+        ensure!(ran.code == 2 && ran.err.contains("--audit-retention"), "{ran:?}");
+        Ok(())
     })?;
     fixture.check_version(V0_1.cluster_version)?;
 

@@ -58,7 +58,8 @@ impl Host {
         for command in ["twinkeep --timeout 2s secret get first", SETUP] {
             eventually(|| {
                 let printed = self.shell(&format!("{command} 2>&1 || echo failed"))?;
-                Ok(ensure!(printed.contains(REMEDY) && printed.contains("failed"), "{printed}"))
+                ensure!(printed.contains(REMEDY) && printed.contains("failed"), "{printed}");
+                Ok(())
             })?;
         }
         eventually(|| self.shell(&format!("{REMEDY} kms/data/admin.sock --yes"))).map(drop)

@@ -54,13 +54,14 @@ pub fn check(
         return Err(format!("the file has more than {} KiB; give one key", FILE_BYTES_MAX >> 10));
     }
     let raw = spec.unwrap_or(KeySpec::Aes256);
+    // As ASCII in UTF-16 is, and no random key.
+    let is_half_nul = bytes.iter().filter(|byte| **byte == 0).count() * 2 == bytes.len();
     // Longer text, or a key with a line break after it, is more often a mistake than an HMAC key.
     let is_long_hmac = |rest: &[u8]| {
         raw.is_hmac()
             && !matches!(rest, b"\n" | b"\r\n")
             && !is_text(&secret)
-            // ASCII in UTF-16, which no random key resembles.
-            && !(bytes.is_ascii() && bytes.iter().filter(|byte| **byte == 0).count() * 2 == bytes.len())
+            && !is_half_nul
             && input::marked_encoding(bytes).is_none()
     };
     let rest = raw.secret_bytes().and_then(|usual| bytes.get(usual..));

@@ -502,11 +502,11 @@ fn old_cluster_version_is_reported_once_all_nodes_support_a_newer_one() {
 
 #[test]
 fn cluster_that_needs_a_migration_is_not_reported_as_serving() {
-    let mut facts = Facts { cluster_version: 25, ..healthy() };
-    (1..=4).for_each(|id| report_of(&mut facts, id).cluster_version_max = 27);
-    let report = crate::Report::of(&facts);
-    assert!(!report.service.keys_usable);
-    let codes = Vec::from_iter(report.findings.iter().map(|finding| finding.code));
+    let codes = found(|facts| {
+        facts.cluster_version = 25;
+        (1..=4).for_each(|id| report_of(facts, id).cluster_version_max = 27);
+        assert!(!crate::Report::of(facts).service.keys_usable);
+    });
     assert_eq!(codes, ["migration-required"]);
 }
 

@@ -15,8 +15,8 @@ pub struct Preview {
     pub from: ClusterVersion,
     /// One sentence for each change of access or of a default.
     pub notes: Vec<String>,
-    /// Whether the raise finds no audit retention. Its default deletes records, so only a person may
-    /// choose it.
+    /// Whether the raise finds no audit retention. Its default deletes records, so only a
+    /// person may choose it.
     pub needs_audit_retention: bool,
 }
 

@@ -5,6 +5,8 @@
 //! commands would find other revisions, and acknowledged writes would be lost without an error.
 //! `tests/release/README.md` describes the files.
 
+#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
 mod logs;
 mod transcript;
 

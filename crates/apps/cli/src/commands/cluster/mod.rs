@@ -45,7 +45,7 @@ pub(crate) use zones::Zones;
 pub(crate) enum Cluster {
     #[command(flatten)]
     Online(Online),
-    Bootstrap(bootstrap::Bootstrap),
+    Bootstrap(Box<bootstrap::Bootstrap>),
     RotateRoot(Box<root::RotateRoot>),
     /// Raise the cluster version once every node runs the newer release. This is irreversible.
     RaiseVersion(version::RaiseVersion),
