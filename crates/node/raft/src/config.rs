@@ -76,9 +76,7 @@ impl Config {
         }
         let config = openraft::Config {
             cluster_name: "twinkeep".to_owned(),
-            // openraft uses one value as interval and timeout. `node::heartbeat` fills in where the
-            // two differ.
-            heartbeat_interval: millis(self.timing.heartbeat_timeout),
+            heartbeat_interval: millis(HEARTBEAT),
             election_timeout_min: millis(self.timing.election_min),
             election_timeout_max: millis(self.timing.election_max),
             install_snapshot_timeout: millis(self.snapshot_timeout),
@@ -108,7 +106,7 @@ impl Config {
             // leases must have expired by then.
             removed_leader_step_down: StepDownPolicy::After(millis(SYNC_LEASE + HEARTBEAT)),
             // Replication to a returning node resumes within 100 ms. Heartbeats probe it as often.
-            backoff: "50ms 100ms ..100ms".to_owned(),
+            backoff: Some("50ms 100ms ..100ms".to_owned()),
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| InvalidConfig(error.to_string()))

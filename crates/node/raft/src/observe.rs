@@ -7,8 +7,10 @@
 
 use std::cell::Cell;
 
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
+use tokio::time::Instant;
 
 use crate::state_machine::Raft;
 use crate::types::TypeConfig;
@@ -28,6 +30,16 @@ pub(crate) fn observe<T>(raft: &Raft, read: impl FnOnce(&RaftMetrics<TypeConfig>
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     read(&metrics)
+}
+
+/// Returns when a leader sent the newest message that a majority has acknowledged.
+pub(crate) fn majority_acked_at(metrics: &RaftMetrics<TypeConfig>) -> Option<Instant> {
+    // Read first: if the process is paused before the next reading, the result is only earlier.
+    let now = Instant::now();
+    match metrics.membership_config.voter_ids().eq([metrics.id]) {
+        true => metrics.state.is_leader().then_some(now),
+        false => now.checked_sub(metrics.last_quorum_acked?.elapsed()),
+    }
 }
 
 /// Returns whether openraft counts this node as the leader, even if it has resigned.

@@ -21,10 +21,10 @@ use crate::signing::{
 };
 use crate::stores::Stores;
 use crate::transport::NodeIdentity;
-use crate::types::{Contact, LeaderId, LogId, SnapshotMeta};
+use crate::types::{LeaderId, LogId, Membership, SnapshotMeta};
 
 /// A snapshot as openraft passes it on.
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, u64, Contact, SnapshotData>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
 /// A stored snapshot. Its files stay for as long as a clone is held.
 #[derive(Clone)]

@@ -43,9 +43,6 @@ pub struct Timing {
     pub learner_ping: Duration,
     /// Limit for a new connection, including TLS, and for a `Hello`.
     pub connect: Duration,
-    /// When openraft cancels a heartbeat. The request gets three quarters of it, as does opening a
-    /// stream of entries.
-    pub(crate) heartbeat_timeout: Duration,
     /// Time allowed for a request that a peer can respond to at once.
     pub(crate) exchange: Duration,
     /// How long a new leader waits for a voter's first response.
@@ -70,7 +67,6 @@ impl Timing {
         voter_ping: ms(60),
         learner_ping: ms(500),
         connect: ms(1_000),
-        heartbeat_timeout: HEARTBEAT,
         exchange: ms(100),
         first_response: ms(50),
         first_response_after_transfer: ms(300),
@@ -87,7 +83,6 @@ impl Timing {
         voter_ping: ms(1_000),
         learner_ping: ms(2_000),
         connect: ms(2_000),
-        heartbeat_timeout: ms(400),
         exchange: ms(300),
         first_response: ms(300),
         first_response_after_transfer: ms(550),
@@ -166,7 +161,7 @@ impl Timing {
     }
 
     /// Without these, a node at the profile's longest round trip would count as down.
-    fn liveness(&self) -> [Rule; 12] {
+    fn liveness(&self) -> [Rule; 11] {
         let trip = self.profile.round_trip_max();
         // The age of the newest acknowledged heartbeat, just before the next acknowledgement.
         let age = HEARTBEAT + 2 * trip;
@@ -174,7 +169,6 @@ impl Timing {
         let failover = 2 * self.election_max + 5 * trip;
         let freshness = self.profile.freshness_lease_min();
         [
-            (self.heartbeat_timeout * 3 / 4, trip, "a heartbeat needs a round trip"),
             (self.election_min * 3 / 4, trip, "a vote needs a round trip"),
             (self.voter_ping.min(self.learner_ping), trip, "a ping needs a round trip"),
             (self.exchange.min(self.first_response), trip, "a response needs a round trip"),
@@ -226,6 +220,6 @@ mod tests {
     #[test]
     fn default_timers_do_not_support_wide_area_round_trips() {
         let timing = Timing { profile: TimingProfile::WideArea, ..Timing::DEFAULT };
-        assert_eq!(timing.violation(), Some("a heartbeat needs a round trip"));
+        assert_eq!(timing.violation(), Some("a vote needs a round trip"));
     }
 }

@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>,
         Vote = openraft::impls::Vote<Self::LeaderId>,
-        Payload = openraft::EntryPayload<SignedBytes, u64, Contact>,
+        Payload = Payload,
         Entry = openraft::Entry<LeaderId, Self::Payload>,
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,
 );
@@ -31,15 +31,15 @@ pub type LogId = openraft::LogId<LeaderId>;
 /// A vote, or with `committed` a leadership that a quorum granted.
 pub type Vote = openraft::impls::Vote<LeaderId>;
 /// The payload of a log entry: blank, a signed batch, or a membership.
-pub type Payload = openraft::EntryPayload<SignedBytes, u64, Contact>;
+pub type Payload = openraft::EntryPayload<SignedBytes, Membership>;
 /// A log entry.
 pub type Entry = openraft::Entry<LeaderId, Payload>;
 /// Voter sets and all nodes, learners included.
 pub type Membership = openraft::Membership<u64, Contact>;
 /// A membership with the log id of its entry.
-pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, Contact>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 /// What a snapshot covers.
-pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Contact>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 
 /// The exact bytes of one signed batch of commands, as the signer produced them.
 ///

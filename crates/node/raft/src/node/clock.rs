@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::raft::WriteResponse;
+use openraft::raft::{WriteOption, WriteResponse};
 use tokio::time::Instant;
 use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::name::ZoneName;
@@ -66,7 +66,7 @@ impl Shared {
         batches: [Bytes; N],
     ) -> Result<WriteResponse<TypeConfig>, WriteError> {
         let entries = self.due_time().into_iter().chain(batches.map(SignedBytes));
-        let results = self.raft.client_write_many(entries).await?;
+        let results = self.raft.client_write_many(entries, WriteOption::default()).await?;
         let mut results: Vec<_> = results.try_collect().await?;
         results.pop().expect("each entry has a result").map_err(RaftError::APIError)
     }

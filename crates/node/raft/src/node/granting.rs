@@ -6,7 +6,7 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use super::Shared;
 use super::zone_gate::GateState;
 use crate::lease::{Grant, LastResponse, Offer};
-use crate::observe::observe;
+use crate::observe::{majority_acked_at, observe};
 use crate::timing::SYNC_LEASE;
 use crate::zones::Progress;
 
@@ -92,7 +92,7 @@ impl Shared {
             if !metrics.state.is_leader() || !votes(metrics.id) || !votes(node) {
                 return None;
             }
-            self.links.majority_acked_at(&metrics.vote, voters)
+            majority_acked_at(metrics)
         })?;
         let (end, mode_revision) = (acked + SYNC_LEASE, status.revision);
         (acked >= awake_since).then_some(Offer { term: led.term, end, mode_revision })

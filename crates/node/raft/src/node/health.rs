@@ -10,7 +10,7 @@ use twinkeep_core::health::{Disk, Report, View};
 
 use super::Shared;
 use crate::freshness::Freshness;
-use crate::observe::observe;
+use crate::observe::{majority_acked_at, observe};
 use crate::timing::SILENCE_MAX;
 
 /// The pause between two probes of the disk. An idle node would not notice a fault without them.
@@ -107,10 +107,7 @@ impl Shared {
 
     /// Tells whether a majority follows this node. A leader that lost its majority keeps its role.
     fn is_confirmed_leader(&self) -> bool {
-        let acked = observe(&self.raft, |metrics| {
-            let voters = metrics.membership_config.membership().get_joint_config();
-            self.links.majority_acked_at(&metrics.vote, voters)
-        });
+        let acked = observe(&self.raft, majority_acked_at);
         self.leads() && acked.is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
     }
 }

@@ -10,7 +10,6 @@ mod drain;
 mod fatal;
 mod granting;
 mod health;
-mod heartbeat;
 mod leadership;
 mod marker;
 mod open;

@@ -20,7 +20,6 @@ use crate::freshness::{self, Granted};
 use crate::lease::{Awake, Holder, Leases};
 use crate::snapshot_keeper;
 use crate::stores::{Opened, Stores, StoresError};
-use crate::timing::HEARTBEAT;
 use crate::transport::{Network, PeerLinks, Transport};
 use crate::witness::Watchdog;
 
@@ -166,9 +165,6 @@ impl Node {
         tasks.spawn(Arc::clone(shared).watch_progress());
         tasks.spawn(Arc::clone(shared).persist_notes());
         tasks.spawn(Arc::clone(shared).probe_disk());
-        if shared.config.timing.heartbeat_timeout > HEARTBEAT {
-            tasks.spawn(Arc::clone(shared).trigger_heartbeats());
-        }
         match shared.role {
             NodeRole::Data => {
                 let following = Arc::clone(shared);

@@ -7,17 +7,13 @@ use std::time::Duration;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
-use crate::observe::observe;
 use crate::transport::Purpose;
-use crate::types::Vote;
 
-/// How often a leader that waits for heartbeat responses checks whether it still leads.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Shortest time between a learner's requests that the leader flush new entries.
 const FLUSH_REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How long a learner waits before it repeats a flush request: the leader may not have had the
@@ -89,41 +85,15 @@ impl Shared {
         if self.role == NodeRole::Witness || !self.leads() {
             return None;
         }
-        let vote = observe(&self.raft, |m| m.state.is_leader().then_some(m.vote))?;
-        let asked = Instant::now();
         // A response to a heartbeat that was sent before the request proves nothing.
         let confirmed = LinearizerOption::new(Some(Duration::ZERO), round == Round::Immediate);
         match self.raft.get_read_log_id(confirmed).await {
-            Ok((read, _)) => self.has_led_at(&vote, asked).await.then(|| read.index()),
+            Ok((read, _)) => Some(read.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => None,
             Err(error) => {
                 tracing::debug!(%error, "leadership could not be confirmed");
                 None
             }
-        }
-    }
-
-    /// Waits until a majority has acknowledged a heartbeat that this leadership sent at or after
-    /// `moment`. Returns `false` if the leadership ends first. openraft's own check for the read is
-    /// not enough: see [`PeerLinks::majority_acked_at`].
-    ///
-    /// [`PeerLinks::majority_acked_at`]: crate::transport::PeerLinks::majority_acked_at
-    async fn has_led_at(&self, vote: &Vote, moment: Instant) -> bool {
-        loop {
-            let next = self.links.next_heartbeat_ack();
-            let (leads, acked) = observe(&self.raft, |metrics| {
-                let voters = metrics.membership_config.membership().get_joint_config();
-                let leads = metrics.state.is_leader() && metrics.vote == *vote;
-                (leads, self.links.majority_acked_at(vote, voters))
-            });
-            if !leads {
-                return false;
-            }
-            if acked.is_some_and(|sent| sent >= moment) {
-                return true;
-            }
-            // Without responses, nothing would wake this task when the leadership ends.
-            let _ = timeout(POLL_INTERVAL, next).await;
         }
     }
 

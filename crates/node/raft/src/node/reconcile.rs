@@ -232,21 +232,8 @@ impl Shared {
             }
             self.links.redial_promoted();
             self.links.close_removed();
-            self.tick_if_voter();
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// Stops Raft's tick on a learner. Only elections and the leader's heartbeats depend on the
-    /// tick, and each one wakes many tasks.
-    fn tick_if_voter(&self) {
-        let is_learner = observe(&self.raft, |metrics| {
-            // Until its demotion is committed, a voter may still be needed as leader, and a leader
-            // keeps leading.
-            let is_settled = *metrics.membership_config.log_id() <= metrics.last_applied;
-            metrics.state.is_learner() && is_settled
-        });
-        self.raft.runtime_config().tick(!is_learner);
     }
 
     /// Reconciles the membership with the records for as long as Raft runs.

@@ -171,7 +171,7 @@ mod tests {
         let campaign = |node, committed, last| VoteRequest::<TypeConfig> {
             vote: Vote { leader_id: LeaderId { term: 5, node_id: node }, committed },
             last_log_id: last,
-            leadership_transfer: false,
+            leadership_transfer_from: None,
         };
         vote(2, &campaign(2, false, Some(id(5, 1, 9)))).unwrap();
         vote(2, &campaign(2, false, None)).unwrap();

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -105,7 +103,7 @@ impl PeerServer {
     /// Builds a response, unless a new start became known since the request was admitted.
     fn response(
         &self,
-        response: &StreamAppendResult<TypeConfig>,
+        response: &AppendResult<TypeConfig>,
         starts_generation: StartsGeneration,
     ) -> Result<pb::AppendEntriesResponse, Status> {
         self.recheck_starts(starts_generation)?;
@@ -114,8 +112,8 @@ impl PeerServer {
     }
 
     /// Records the sender as the leader, unless this node has a higher vote.
-    fn note_leader(&self, from: u64, response: &StreamAppendResult<TypeConfig>) {
-        if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
+    fn note_leader(&self, from: u64, response: &AppendResult<TypeConfig>) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.shared.note_leader(from);
         }
     }
@@ -129,19 +127,11 @@ impl PeerServer {
         let admitted = self.admit_append(connection, message)?;
         let Admitted { from, request, is_truncated, starts_generation, below } = admitted;
         if let Some(greater) = below {
-            return self.response(&Err(StreamAppendError::HigherVote(greater)), starts_generation);
+            return self.response(&Err(AppendError::HigherVote(greater)), starts_generation);
         }
         pause_if_no_progress(is_truncated, &request).await;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let prev = request.prev_log_id;
         let response = match self.shared.raft.append_entries(request).await {
-            Ok(AppendEntriesResponse::Success) => Ok(last),
-            Ok(AppendEntriesResponse::PartialSuccess(matched)) => Ok(matched),
-            Ok(AppendEntriesResponse::Conflict) => {
-                let prev = prev.ok_or_else(|| Status::internal("a conflict at the log's start"))?;
-                Err(StreamAppendError::Conflict(prev))
-            }
-            Ok(AppendEntriesResponse::HigherVote(vote)) => Err(StreamAppendError::HigherVote(vote)),
+            Ok(response) => response,
             Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
             Err(RaftError::APIError(never)) => match never {},
         };

@@ -13,15 +13,14 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 use twinkeep_peer_proto::v1 as pb;
 
-use super::ballot::Ballot;
 use super::cancellation::{CancelGuard, Cancellable};
 use super::coalesce::{self, Coalescing};
 use super::links::NoChannel;
@@ -29,7 +28,8 @@ use super::{Peer, PeerLinks, Purpose, snapshot_out, wire};
 use crate::boot::RejectedResponse;
 use crate::codec::Malformed;
 use crate::snapshot::{Snapshot, SnapshotData};
-use crate::types::{Contact, LogId, TypeConfig, Vote};
+use crate::timing::SILENCE_MAX;
+use crate::types::{Contact, TypeConfig, Vote};
 
 type Error = RPCError<TypeConfig>;
 
@@ -128,9 +128,6 @@ impl Client {
         self.peer.count(start, &request.vote, None)?;
         let response = wire::vote_response_in(response)?;
         self.check_vote(&request.vote, &response.vote)?;
-        if kind == pb::VoteKind::Vote {
-            self.peer.note_vote(Ballot::of(&request, &response, start));
-        }
         Ok(response)
     }
 
@@ -151,15 +148,10 @@ impl Client {
     ///
     /// The first request is taken before the peer is called. openraft backs off inside its request
     /// stream, so a failure that takes no request would be retried at once, forever.
-    fn append_session<S>(
-        &self,
-        input: S,
-        option: RPCOption,
-    ) -> BoxStream<'_, Result<StreamAppendResult<TypeConfig>, Error>>
+    fn append_session<S>(&self, input: S) -> BoxStream<'_, Result<AppendResult<TypeConfig>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let limit = option.soft_ttl();
         let session = Session::Waiting(input);
         Box::pin(futures::stream::try_unfold(session, move |session| async move {
             let mut open = match session {
@@ -172,7 +164,7 @@ impl Client {
                     let rest = Coalescing::new(input, move || peer.is_learner(), wakeup);
                     let rest = until_promoted(Arc::clone(&self.peer), rest);
                     let input = futures::stream::once(std::future::ready(first)).chain(rest);
-                    self.open_session(vote, input, limit).await?
+                    self.open_session(vote, input).await?
                 }
             };
             let response = self.next_response(&mut open).await?;
@@ -180,12 +172,7 @@ impl Client {
         }))
     }
 
-    async fn open_session<S>(
-        &self,
-        vote: Vote,
-        input: S,
-        limit: Duration,
-    ) -> Result<OpenSession, Error>
+    async fn open_session<S>(&self, vote: Vote, input: S) -> Result<OpenSession, Error>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -205,32 +192,19 @@ impl Client {
         });
         let (requests, guard) = Cancellable::new(requests);
         let call = client.stream_append(requests);
-        let responses = self.within(RPCTypes::AppendEntries, limit, call).await?.into_inner();
+        let responses = self.within(RPCTypes::AppendEntries, SILENCE_MAX, call).await?.into_inner();
         Ok(OpenSession { vote, responses, sent, responded: 0, _guard: guard })
     }
 
-    /// Validates a response to entries, and raises its match index to what the peer held when it
-    /// voted for this node.
-    fn accept_entries_response(
-        &self,
-        vote: &Vote,
-        response: pb::AppendEntriesResponse,
-    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
-        let held = self.peer.held_at_vote(vote, response.start);
-        self.accept_response(vote, response, held)
-    }
-
-    /// Validates a response to entries or to a heartbeat. The peer's log is also known to match up
-    /// to `held`.
+    /// Validates a response to entries or to a heartbeat.
     fn accept_response(
         &self,
         vote: &Vote,
         response: pb::AppendEntriesResponse,
-        held: Option<LogId>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
+    ) -> Result<AppendResult<TypeConfig>, Error> {
         let (start, clock_ms) = (response.start, response.clock_ms);
-        let response = wire::append_response_in(response)?.map(|matched| matched.max(held));
-        if let Err(StreamAppendError::HigherVote(theirs)) = &response {
+        let response = wire::append_response_in(response)?;
+        if let Err(AppendError::HigherVote(theirs)) = &response {
             self.check_vote(vote, theirs)?;
         }
         self.peer.count(start, vote, response.as_ref().ok().copied())?;
@@ -243,14 +217,14 @@ impl Client {
     async fn next_response(
         &self,
         open: &mut OpenSession,
-    ) -> Result<Option<StreamAppendResult<TypeConfig>>, Error> {
+    ) -> Result<Option<AppendResult<TypeConfig>>, Error> {
         loop {
             tokio::select! {
                 response = open.responses.message() => {
                     let response = response.map_err(|status| self.refused(status))?;
                     let Some(response) = response else { return Ok(None) };
                     open.responded += 1;
-                    return self.accept_entries_response(&open.vote, response).map(Some);
+                    return self.accept_response(&open.vote, response).map(Some);
                 }
                 () = sleep(RESPONSE_TIMEOUT) => {
                     if open.sent.load(Ordering::Relaxed) > open.responded {
@@ -286,12 +260,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Error> {
+        _: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, Error> {
         self.check_may_send(&request.vote)?;
         self.peer.raise_leader_commit(&mut request);
         let sent = Instant::now();
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let (mut client, _) = self.peer.client(self.purpose)?;
         let header = self.peer.raft_header()?;
         let is_heartbeat = request.entries.is_empty();
@@ -299,35 +272,29 @@ impl RaftNetworkV2<TypeConfig> for Client {
             if is_heartbeat { self.peer.acknowledged(&request.vote) } else { Vec::new() };
         let message = wire::append_out(header, &request, self.peer.grant(), acknowledged);
         let call = client.append_entries(message);
-        let response = self.within(RPCTypes::AppendEntries, option.soft_ttl(), call).await?;
-        let response = self.accept_response(&request.vote, response.into_inner(), None)?;
-        if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
-            self.peer.note_heartbeat(request.vote, sent);
-        }
-        Ok(match response {
-            Ok(matched) if matched == last => AppendEntriesResponse::Success,
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            Err(StreamAppendError::Conflict(id)) if request.prev_log_id == Some(id) => {
-                AppendEntriesResponse::Conflict
-            }
-            Err(StreamAppendError::Conflict(_)) => {
+        let response = self.within(RPCTypes::AppendEntries, SILENCE_MAX, call).await?;
+        let response = self.accept_response(&request.vote, response.into_inner())?;
+        match &response {
+            Err(AppendError::Conflict { log_id, .. }) if request.prev_log_id != Some(*log_id) => {
                 return Err(network_error("a conflict at an unexpected log id"));
             }
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+            Ok(_) | Err(AppendError::Conflict { .. }) => self.peer.note_heartbeat(sent),
+            Err(AppendError::HigherVote(_)) => {}
+        }
+        Ok(response)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Error>>, Error>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, Error>>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         match self.purpose {
             Purpose::Entries => {
-                let responses = self.append_session(input, option);
+                let responses = self.append_session(input);
                 Box::pin(async { Ok(responses) })
             }
             // A skipped heartbeat gets no fabricated response: openraft treats it as lost.

@@ -1,14 +1,12 @@
 //! The channels to every peer. Those that are needed without delay are opened early and kept warm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Extensions;
 use tonic::body::Body;
@@ -23,7 +21,6 @@ use twinkeep_core::timing::TimingProfile;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 
-use super::ballot::Ballot;
 use super::coalesce::Wakeup;
 use super::probe::{self, LinkHistory};
 use super::round_trips::RoundTrips;
@@ -171,8 +168,6 @@ pub(crate) struct PeerLinks {
     peers: Mutex<BTreeMap<u64, Arc<Peer>>>,
     /// Computes the sync lease for a peer's next message. Unset until the node is assembled.
     grants: OnceLock<Grants>,
-    /// Notified on each heartbeat response.
-    heartbeat_acked: Notify,
     /// Kept here because a leadership transfer carries them.
     pub(crate) returned_leases: ReturnedLeases,
     /// Kept here because it stops the leader's messages.
@@ -192,7 +187,6 @@ impl PeerLinks {
         timing: Timing,
     ) -> Arc<Self> {
         let (peers, grants) = (Mutex::default(), OnceLock::new());
-        let (heartbeat_acked, returned_leases) = (Notify::new(), ReturnedLeases::new());
         Arc::new(Self {
             me,
             wire,
@@ -202,8 +196,7 @@ impl PeerLinks {
             timing,
             peers,
             grants,
-            heartbeat_acked,
-            returned_leases,
+            returned_leases: ReturnedLeases::new(),
             resignation: Resignation::default(),
         })
     }
@@ -240,7 +233,6 @@ impl PeerLinks {
                 history: Mutex::default(),
                 response: Mutex::default(),
                 heartbeat: Mutex::default(),
-                ballot: Mutex::default(),
                 wakeup: Mutex::default(),
                 snapshot_call: Mutex::default(),
             });
@@ -282,34 +274,9 @@ impl PeerLinks {
         peers.values().filter_map(fault).collect()
     }
 
-    /// Returns the send time of the newest heartbeat that a majority of each voter set has
-    /// acknowledged under the leadership `vote`.
-    ///
-    /// openraft tracks such a time too, but also derives it from responses to entries. There, one
-    /// response counts for every message that ends with the same entry, including an empty message
-    /// that was sent later. After a process pause, a response from before the pause would then
-    /// count for a message sent after it.
-    pub(crate) fn majority_acked_at(
-        &self,
-        vote: &Vote,
-        voters: &[BTreeSet<u64>],
-    ) -> Option<Instant> {
-        let (peers, now) = (self.peers.lock(), Instant::now());
-        let sent = |node: &u64| match *node == self.me.node.get() {
-            true => Some(now),
-            false => peers.get(node)?.heartbeat_acked_under(vote),
-        };
-        of_majority(voters, sent)
-    }
-
     /// Returns for how long the call that sends a node a snapshot has run, if there is one.
     pub(crate) fn snapshot_call_age(&self, node: u64) -> Option<Duration> {
         Some(self.peers.lock().get(&node)?.snapshot_call.lock().upgrade()?.elapsed())
-    }
-
-    /// Waits for the next heartbeat response. No response that arrives after this call is missed.
-    pub(crate) fn next_heartbeat_ack(&self) -> Notified<'_> {
-        self.heartbeat_acked.notified()
     }
 
     /// Opens a voter's channels to nodes that were promoted. Otherwise a vote might be the first to
@@ -339,20 +306,6 @@ impl PeerLinks {
     }
 }
 
-/// Returns the newest time that a majority of each set of voters has reached; `None` without one.
-fn of_majority(
-    voters: &[BTreeSet<u64>],
-    reached: impl Fn(&u64) -> Option<Instant>,
-) -> Option<Instant> {
-    let of_sets = voters.iter().map(|set| {
-        let mut times: Vec<_> = set.iter().filter_map(&reached).collect();
-        times.sort_unstable();
-        times.into_iter().rev().nth(set.len() / 2)
-    });
-    // `None`, for a set without a majority, sorts before every time.
-    of_sets.min().flatten()
-}
-
 /// The channels to one peer.
 pub(crate) struct Peer {
     links: Weak<PeerLinks>,
@@ -364,10 +317,8 @@ pub(crate) struct Peer {
     pub(super) history: Mutex<LinkHistory>,
     /// Its last response to this node as leader.
     response: Mutex<Option<LastResponse>>,
-    /// The newest heartbeat that it has acknowledged: the leader's vote, and the send time.
-    heartbeat: Mutex<Option<(Vote, Instant)>>,
-    /// Its last vote for this node.
-    ballot: Mutex<Option<Ballot>>,
+    /// When the newest heartbeat that it has acknowledged was sent.
+    heartbeat: Mutex<Option<Instant>>,
     /// Flushes the newest replication session.
     wakeup: Mutex<Arc<Wakeup>>,
     /// The start of the call that sends it a snapshot, for as long as that call runs.
@@ -471,7 +422,7 @@ impl Peer {
     /// a learner that does not respond.
     pub(super) fn needs_heartbeat(&self) -> bool {
         let acked = *self.heartbeat.lock();
-        !self.is_learner() || acked.is_none_or(|(_, sent)| sent.elapsed() >= LEARNER_HEARTBEAT)
+        !self.is_learner() || acked.is_none_or(|sent| sent.elapsed() >= LEARNER_HEARTBEAT)
     }
 
     /// Returns whether either end is a learner. No election or transfer waits for such channels.
@@ -547,19 +498,6 @@ impl Peer {
         Ok(())
     }
 
-    /// Stores the peer's vote for this node. `None` leaves the previous ballot in place.
-    pub(super) fn note_vote(&self, ballot: Option<Ballot>) {
-        if ballot.is_some() {
-            *self.ballot.lock() = ballot;
-        }
-    }
-
-    /// Returns the peer's last matching entry according to its vote for the leadership `vote`;
-    /// `None` if it has restarted since.
-    pub(super) fn held_at_vote(&self, vote: &Vote, start: u64) -> Option<LogId> {
-        self.ballot.lock().as_ref()?.held_under(vote, start)
-    }
-
     /// Records that the peer responded to a Raft message, with its clock reading.
     pub(super) fn note_response(&self, clock_ms: u64) {
         let response = LastResponse { clock: Duration::from_millis(clock_ms), at: Instant::now() };
@@ -568,19 +506,8 @@ impl Peer {
 
     /// Records that the peer acknowledged a heartbeat as a follower, and when that heartbeat was
     /// sent.
-    pub(super) fn note_heartbeat(&self, vote: Vote, sent: Instant) {
-        let mut newest = self.heartbeat.lock();
-        if newest.is_none_or(|(of, at)| of != vote || at < sent) {
-            *newest = Some((vote, sent));
-        }
-        drop(newest);
-        if let Some(links) = self.links.upgrade() {
-            links.heartbeat_acked.notify_waiters();
-        }
-    }
-
-    fn heartbeat_acked_under(&self, vote: &Vote) -> Option<Instant> {
-        self.heartbeat.lock().filter(|(of, _)| of == vote).map(|(_, sent)| sent)
+    pub(super) fn note_heartbeat(&self, sent: Instant) {
+        *self.heartbeat.lock() = Some(sent);
     }
 
     /// Returns the lease that goes with the next message.
@@ -685,44 +612,5 @@ async fn keep_warm(peer: Weak<Peer>) {
         };
         reached = Some(failure.is_none());
         sleep(pause).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `seconds` holds the time that each of nodes 1, 2, … has reached, if any.
-    fn reached(voters: &[&[u64]], seconds: &[Option<u64>]) -> Option<u64> {
-        let begin = Instant::now();
-        let voters: Vec<_> = voters.iter().map(|set| set.iter().copied().collect()).collect();
-        let time = |node: &u64| {
-            let second = seconds[usize::try_from(*node).unwrap() - 1]?;
-            Some(begin + Duration::from_secs(second))
-        };
-        of_majority(&voters, time).map(|time| (time - begin).as_secs())
-    }
-
-    #[test]
-    fn time_counts_once_more_than_half_of_the_voters_have_reached_it() {
-        let five: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
-        assert_eq!(reached(five, &[Some(9), Some(7), Some(8), Some(1), None]), Some(7));
-        assert_eq!(reached(five, &[Some(9), Some(7), None, None, None]), None);
-        let four: &[&[u64]] = &[&[1, 2, 3, 4]];
-        assert_eq!(
-            reached(four, &[Some(9), Some(8), None, None]),
-            None,
-            "two of four are no majority"
-        );
-        assert_eq!(reached(four, &[Some(9), Some(8), Some(3), None]), Some(3));
-        assert_eq!(reached(&[&[1]], &[Some(9)]), Some(9));
-    }
-
-    #[test]
-    fn both_sets_of_a_joint_membership_have_to_reach_it() {
-        let seconds = [Some(9), Some(8), Some(7), Some(2), Some(1)];
-        assert_eq!(reached(&[&[1, 2, 3], &[3, 4, 5]], &seconds), Some(2));
-        let lost = [Some(9), Some(8), Some(7), None, None];
-        assert_eq!(reached(&[&[1, 2, 3], &[3, 4, 5]], &lost), None);
     }
 }

@@ -14,7 +14,6 @@
 mod admission;
 mod append;
 mod backpressure;
-mod ballot;
 mod boot_checks;
 mod cancellation;
 mod client;

@@ -103,7 +103,7 @@ impl PeerServer {
         }
         // A vote on a hung disk would block this node. If the others have no majority, their
         // freshness leases depend on its leadership, which it could then not resume.
-        if self.shared.leads_on_probation() && !asked.leadership_transfer {
+        if self.shared.leads_on_probation() && asked.leadership_transfer_from.is_none() {
             return Err(Status::unavailable("this leader has resigned and does not vote"));
         }
         let raft = &self.shared.raft;
@@ -152,7 +152,9 @@ impl PeerService for PeerServer {
     ) -> Result<Response<pb::RequestVoteResponse>, Status> {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
-        let asked = wire::vote_request_in(&message).map_err(|e| malformed(e.to_string()))?;
+        let followed = observe(&self.shared.raft, |metrics| metrics.vote);
+        let asked =
+            wire::vote_request_in(&message, followed).map_err(|e| malformed(e.to_string()))?;
         admission::vote(from, &asked)?;
         let is_pre_vote = match message.kind() {
             pb::VoteKind::PreVote => true,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message as _;
@@ -28,6 +28,9 @@ use crate::lease::{Grant, millis};
 use crate::node::Reached;
 use crate::roster::Pin;
 use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
+
+/// Most log ids in a conflict hint. Without a hint, the leader finds the match by binary search.
+const HINT_IDS_MAX: usize = 64;
 
 fn missing(what: &'static str) -> Malformed {
     Malformed { what, why: "a field is missing" }
@@ -225,32 +228,36 @@ pub(super) fn append_in(
 }
 
 pub(super) fn append_response_out(
-    result: &StreamAppendResult<TypeConfig>,
+    result: &AppendResult<TypeConfig>,
     clock: Duration,
     start: u64,
 ) -> pb::AppendEntriesResponse {
     use pb::append_entries_response::Result as Reply;
     let response = match result {
         Ok(id) => Reply::Matched(pb::Matched { log_id: id.as_ref().map(log_id_out) }),
-        Err(StreamAppendError::Conflict(id)) => {
-            Reply::Conflict(pb::Conflict { log_id: Some(log_id_out(id)) })
+        Err(AppendError::Conflict { log_id, hint }) => {
+            let held = hint.iter().flat_map(|hint| &hint.log_ids).map(log_id_out).collect();
+            Reply::Conflict(pb::Conflict { log_id: Some(log_id_out(log_id)), held })
         }
-        Err(StreamAppendError::HigherVote(vote)) => Reply::HigherVote(vote_out(vote)),
+        Err(AppendError::HigherVote(vote)) => Reply::HigherVote(vote_out(vote)),
     };
     pb::AppendEntriesResponse { result: Some(response), clock_ms: millis(clock), start }
 }
 
 pub(super) fn append_response_in(
     response: pb::AppendEntriesResponse,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_entries_response::Result as Reply;
     Ok(match response.result.ok_or(missing("append response"))? {
         Reply::Matched(matched) => Ok(matched.log_id.map(log_id_in).transpose()?),
         Reply::Conflict(conflict) => {
-            let id = conflict.log_id.ok_or(missing("conflict"))?;
-            Err(StreamAppendError::Conflict(log_id_in(id)?))
+            let log_id = log_id_in(conflict.log_id.ok_or(missing("conflict"))?)?;
+            let held: Vec<_> =
+                conflict.held.into_iter().map(log_id_in).collect::<Result<_, _>>()?;
+            let is_usable = (1..=HINT_IDS_MAX).contains(&held.len());
+            Err(AppendError::Conflict { log_id, hint: is_usable.then(|| ConflictHint::new(held)) })
         }
-        Reply::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_in(Some(vote))?)),
+        Reply::HigherVote(vote) => Err(AppendError::HigherVote(vote_in(Some(vote))?)),
     })
 }
 
@@ -264,17 +271,21 @@ pub(super) fn vote_request_out(
         kind: kind.into(),
         vote: Some(vote_out(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_out),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Decodes a vote request. A transfer counts as authorized by the leader that this node has
+/// `followed`. A delayed transfer cannot cut a later leader's leases short: that leader grants them
+/// only once a majority holds its first entry, and that majority refuses the candidate's log.
 pub(super) fn vote_request_in(
     request: &pb::RequestVoteRequest,
+    followed: Vote,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
     Ok(VoteRequest {
         vote: vote_in(request.vote)?,
         last_log_id: request.last_log_id.map(log_id_in).transpose()?,
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer.then_some(followed),
     })
 }
 

@@ -1,7 +1,7 @@
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, ConflictHint};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tonic::Extensions;
@@ -19,7 +19,7 @@ use crate::log_store::LogStore;
 use crate::roster::Roster;
 use crate::timing::LEARNER_HEARTBEAT;
 use crate::transport::{CallError, Channel, InvalidAddress, KeepAlive, NodeIdentity, Transport};
-use crate::types::LeaderId;
+use crate::types::{LeaderId, LogId};
 
 /// A transport that can create no channel.
 struct DeadTransport;
@@ -113,11 +113,11 @@ async fn heartbeats_are_skipped_only_for_a_learner_that_has_just_acknowledged_on
     record_peer(&roster, Standing::Learner);
     assert!(is_heartbeat_sent(&mut client).await);
     assert!(is_heartbeat_sent(&mut client).await, "it has acknowledged none");
-    client.peer.note_heartbeat(heartbeat().vote, Instant::now());
+    client.peer.note_heartbeat(Instant::now());
     assert!(!is_heartbeat_sent(&mut client).await);
     sleep(LEARNER_HEARTBEAT).await;
     assert!(is_heartbeat_sent(&mut client).await);
-    client.peer.note_heartbeat(heartbeat().vote, Instant::now());
+    client.peer.note_heartbeat(Instant::now());
     record_peer(&roster, Standing::Voter);
     assert!(is_heartbeat_sent(&mut client).await, "it is about to vote");
 }
@@ -191,30 +191,15 @@ async fn an_unreachable_peer_consumes_a_request_so_that_openraft_backs_off() {
     assert!(responses.next().await.is_none());
 }
 
-/// Otherwise openraft finds the match index by binary search, one round trip per step, and
-/// acknowledges nothing meanwhile.
-#[tokio::test(start_paused = true)]
-async fn first_response_to_entries_includes_the_match_index_from_the_vote() {
-    let folder = TempDir::new().unwrap();
-    let (_links, client) = client(folder.path(), Purpose::Entries);
+/// Without the hint, openraft finds the match index by binary search, one round trip per step.
+#[test]
+fn conflict_keeps_its_hint_on_the_wire() {
     let id = |index| LogId::new(LeaderId { term: 2, node_id: 3 }, index);
-    let (vote, last) = (Vote::new(3, 1), Some(id(1_000)));
-    let asked = VoteRequest { vote, last_log_id: last, leadership_transfer: false };
-    let elected = VoteResponse { vote, vote_granted: true, last_log_id: last };
-    let response = |index| pb::AppendEntriesResponse {
-        result: Some(pb::append_entries_response::Result::Matched(pb::Matched {
-            log_id: Some(wire::log_id_out(&id(index))),
-        })),
-        ..Default::default()
-    };
-    let matched = |leader, index| {
-        client.accept_entries_response(&leader, response(index)).unwrap().unwrap().unwrap().index
-    };
-    assert_eq!(matched(Vote::new_committed(3, 1), 500), 500, "nothing is known of its vote");
-    client.peer.note_vote(Ballot::of(&asked, &elected, 0));
-    assert_eq!(matched(Vote::new_committed(3, 1), 500), 1_000);
-    assert_eq!(matched(Vote::new_committed(3, 1), 1_001), 1_001);
-    assert_eq!(matched(Vote::new_committed(4, 1), 500), 500, "another leadership");
+    for hint in [Some(ConflictHint::new(vec![id(4), id(7)])), None] {
+        let conflict = Err(AppendError::Conflict { log_id: id(9), hint });
+        let sent = wire::append_response_out(&conflict, Duration::ZERO, 1);
+        assert_eq!(wire::append_response_in(sent).unwrap(), conflict);
+    }
 }
 
 /// openraft becomes leader on any response that names it as elected. The witness could use that to
