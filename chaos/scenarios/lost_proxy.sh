@@ -2,7 +2,7 @@
 if [ ! -s xks/key ]; then
     mkdir -p xks
     export TWINKEEP_CONFIG=admin.toml
-    twinkeep access grant admin --role KEY_ADMIN >&2
+    twinkeep access grant admin --role KEY_ADMIN --cluster-wide >&2
     manager=$(twinkeep instance create key-manager | grep -o 'kst-[0-9a-f]*')
     twinkeep instance create external --type EXTERNAL >&2
     twinkeep access grant xks --role KEY_USER --instance key-manager >&2

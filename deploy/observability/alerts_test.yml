@@ -54,7 +54,19 @@ tests:
         alertname: TwinkeepStateOld
         exp_alerts:
           - exp_labels: { job: twinkeep, zone: b, node: b1, severity: critical }
-            exp_annotations: { summary: "Node b1 has no contact with a leader and does not learn of disabled keys", runbook_url: docs/runbook.md#state-old }
+            exp_annotations: { summary: "Node b1 has no contact with a leader, and refuses keys after their grace period", runbook_url: docs/runbook.md#state-old }
+
+  - name: an operator keeps a node serving
+    interval: 15s
+    input_series:
+      - { series: 'twinkeep_raft_keep_serving_seconds{job="twinkeep", zone="a", node="a1"}', values: '0x4 3600-15x20' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TwinkeepKeptServing }
+      - eval_time: 3m
+        alertname: TwinkeepKeptServing
+        exp_alerts:
+          - exp_labels: { job: twinkeep, zone: a, node: a1, severity: warning }
+            exp_annotations: { summary: "Node a1 uses keys without a quorum, by an operator's override", runbook_url: docs/runbook.md#kept-serving }
 
   - name: the leader goes, and changes too often
     interval: 15s
@@ -68,7 +80,7 @@ tests:
         alertname: TwinkeepNoLeader
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: "The cluster has no leader: writes fail, cryptographic operations continue", runbook_url: docs/runbook.md#no-leader }
+            exp_annotations: { summary: "The cluster has no leader: writes fail, and keys stop after their grace period unless you run twinkeep recover keep-serving", runbook_url: docs/runbook.md#no-leader }
       - eval_time: 10m
         alertname: TwinkeepLeaderUnstable
         exp_alerts:

@@ -365,7 +365,7 @@ impl Search {
             return true;
         }
         let Some(age) = process.lease_age else { return false };
-        let lease = FreshnessLease::new([0; 16], None, &AtTick(0));
+        let lease = FreshnessLease::new([0; 16], None);
         lease.extend(Moment::now(&AtTick(0)));
         if process.has_given_up {
             lease.give_up();

@@ -90,7 +90,7 @@ statements = [
     for principal, action in [(f"arn:aws:iam::{ACCOUNT}:root", "kms:*"), (role, "kms:*crypt")]
 ]
 Path("policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
-admin(f"twinkeep access put-policy --key {KEY} --file policy.json")
+admin(f"twinkeep access put-policy --key {KEY} --file policy.json --replace")
 
 # AssumeRole through a profile.
 access_key = re.search(r"TK[A-Z2-7]+", admin(for_callers))[0]

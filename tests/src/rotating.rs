@@ -21,7 +21,8 @@ impl Rotating {
     /// Stores the administrator credential of all databases.
     pub async fn new(cluster: &Cluster, admin: &str, password: &str) -> anyhow::Result<Self> {
         cluster.succeeds(
-            "twinkeep --as admin access put-policy --caller admin --template secret-admin",
+            "twinkeep --as admin access put-policy --caller admin --cluster-wide --template \
+             secret-admin",
         )?;
         let client = cluster.client("admin")?;
         client.create_secret(new_secret(ADMIN_SECRET, admin, password)).await?;
@@ -47,6 +48,7 @@ impl Rotating {
                 .iter()
                 .flat_map(|one| [one.clone(), format!("{one}_clone")])
                 .collect(),
+            replace: true,
             ..Default::default()
         };
         Ok(self.client.put_database_connection(request).await.map(drop)?)

@@ -8,6 +8,8 @@ resource "twinkeep_key" "old" {
   count       = var.step < 2 ? 1 : 0
   instance_id = data.twinkeep_instance.p.id
   enabled     = var.step < 1
+
+  move_secrets = ["retired"]
 }
 
 resource "twinkeep_key" "new" { instance_id = data.twinkeep_instance.p.id }

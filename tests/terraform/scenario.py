@@ -13,6 +13,13 @@ ADMIN = "twinkeep --as admin"
 DEPLOYER = f'provider "twinkeep" {{ token_file = "{HOME}/deployer.token" }}\n'
 POLICIES = 'policy.caller["cluster"] policy.caller["instance"] policy.key'
 CREDENTIALS = {"hsm": (HOME / "hsm/password").read_text(), "proxy": (HOME / "callers/xks.secret").read_text()}
+TYPO = """
+resource "twinkeep_key" "new" { instance_id = twinkeep_instance.this.id }
+resource "twinkeep_policy" "typo" {
+  TARGET
+  document = jsonencode({ Statement = [{ Effect = "Allow", Action = "kms:Decrpyt", SUBJECT }] })
+}
+"""
 
 
 def round_trip(key):
@@ -54,9 +61,9 @@ def example_works_and_its_destroy_can_be_undone():
 def prepare():
     """Returns a workspace with all.tf, whose caller has a token and the documented access."""
     for role in ["ADMIN", "KEY_ADMIN"]:
-        shell(f"{ADMIN} access grant deployer --role {role}")
+        shell(f"{ADMIN} access grant deployer --role {role} --cluster-wide")
     for template in ["secret-admin", "encrypt-only"]:
-        shell(f"{ADMIN} access put-policy --caller deployer --template {template}")
+        shell(f"{ADMIN} access put-policy --caller deployer --cluster-wide --template {template}")
     shell(f"{ADMIN} access create-token deployer -o deployer.token")
     workspace = Workspace("all", DEPLOYER + (HERE / "all.tf").read_text())
     access_key = re.search("[A-Z2-7]{20,30}", shell(f"{ADMIN} instance external status external"))[0]
@@ -101,7 +108,7 @@ def changes_are_made_in_place(workspace):
     shell(f"{ADMIN} access explain billing Decrypt --key alias/orders/eu", "denied")
     shell("twinkeep secret get api/token --instance shop", "second-token")
     defaults = [before["instance.software"], before["instance.external"]]
-    shell(f"{ADMIN} access grant reports --role AUDITOR")
+    shell(f"{ADMIN} access grant reports --role AUDITOR --cluster-wide")
     shell(f"{ADMIN} access create-token reports -o reports.token")
     shell("twinkeep --token-file reports.token --output json access whoami", *defaults)
 
@@ -139,11 +146,13 @@ def drift_is_found_and_reverted(workspace):
         f"{ADMIN} instance upgrade shop --qps 5000",
         f"{ADMIN} instance hsm disconnect signing --yes",
         f"{ADMIN} instance external disconnect vault --yes",
-        f"{ADMIN} access revoke billing --role AUDITOR",
+        f"{ADMIN} access revoke billing --role AUDITOR --cluster-wide",
         f"{ADMIN} access set-default-instances reports --instance signing",
-        f"{ADMIN} access put-policy --caller billing --instance shop --name default --template decrypt-only",
-        f"{ADMIN} access delete-policy --caller billing --name default",
-        f"{ADMIN} access put-policy --key alias/orders/eu --template decrypt-only --principal billing",
+        f"{ADMIN} access put-policy --caller billing --instance shop --name default --template decrypt-only "
+        "--replace",
+        f"{ADMIN} access delete-policy --caller billing --cluster-wide --name default",
+        f"{ADMIN} access put-policy --key alias/orders/eu --template decrypt-only --principal billing "
+        "--replace",
         "twinkeep key disable alias/orders/eu",
         f"twinkeep key schedule-deletion {before['key.spare']} --after 7d",
         "twinkeep alias delete alias/orders/eu",
@@ -185,7 +194,10 @@ def import_rebuilds_the_state(workspace):
 
 def only_an_immutable_argument_replaces_a_key(workspace):
     old = workspace.state()["key.spare"]["id"]
-    workspace.fails("plan -var=grace=60", "fixed at creation")
+    for grace in (60, 600):
+        workspace.set(grace=grace)
+        workspace.plans(update="instance.software")
+        assert workspace.apply("plan")["instance.software"]["stale_grace_seconds"] == grace
     workspace.fails("plan -var=aws_region=us-east-1", "stays eu-west-1")
     workspace.set(spare_spec="EC_P256", protected=True)
     workspace.plans(replace="key.spare", update="instance.software key.software")
@@ -234,13 +246,39 @@ def released_instance_and_parallel_aliases_are_destroyed():
     assert workspace.state() == {}
 
 
-def policy_is_set_again_for_a_recreated_role():
+def policies_are_checked_and_follow_a_recreated_role():
     workspace = Workspace("recreated", DEPLOYER + (HERE / "recreated.tf").read_text())
     key = workspace.apply()["key.web"]["id"]
     output = workspace.run("apply", "-auto-approve", "-replace=twinkeep_login_role.web")
     assert "Key policies must be set again" in output and key in output, output
-    workspace.plans(update="policy.web")
-    workspace.apply("plan")
+    workspace.run("plan", "-detailed-exitcode")
+    for target in [
+        'caller = "web"\n name = "typo"',
+        'secret_name = "new"\n instance_id = twinkeep_instance.this.id',
+        "key_id = twinkeep_key.new.id",
+    ]:
+        subject = 'Resource = "*"' if "caller" in target else 'Principal = "web"'
+        (workspace.folder / "typo.tf").write_text(TYPO.replace("TARGET", target).replace("SUBJECT", subject))
+        workspace.fails("plan", "matches no action")
+    (workspace.folder / "typo.tf").unlink()
+    return workspace
+
+
+def destroy_leaves_what_terraform_does_not_manage(workspace):
+    key = workspace.state()["key.web"]["id"]
+    shell("twinkeep key create --instance recreated --alias cards")
+    shell("twinkeep key protect recreated/alias/cards")
+    workspace.fails("plan -destroy", "keys that have deletion protection")
+    shell("twinkeep key unprotect recreated/alias/cards")
+    shell(f"twinkeep secret create foreign --instance recreated --key {key} --random")
+    workspace.fails("plan -destroy", "foreign. Move or delete them first")
+    shell("twinkeep secret delete foreign --instance recreated")
+    shell(f"twinkeep --token-file deployer.token secret create own --instance recreated --key {key} --random")
+    workspace.fails("destroy -auto-approve", "own. Move or delete them first")
+    shell(f"twinkeep secret list --instance recreated --key {key}", "own")
+    shell("twinkeep secret delete own --instance recreated")
+    workspace.fails("destroy -auto-approve", "its release would also destroy")
+    shell("twinkeep key schedule-deletion recreated/alias/cards")
     workspace.run("destroy", "-auto-approve")
 
 
@@ -250,7 +288,7 @@ def main():
     mistakes_are_named_before_any_call()
     example_works_and_its_destroy_can_be_undone()
     released_instance_and_parallel_aliases_are_destroyed()
-    policy_is_set_again_for_a_recreated_role()
+    destroy_leaves_what_terraform_does_not_manage(policies_are_checked_and_follow_a_recreated_role())
     for step in [
         failed_creation_is_tracked_and_replaced,
         every_instance_type_serves,

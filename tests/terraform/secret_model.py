@@ -97,7 +97,7 @@ class Secret:
             "instance_id": "${twinkeep_instance.p.id}",
             "lifecycle": {"create_before_destroy": self.create_first},
         }
-        keys = {key: dict(common) for key in self.keys}
+        keys = {key: common | {"move_secrets": [f"{self.label}*"]} for key in self.keys}
         secret = {
             **common,
             "name": self.name,

@@ -137,12 +137,14 @@ def disabled_key_is_retired_and_a_destroy_resumes() -> None:
     workspace = Workspace("retired", PROVIDER + (Path(__file__).parent / "retired.tf").read_text())
     workspace.run("apply", "-auto-approve")
     old = workspace.state()['key.old["0"]']["id"]
-    for step in [1, 2]:
-        workspace.set(step=step)
-        assert "earlier versions of retired stay" in workspace.run("apply", "-auto-approve")
-        read = call("GetSecretValue", instance_id="p", name="retired")
-        assert base64.b64decode(read["value"]) == b"fixed", read
-    assert call("DescribeKey", key_id=old)["key"]["deletionHeld"]
+    workspace.set(step=1)
+    assert "earlier versions of retired stay" in workspace.run("apply", "-auto-approve")
+    workspace.set(step=2)
+    workspace.fails("apply -auto-approve", "could not be re-encrypted")
+    call("ScheduleKeyDeletion", key_id=old, pending_window_days=7, ignore_secrets=True)
+    workspace.run("apply", "-auto-approve")
+    read = call("GetSecretValue", instance_id="p", name="retired")
+    assert base64.b64decode(read["value"]) == b"fixed", read
     workspace.run("destroy", "-auto-approve", "-target=twinkeep_secret.this")
     workspace.run("destroy", "-auto-approve")
     assert workspace.state() == {}
@@ -165,9 +167,9 @@ def random_round(run: Run, faults: list[str]) -> None:
 
 def prepare() -> None:
     shell(f"HOME='{HOME}' terraform-provider-twinkeep install")
-    shell(f"{ADMIN} access grant deployer --role ADMIN --role KEY_ADMIN")
+    shell(f"{ADMIN} access grant deployer --role ADMIN --role KEY_ADMIN --cluster-wide")
     for template in ["secret-admin", "encrypt-only"]:
-        shell(f"{ADMIN} access put-policy --caller deployer --template {template}")
+        shell(f"{ADMIN} access put-policy --caller deployer --cluster-wide --template {template}")
     shell(f"{ADMIN} access create-token deployer -o deployer.token")
     eventually(lambda: call("GetCallerIdentity"))
 

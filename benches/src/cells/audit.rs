@@ -40,7 +40,9 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
 async fn stored(bench: &mut Bench) -> anyhow::Result<()> {
     let (cluster, node) = (bench.nodes.cluster(), &bench.leader);
     let (client, key) = (bench.nodes.client(node)?, cluster.first_key()?);
-    cluster.succeeds("twinkeep --as admin audit enable --bucket file://$PWD/buckets/sizes")?;
+    cluster.succeeds(
+        "twinkeep --as admin audit enable --replace --bucket file://$PWD/buckets/sizes",
+    )?;
     let calls = if bench.is_quick() { 50 } else { 2500 };
     let caller = async || {
         for _ in 0..calls {

@@ -13,7 +13,7 @@ use crate::servers::vault::SECRET_ID;
 pub(super) fn with_role(cluster: &Cluster, caller: &str) -> anyhow::Result<()> {
     cluster.succeeds(&format!(
         "twinkeep --as admin access issue-certificate {caller} --out callers
-         twinkeep --as admin access grant {caller} --role KEY_USER"
+         twinkeep --as admin access grant {caller} --role KEY_USER --cluster-wide"
     ))?;
     Ok(())
 }

@@ -31,7 +31,9 @@ pub(super) async fn bearers(nodes: &Nodes, node: &Node) -> anyhow::Result<[Serve
 /// Delivers a cluster's audit records to a directory.
 pub(super) async fn enable_delivery(nodes: &Nodes) -> anyhow::Result<()> {
     let cluster = nodes.cluster();
-    cluster.succeeds("twinkeep --as admin audit enable --bucket file://$PWD/buckets/production")?;
+    cluster.succeeds(
+        "twinkeep --as admin audit enable --replace --bucket file://$PWD/buckets/production",
+    )?;
     cluster.until_caught_up().await
 }
 

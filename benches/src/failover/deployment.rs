@@ -64,7 +64,16 @@ impl<'n> Deployment<'n> {
         arguments.extend(sync_delay.then_some("--sync-delay"));
         let cluster = Cluster::start_with(&arguments).await?.without_rate_limits()?;
         // Only an admin creates tokens.
-        cluster.twinkeep(&["--as", "admin", "access", "grant", APP, "--role", "ADMIN"])?;
+        cluster.twinkeep(&[
+            "--as",
+            "admin",
+            "access",
+            "grant",
+            APP,
+            "--role",
+            "ADMIN",
+            "--cluster-wide",
+        ])?;
         let views = HealthMonitor::of(&cluster)?;
         Ok(Self { network, cluster, views })
     }

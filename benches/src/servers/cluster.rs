@@ -48,7 +48,7 @@ impl Nodes {
             nodes.cluster.twinkeep(&[&["--as", "admin", "access"], arguments].concat())
         };
         access(&["issue-certificate", SIGNER, "--out", &folder])?;
-        access(&["grant", SIGNER, "--role", "KEY_USER"])?;
+        access(&["grant", SIGNER, "--role", "KEY_USER", "--cluster-wide"])?;
         Ok(nodes)
     }
 

@@ -84,10 +84,7 @@ async fn call(client: &Client, ask: &CallKind) -> Result<Outcome, Error> {
                 ..Default::default()
             };
             let response = client.disable_key(request).await?;
-            if response.effective_everywhere {
-                return Ok(Outcome::Revoked(seen(response.key.unwrap_or_default())));
-            }
-            response.key
+            return Ok(Outcome::Revoked(seen(response.key.unwrap_or_default())));
         }
         CallKind::Flip { key: key_id, expected: expected_revision, .. } => {
             let request = v1::EnableKeyRequest {

@@ -155,12 +155,13 @@ impl Logins {
         Ok((response.secret_id, Propagated { at: self.shared.history.now(), is_everywhere }))
     }
 
-    /// Returns `effective_everywhere`, or `None` without an acknowledgement.
+    /// Returns `None` without an acknowledgement. With the default grace period, an acknowledged
+    /// revocation must be in force.
     async fn revoke_secret_id(&self, secret_id: String) -> Option<bool> {
         let request =
             v1::RevokeSecretIdRequest { role: Some(role()), secret_id, ..Default::default() };
         let response = self.admin.with_deadline(CHANGE_MAX).revoke_secret_id(request).await;
-        Some(response.ok()?.effective_everywhere)
+        response.is_ok().then_some(true)
     }
 
     /// As [`Self::revoke_secret_id`], for one token.
@@ -170,7 +171,7 @@ impl Logins {
             .with_deadline(CHANGE_MAX)
             .revoke_own_token(v1::RevokeOwnTokenRequest::default())
             .await;
-        Some(response.ok()?.effective_everywhere)
+        response.is_ok().then_some(true)
     }
 
     fn clients(&self, token: &str) -> Option<Vec<(Node, Client)>> {

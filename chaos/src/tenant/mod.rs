@@ -41,8 +41,9 @@ pub(crate) const TENANT: &str = "tenant";
 /// The instance that is upgraded and released.
 const RELEASED: &str = "released";
 const SECRET: &str = "password";
-/// How long a call may be retried in a healthy cluster.
-const HEALTHY_MAX: Duration = Duration::from_secs(30);
+/// How long a call may be retried in a healthy cluster. A revocation may have to wait out the grace
+/// period of a node that was just replaced.
+const HEALTHY_MAX: Duration = Duration::from_secs(60);
 
 /// The running workload. Its methods block.
 pub(crate) struct Tenant {

@@ -24,7 +24,7 @@ pub(super) fn configure(experiment: &Experiment, runtime: &Handle) -> anyhow::Re
              twinkeep access issue-certificate {TENANT} --out {TENANT}
              mv {TENANT}/{TENANT}.* {CALLERS}
              twinkeep access grant {TENANT} \
-                 --role ADMIN --role KEY_ADMIN --role KEY_USER --role AUDITOR"
+                 --role ADMIN --role KEY_ADMIN --role KEY_USER --role AUDITOR --cluster-wide"
         ),
         format!(
             "twinkeep access put-policy --caller {TENANT} --instance {TENANT} \

@@ -42,7 +42,8 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
         "export TWINKEEP_CONFIG=admin.toml
          twinkeep instance create main | grep -o 'kst-[0-9a-f]*' >main.instance
          twinkeep access issue-certificate app --out app && mv app/app.* callers
-         twinkeep access grant app --role KEY_ADMIN --role KEY_USER --role OPERATOR --role AUDITOR",
+         twinkeep access grant app --role KEY_ADMIN --role KEY_USER --role OPERATOR \
+             --role AUDITOR --cluster-wide",
     )?;
     for node in &Node::ALL[1..] {
         join(*node).with_context(|| format!("{node} has not joined"))?;

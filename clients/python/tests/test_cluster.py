@@ -73,7 +73,8 @@ def test_transit_key_signs_under_a_chosen_version(kms):
     kms.rotate_key(key)
     signature = kms.sign(key, b"yes", key_version=1, pss_salt_length=-1).signature
     assert kms.set_min_key_versions(key, min_encryption_version=2).key.min_decryption_version == 1
-    assert kms.verify(key, b"yes", signature, key_version=1) and not kms.verify(key, b"yes", signature)
+    assert kms.verify(key, b"yes", signature, key_version=1) and kms.verify(key, b"yes", signature)
+    assert not kms.verify(key, b"yes", signature, key_version=2)
 
 
 def test_wrong_signature_or_mac_is_false(kms):

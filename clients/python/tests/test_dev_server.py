@@ -105,6 +105,13 @@ def test_command_fails_when_its_node_dies():
         assert process.wait(60) == 1 and "all nodes have exited" in Path("log").read_text()
 
 
+def test_killed_command_leaves_no_node():
+    with foreground() as (process, cluster):
+        wait_until_ready(process)
+        process.kill()
+        eventually(lambda: not running(cluster))
+
+
 def test_signal_during_the_start_stops_the_nodes():
     with foreground() as (process, cluster):
         eventually((cluster.home / "a1/pid").exists)

@@ -178,6 +178,20 @@ def test_message_stays_readable_after_its_alias_moves_but_a_key_id_is_pinned(kms
             other.decrypt(message)
 
 
+def test_alias_accepts_only_the_keys_that_had_it(kms):
+    old, new, other = (kms.create_key("AES_256").key.key_id for _ in "123")
+    kms.create_alias("alias/own", old)
+    kms.update_alias("alias/own", new)
+    keys = twinkeep.DataKeys(kms, "alias/own")
+    for key in (old, new):
+        assert keys.decrypt(twinkeep.DataKeys(kms, key).encrypt(b"x")) == b"x"
+    with pytest.raises(errors.InvalidArgument, match=f"{other}.*allowed_keys"):
+        keys.decrypt(twinkeep.DataKeys(kms, other).encrypt(b"x"))
+    # Without the request's flag, an alias means only its current key.
+    with pytest.raises(errors.InvalidArgument):
+        kms.decrypt(kms.encrypt(old, b"x").ciphertext, key_id="alias/own")
+
+
 def test_allowed_keys_refuse_another_tenants_message_and_an_unlisted_new_key(kms):
     old, new, other = (kms.create_key("AES_256").key.key_id for _ in "123")
     kms.create_alias("alias/tenant", old)

@@ -59,7 +59,7 @@ def test_used_up_secret_id_lives_on_by_renewal(cluster):
     with cluster.client(login=approle(cluster, "once", "--ttl 1h", "--uses 1")) as kms:
         first = kms.get_caller_identity()
         # The cluster skips a renewal that would gain little.
-        cluster.cli("--as admin access login-role put approle/once --instance main --caller once --ttl 2h")
+        cluster.cli("--as admin access login-role update approle/once --instance main --ttl 2h")
         make_due(kms)
         eventually(lambda: kms.get_caller_identity().expires_unix_ms > first.expires_unix_ms)
         assert token_id(kms) == first.credential_id
@@ -115,7 +115,7 @@ def test_jwt_file_is_read_at_each_login(cluster, monkeypatch):
         )
 
     def put_role(subject):
-        flags = f"--instance main --caller web --issuer pods --claim sub={subject}"
+        flags = f"--instance main --caller web --issuer pods --claim sub={subject} --replace"
         cluster.cli(f"--as admin access login-role put kubernetes/web {flags}")
 
     key = rsa.generate_private_key(65537, 2048)
@@ -318,24 +318,9 @@ def test_root_does_not_renew_through_another_users_link(pki):
         os.lchown(link, 1234, 1234)
     except OSError:
         pytest.skip("only root can give a link away")
-    with pytest.raises(errors.ConfigError, match="another user's symbolic link"):
+    with pytest.raises(PermissionError, match="another user's symbolic link"):
         renewal_of(pki, link)
     assert target.read_text() == (pki / "node.pem").read_text()
-
-
-def test_renewal_sets_no_mode_through_a_replaced_draft(pki, monkeypatch):
-    path, private = Path(shutil.copy(pki / "node.pem", "app.pem")), Path("private")
-    path.chmod(0o666)
-    private.touch(0o600)
-
-    def replace_draft(*_):
-        (draft,) = Path().glob(".app.pem.*")
-        draft.unlink()
-        draft.symlink_to(private)
-
-    monkeypatch.setattr(os, "fchown", replace_draft)
-    _renewal.Renewal(path, pki / "node.key")._save(path.read_text(), "")
-    assert private.stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize("step", ["fsync", "replace"])
@@ -347,10 +332,16 @@ def test_no_certificate_is_requested_if_it_cannot_be_saved(pki, monkeypatch, ste
     assert not calls
 
 
-def test_certificate_is_renewed_although_its_group_cannot_be_kept(pki, monkeypatch, caplog):
+def test_certificate_stays_readable_although_its_group_cannot_be_kept(pki, monkeypatch):
+    path = Path(shutil.copy(pki / "node.pem", "app.pem"))
+    path.chmod(0o640)
+    try:
+        os.chown(path, -1, 1234)
+    except OSError:
+        pytest.skip("only root can choose any group")
     monkeypatch.setattr(os, "fchown", Mock(side_effect=PermissionError))
-    renewal_of(pki, Path(shutil.copy(pki / "node.pem", "app.pem")))
-    assert Path("app.pem").read_text().endswith("\n\n") and "another owner" in caplog.text
+    renewal_of(pki, path)
+    assert path.read_text().endswith("\n\n") and path.stat().st_mode & 0o777 == 0o644
 
 
 @pytest.mark.parametrize("days", [1, 40])

@@ -141,7 +141,7 @@ impl Default for Builder {
             label: None,
             instance: None,
             crypto_deadline: Duration::from_secs(2),
-            control_deadline: Duration::from_secs(10),
+            control_deadline: crate::call::CONTROL_LIMIT,
             hedge_floor: Duration::ZERO,
             tcp_timeout: Duration::from_millis(250),
             connect_timeout: Duration::from_secs(1),
@@ -290,7 +290,8 @@ impl Builder {
         self
     }
 
-    /// Sets the deadline of all other calls, including retries. Default: 10 s.
+    /// Sets the deadline of all other calls, including retries. Default: 10 s, and 60 s for a
+    /// revocation that waits for an unreachable node.
     #[must_use]
     pub fn control_deadline(mut self, limit: Duration) -> Self {
         self.control_deadline = limit;

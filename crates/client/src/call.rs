@@ -52,6 +52,10 @@
 //! return to that node if there is no better one. The node must then serve it. After [`SHEDS_MAX`]
 //! sheds, so must every other node.
 //!
+//! **Revocations.** `NOT_IN_FORCE` extends the default deadline to [`REVOCATION_LIMIT`], so that
+//! the repeats outlast the default grace period of a node that is cut off. A pinned call is
+//! repeated too.
+//!
 //! **Logins.** A client with a login first waits for a token. If a node refuses that token, the
 //! call is made once more with the next one, within the same deadline.
 //!
@@ -83,6 +87,10 @@ use crate::safety::Safety;
 pub(crate) const ATTEMPTS_MAX: u32 = 3;
 /// After this many sheds a call waits: all nodes may be slow, and each shed can take 25 ms.
 const SHEDS_MAX: usize = 2;
+/// The default deadline of calls that are not cryptographic.
+pub(crate) const CONTROL_LIMIT: Duration = Duration::from_secs(10);
+/// The default deadline of a revocation that is stored, but not in force yet.
+const REVOCATION_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum hedges of a write.
 const WRITE_HEDGES_MAX: u32 = 2;
 /// How long a rejected write waits for its other attempts if its outcome is already unknown.
@@ -96,6 +104,8 @@ pub(crate) struct CallOptions {
     pub(crate) safety: Safety,
     /// The time allowed for all attempts.
     pub(crate) limit: Duration,
+    /// Whether the caller has left the limit at its default, which a revocation may exceed.
+    pub(crate) is_default_limit: bool,
     /// The node that the call is pinned to, if any.
     pub(crate) pinned: Option<Arc<Node>>,
     /// Whether the call needs the token of the client's login, if the client has one.
@@ -172,6 +182,7 @@ async fn attempts<A: ResponseMessage>(
         send,
         check,
         started,
+        limit: options.limit,
         deadline: started + options.limit,
         pending: FuturesUnordered::new(),
         pending_nodes: Vec::new(),
@@ -241,6 +252,8 @@ struct CallState<'a, A> {
     send: Send<'a, A>,
     check: Check<'a, A>,
     started: Instant,
+    /// The time allowed for all attempts.
+    limit: Duration,
     deadline: Instant,
     pending: FuturesUnordered<BoxFuture<'a, FinishedAttempt<A>>>,
     /// The nodes of the attempts in flight, oldest first.

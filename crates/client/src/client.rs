@@ -280,7 +280,13 @@ impl Client {
 
     pub(crate) fn options(&self, safety: Safety) -> CallOptions {
         let limit = self.limit.unwrap_or_else(|| self.shared.limit(safety)).min(LIMIT_MAX);
-        CallOptions { safety, limit, pinned: self.pinned.clone(), needs_login: self.needs_login }
+        CallOptions {
+            safety,
+            limit,
+            is_default_limit: self.limit.is_none() && limit == crate::call::CONTROL_LIMIT,
+            pinned: self.pinned.clone(),
+            needs_login: self.needs_login,
+        }
     }
 
     pub(crate) fn fill<R: RequestMessage>(&self, request: &mut R) {

@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_files::input;
 use twinkeep_pki::{EndpointTrust, Fenced, Identity};
+use twinkeep_sysmem::draft::{Draft, Existing};
 
 /// First line of the file. The number is the format version.
 const TITLE: &str = "twinkeep-client-memory 1";
@@ -145,13 +146,11 @@ fn parse(text: &str) -> Option<ClusterIncarnation> {
 
 /// Stores an incarnation, unless another process has already stored a newer one.
 fn write(file: &Path, seen: ClusterIncarnation) -> io::Result<()> {
-    let sibling = |ending: &str| {
-        let mut path = file.as_os_str().to_owned();
-        path.push(ending);
-        PathBuf::from(path)
-    };
     // Lock a separate file, because the memory file itself is replaced.
-    let lock = File::create(sibling(".lock"))?;
+    let mut lock = file.as_os_str().to_owned();
+    lock.push(".lock");
+    let draft = Draft::create(file, 0o666)?;
+    let lock = File::options().append(true).create(true).open(lock)?;
     lock.lock()?;
     let newer = |known: ClusterIncarnation| {
         known.cluster == seen.cluster && known.incarnation > seen.incarnation
@@ -161,7 +160,7 @@ fn write(file: &Path, seen: ClusterIncarnation) -> io::Result<()> {
     }
     let ClusterIncarnation { cluster, incarnation } = seen;
     let text = format!("{TITLE}\ncluster {cluster}\nincarnation {incarnation}\n");
-    twinkeep_sysmem::file::replace(file, &sibling(".new"), 0o666, text.as_bytes())
+    draft.commit(text.as_bytes(), Existing::Replace)
 }
 
 #[cfg(test)]

@@ -67,6 +67,7 @@ locate! {
         UpdateRotationPolicyRequest.key_id ScheduleKeyDeletionRequest.key_id
         CancelKeyDeletionRequest.key_id SetDeletionProtectionRequest.key_id
         SetMinKeyVersionsRequest.key_id DeleteKeyMaterialRequest.key_id
+        SetKeyGracePeriodRequest.key_id
         SetKeyCertificateRequest.key_id TagKeyRequest.key_id UntagKeyRequest.key_id
         CreateAliasRequest.key_id UpdateAliasRequest.key_id ForgetAliasRequest.key_id
         DeleteAliasRequest.alias;

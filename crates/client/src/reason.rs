@@ -36,6 +36,10 @@ pub(crate) fn is_concurrent_change(status: &Status) -> bool {
     of_status(status) == Some(ErrorReason::ConcurrentChange)
 }
 
+pub(crate) fn is_not_in_force(status: &Status) -> bool {
+    of_status(status) == Some(ErrorReason::NotInForce)
+}
+
 pub(crate) fn is_rate_limited(status: &Status) -> bool {
     of_status(status) == Some(ErrorReason::RateLimited)
 }

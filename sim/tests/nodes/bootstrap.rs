@@ -173,11 +173,16 @@ fn init(world: &mut World) -> anyhow::Result<Founders> {
 
 /// Returns a caller's client of the first node.
 pub(crate) fn client(world: &mut World, name: &str) -> anyhow::Result<Client> {
+    client_of(world, name, Node::A1)
+}
+
+/// Returns a caller's client that starts at a node.
+pub(crate) fn client_of(world: &mut World, name: &str, node: Node) -> anyhow::Result<Client> {
     let file = |name: String| world.callers().join(name);
     let builder = Client::builder()
         .root_file(file("endpoint-root.pem".to_owned()))
         .identity_files(file(format!("{name}.pem")), file(format!("{name}.key")))
-        .endpoint(world.plan.client_address(Node::A1).to_string());
+        .endpoint(world.plan.client_address(node).to_string());
     Ok(world.on_client_machine(async { builder.build() })??)
 }
 

@@ -4,7 +4,8 @@
 //!
 //! The cluster is created as operators would create it ([`bootstrap`]). The callers of `make chaos`
 //! then use it during [`faults`], and the chaos checker verifies their history. Half of the seeds
-//! also rotate the root key ([`rotation`]). A seed determines its history exactly.
+//! also rotate the root key ([`rotation`]), and a quarter check that a [`revocation`] is in force.
+//! A seed determines its history exactly.
 //!
 //! Not simulated: RocksDB, threads, snapshots, paused processes. Certificates and audit logs are
 //! real files, which lose nothing.
@@ -14,6 +15,7 @@ mod c_library;
 mod faults;
 mod machine;
 mod net;
+mod revocation;
 mod rotation;
 mod world;
 
@@ -131,6 +133,10 @@ fn run_scenario(world: &mut World, seed: u64, history: &Path) -> anyhow::Result<
     for node in Node::DATA {
         let what = format!("the chain of {node}'s audit log is unbroken");
         experiment.note_promise(what, &world.machine(node).verify_audit());
+    }
+    // Without callers, the wait for a grace period costs little. Both timing profiles get a turn.
+    if matches!(seed % 8, 0 | 5) {
+        revocation::check(world).context("revocations")?;
     }
     Ok(())
 }

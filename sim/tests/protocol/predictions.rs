@@ -243,6 +243,7 @@ fn diagnose(world: &World) -> Report {
         majority_zone: None,
         cluster_version: ClusterVersion::NEWEST.0,
         snapshot_schedule: None,
+        backup_disabled: true,
         timing_profile: Default::default(),
         operators: None,
         approvals_min: 0,

@@ -12,8 +12,8 @@ import secret_actions
 from harness import APP, Sdk, admin, fails, models, succeeded
 
 for role in ["ADMIN", "KEY_ADMIN"]:
-    admin(f"access grant owner --role {role}")
-admin("access put-policy --caller owner --template secret-admin")
+    admin(f"access grant owner --role {role} --cluster-wide")
+admin("access put-policy --caller owner --cluster-wide --template secret-admin")
 owner, failed = Sdk.of("owner"), []
 for module in [key_actions, secret_actions, management_actions, refusals, faults]:
     for name, check in vars(module).items():

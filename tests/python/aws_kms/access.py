@@ -48,7 +48,7 @@ def check_default_policy_gives_nobody_more():
 def check_policy_keeps_its_text_and_binds_grpc_too():
     own_tenant = {"StringEquals": {"kms:EncryptionContext:tenant": "acme"}}
     text = policy(
-        statement("Allow", "role/ingest", ["kms:Encrypt", "kms:GenerateDataKey*"], Condition=own_tenant),
+        statement("Allow", "user/ingest", ["kms:Encrypt", "kms:GenerateDataKey*"], Condition=own_tenant),
         statement("Deny", "*", "kms:Decrypt", Condition={"StringEquals": {"aws:ResourceTag/frozen": "yes"}}),
     )
     key, ingest = new_key(Policy=text), Kms.of("ingest")
@@ -72,7 +72,7 @@ def check_policy_keeps_its_text_and_binds_grpc_too():
 
 def check_native_policy_shows_as_drift():
     key = new_key(Policy=policy())
-    admin(f"access put-policy --key {new_alias(key)} --template decrypt-only --principal reader")
+    admin(f"access put-policy --key {new_alias(key)} --template decrypt-only --principal reader --replace")
     text = KMS.GetKeyPolicy(KeyId=key)["Policy"]
     assert "reader" in text and "kms:Decrypt" in text
     KMS.PutKeyPolicy(KeyId=key, Policy=text)

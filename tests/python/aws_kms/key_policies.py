@@ -17,9 +17,9 @@ def check_policy_with_administrators_users_and_grants():
     )
     grants = actions("CreateGrant ListGrants RevokeGrant")
     text = policy(
-        statement("Allow", "role/ops/KeyAdmins", manage),
-        statement("Allow", "role/Orders", actions("Encrypt Decrypt ReEncrypt* GenerateDataKey* DescribeKey")),
-        statement("Allow", "role/Orders", grants, Condition={"Bool": {"kms:GrantIsForAWSResource": "true"}}),
+        statement("Allow", "user/ops/KeyAdmins", manage),
+        statement("Allow", "user/Orders", actions("Encrypt Decrypt ReEncrypt* GenerateDataKey* DescribeKey")),
+        statement("Allow", "user/Orders", grants, Condition={"Bool": {"kms:GrantIsForAWSResource": "true"}}),
     )
     key, manager, user = new_key(Policy=text), Kms.of("keyadmins"), Kms.of("orders")
     has(KMS.GetKeyPolicy(KeyId=key), Policy=text)
@@ -45,6 +45,18 @@ def check_policy_with_administrators_users_and_grants():
         for words in ["the caller keyadmins", "kms:PutKeyPolicy", "Statement[3].Condition"]:
             assert words in ran.stderr, ran
         assert command == "get-policy" or json.loads(ran.stdout)["warnings"]
+
+
+def check_allow_that_would_be_dropped_or_names_an_unknown_role_is_refused():
+    text = policy(statement("Allow", "user/web", "kms:Decrypt"))
+    key, condition = new_key(Policy=text), {"StringEquals": {"kms:EncryptionAlgorithm": "SYMMETRIC_DEFAULT"}}
+    for allow in [
+        statement("Allow", "user/web", "kms:Decrypt", Condition=condition),
+        statement("Allow", "role/ops/Admin", "kms:Decrypt"),
+    ]:
+        fails("MalformedPolicyDocument", KMS.PutKeyPolicy, KeyId=key, Policy=policy(allow))
+        fails("MalformedPolicyDocument", KMS.CreateKey, Policy=policy(allow))
+    has(KMS.GetKeyPolicy(KeyId=key), Policy=text)
 
 
 def check_policy_denies_a_context_key_in_any_case():

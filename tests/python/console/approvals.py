@@ -16,7 +16,7 @@ def approve(cluster, request):
 
 def change_waits_for_its_approvers(cluster, user):
     keys = {name: cluster.cli("approval", "key", "--out", cluster.folder / name) for name in APPROVERS}
-    cluster.cli("--as", "admin", "approval", "set-rule", *(f"--approver={n}={k}" for n, k in keys.items()))
+    cluster.cli("--as", "admin", "approval", "set-rule", "--cluster-wide", *(f"--approver={n}={k}" for n, k in keys.items()))
     chinese = in_chinese(user)
 
     def inspect(name):
@@ -54,7 +54,7 @@ def change_waits_for_its_approvers(cluster, user):
     user.send("Create credential")
     user.sees("Credential created")
 
-    delete = ["--as", "admin", "approval", "delete-rule"]
+    delete = ["--as", "admin", "approval", "delete-rule", "--cluster-wide"]
     refused = subprocess.run(
         [cluster.program, *delete], env=cluster.env, capture_output=True, text=True, check=False
     )

@@ -22,6 +22,8 @@ from rig import User
 
 # Local clients call from 127.0.0.1, which is outside the node's subnet.
 CLUSTER_FILE = """
+backup = "none"
+unseal.plain-shares = true
 operators = {{ ann = "{ann}", bob = "{bob}" }}
 zones.a.cidr = "127.0.1.0/24"
 nodes.a1 = {{ zone = "a", address = "127.0.1.11" }}

@@ -149,7 +149,7 @@ def team_members_act_as_themselves(cluster, user):
     for zone in "ab":
         cluster.cli("dev", "kill-zone", zone)
         cluster.cli("dev", "start-zone", zone)
-    cluster.cli("--as", "admin", "access", "grant", "ann", "--role", "KEY_USER")
+    cluster.cli("--as", "admin", "access", "grant", "ann", "--role", "KEY_USER", "--cluster-wide")
     token, key = cluster.call("CreateToken", "admin", caller="ann"), "?key=alias/orders"
 
     with team_console(cluster) as (url, send):

@@ -171,7 +171,7 @@ def policy_is_previewed_and_shown_with_its_caller(cluster, user):
     user.fill({"Document": document})
     user.sees("GenerateDataKeyPair", preview)
     (cluster.folder / "draft.json").write_text(document)
-    draft = "--caller", "reporter", "--file", cluster.folder / "draft.json"
+    draft = "--caller", "reporter", "--cluster-wide", "--file", cluster.folder / "draft.json"
     assert "GenerateDataKeyPair" in cluster.cli("access", "put-policy", "--dry-run", *draft)
     assert not cluster.call("ListPolicies", filter={"caller": "reporter"})["policies"]
     user.submit("Attach policy")

@@ -110,7 +110,7 @@ class NewCluster(Cluster):
             twinkeep context set new --endpoint a=127.0.0.11:7100 --endpoint b=127.0.2.11:7100 \
                 --root init/endpoint-root.pem --certificate init/admin.pem --private-key init/admin.key
             twinkeep context use new""")
-        self.until("twinkeep access grant admin --role OPERATOR")
+        self.until("twinkeep access grant admin --role OPERATOR --cluster-wide")
         self.until(f"twinkeep cluster promote {self.admit('b')} {self.admit('w')}")
         self.start("console", "twinkeep", "console")
         self.until("twinkeep console link")

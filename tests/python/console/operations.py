@@ -70,7 +70,7 @@ def import_key(cluster, user, material):
     user.refused("Import key", values, "Key material", "hex text")
     user.submit("Import key", {"Key material": material})
     cluster.shell("""twinkeep key delete-material shop/alias/imported --yes
-                     twinkeep access grant admin --role KEY_USER""")
+                     twinkeep access grant admin --role KEY_USER --cluster-wide""")
     user.page.reload()
     user.follow("Import key material")
     user.refused("Import key material", {"Key material": bytes(32)}, "Key material", "material")
@@ -144,7 +144,7 @@ def secrets_leave_no_trace(cluster, user):
         places = {"URLs": " ".join(one.url for one in responses).encode(), "pages": "".join(pages).encode()}
         holder.context.close()
         stored = {file: file.read_bytes() for file in Path(profile).rglob("*") if file.is_file()}
-    cluster.until("twinkeep access grant admin --role AUDITOR")
+    cluster.until("twinkeep access grant admin --role AUDITOR --cluster-wide")
     places["audit"] = str(cluster.audit()).encode()
     places |= {file.name: file.read_bytes() for file in cluster.folder.glob("*.log")}
 
@@ -158,8 +158,8 @@ def secrets_leave_no_trace(cluster, user):
 
 
 def share_holders_sign_in_to_a_sealed_cluster(cluster, user):
-    cluster.shell("""for who in sso.ann bob; do twinkeep access grant $who --role UNSEALER; done
-                     twinkeep access grant admin --role AUDITOR
+    cluster.shell("""for who in sso.ann bob; do twinkeep access grant $who --role UNSEALER --cluster-wide; done
+                     twinkeep access grant admin --role AUDITOR --cluster-wide
                      twinkeep access create-token bob -o bob.token""")
     for action in cluster.stop, cluster.start_node:
         for zone in "abw":

@@ -10,14 +10,14 @@ from rig import User
 # Each caller's access, and a text of its home page.
 CALLERS = {
     "nobody": (None, "no role or policy"),
-    "holder": ("grant {} --role UNSEALER", "No share is needed now"),
-    "operator": ("grant {} --role OPERATOR", "If this is lost now"),
-    "auditor": ("grant {} --role AUDITOR", "If this is lost now"),
+    "holder": ("grant {} --role UNSEALER --cluster-wide", "No share is needed now"),
+    "operator": ("grant {} --role OPERATOR --cluster-wide", "If this is lost now"),
+    "auditor": ("grant {} --role AUDITOR --cluster-wide", "If this is lost now"),
     "user": ("grant {} --role KEY_USER --instance shop", "To open a key"),
     "owner": ("grant {} --role KEY_ADMIN --key shop/alias/orders", "alias/orders"),
     "developer": ("grant {} --role KEY_ADMIN --instance shop", "alias/orders"),
     "tenant": ("grant {} --role ADMIN --instance shop", "alias/orders"),
-    "deputy": ("grant {} --role ADMIN", "If this is lost now"),
+    "deputy": ("grant {} --role ADMIN --cluster-wide", "If this is lost now"),
     "keeper": ("put-policy --caller {} --template secret-admin --instance shop", "db/password"),
 }
 VISIT = """async ([link, body]) => {

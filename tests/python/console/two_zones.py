@@ -195,11 +195,11 @@ def zone_down(cluster, user):
 @contextlib.contextmanager
 def approval_rule(cluster):
     keys = {n: cluster.cli("approval", "key", "--out", cluster.folder / n) for n in approvals.APPROVERS}
-    cluster.cli("--as", "admin", "approval", "set-rule", *(f"--approver={n}={k}" for n, k in keys.items()))
+    cluster.cli("--as", "admin", "approval", "set-rule", "--cluster-wide", *(f"--approver={n}={k}" for n, k in keys.items()))
     try:
         yield
     finally:
-        delete = ["--as", "admin", "approval", "delete-rule"]
+        delete = ["--as", "admin", "approval", "delete-rule", "--cluster-wide"]
         refused = subprocess.run([cluster.program, *delete], env=cluster.env, capture_output=True, text=True)
         approvals.approve(cluster, approvals.REQUEST.search(refused.stderr)[0])
         cluster.cli(*delete)

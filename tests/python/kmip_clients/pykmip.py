@@ -86,7 +86,7 @@ def only_destroy_needs_an_approval(client):
         twinkeep --as admin access create-token $who --out $who.token
         approvers+=(--approver "$who=$(twinkeep approval key --out $who.key)")
     done
-    twinkeep --as admin approval set-rule --required 2 "${approvers[@]}"
+    twinkeep --as admin approval set-rule --cluster-wide --required 2 "${approvers[@]}"
     """)
     key_id = client.create(AES, 256, name="renamed")
     client.activate(key_id)

@@ -60,7 +60,9 @@ def check_each_size_has_its_pods_and_a_valid_cluster_file():
         by_kind = {o["kind"]: o for o in objects}
         assert [o["spec"]["replicas"] for o in objects if o["kind"] == "StatefulSet"] == pods
         assert by_kind["PodDisruptionBudget"]["spec"]["minAvailable"] == sum(pods) - 1
-        Path("size.toml").write_text(by_kind["ConfigMap"]["data"]["cluster.toml"] + operators)
+        Path("size.toml").write_text(
+            'backup = "none"\n' + by_kind["ConfigMap"]["data"]["cluster.toml"] + operators
+        )
         assert f"{nodes} node" in run("twinkeep cluster bootstrap size.toml --check")
 
 

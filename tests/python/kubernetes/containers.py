@@ -39,7 +39,7 @@ def admit_new_nodes():
 
 
 def bootstrap(cluster_file):
-    cluster_file += "[operators]\n"
+    cluster_file = f'backup = "none"\nunseal.plain-shares = true\n{cluster_file}[operators]\n'
     for name in ["ann", "bob"]:
         key = re.search(r"age1\w+:\w+", run(f"twinkeep operator key --out {name}.age"))[0]
         cluster_file += f'{name} = "{key}"\n'

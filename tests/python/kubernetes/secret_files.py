@@ -9,7 +9,7 @@ from agents import NODES, admin, agent, blocked, configure, is_ready, log, metri
 from harness import eventually, example, run
 
 for caller in ["billing", "brief"]:
-    admin(f"access put-policy --caller {caller} --template secret-reader --resource 'secret/db/*'")
+    admin(f"access put-policy --caller {caller} --cluster-wide --template secret-reader --resource 'secret/db/*'")
 
 
 def entry(secret, path, more=""):
@@ -114,7 +114,7 @@ def check_certificate_is_renewed_and_used():
         "curl -sSf --cacert callers/endpoint-root.pem --cert callers/admin.pem --key callers/admin.key",
         f"https://{NODES['a']['https-address']}/v1/IssueCallerCertificate",
         "--json",
-        json.dumps({"caller": "brief", "csrPem": csr, "lifetimeS": 16}),
+        json.dumps({"caller": "brief", "csrPem": csr, "lifetimeS": 16, "renewable": True}),
     )
     for name in ["brief/brief.pem", "first.pem"]:
         Path(name).write_text(json.loads(issued)["certificateChainPem"])

@@ -140,7 +140,8 @@ def check_concurrent_writers(client):
 
 def check_bad_input(client):
     for path, body, words in [
-        ("data/bad", {"password": "canary"}, "no data"),
+        ("data/bad", {"password": "canary"}, "[password]"),
+        ("data/bad", {}, "no data"),
         ("data/bad", {"data": "canary"}, "JSON object"),
         ("data/bad", {"data": {"a": "canary" * 11_000}}, "65536"),
         ("data/bad", {"data": {}, "options": {"cas": "x"}}, "cas"),

@@ -35,12 +35,16 @@ resource "vault_kv_secret_v2" "db" {
   mount     = vault_mount.kv["2"].path
   name      = "db"
   data_json = jsonencode({ password = var.text })
+
+  delete_all_versions = true
 }
 
 resource "vault_generic_secret" "db" {
   for_each  = vault_mount.kv
   path      = "${each.value.path}/generic"
   data_json = jsonencode({ password = var.text })
+
+  delete_all_versions = true
 }
 
 resource "vault_transit_secret_backend_key" "orders" {

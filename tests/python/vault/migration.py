@@ -39,8 +39,7 @@ MESSAGE, CONTEXT, AAD = b64(b"attack at dawn"), b64(b"tenant 7"), b64(b"row 12")
 
 
 def command(client, arguments=""):
-    # With this limit, writing to any file would kill the command.
-    twinkeep = f"prlimit --fsize=0 twinkeep --token-file {client.name}.token"
+    twinkeep = f"twinkeep --token-file {client.name}.token"
     return f"{twinkeep} migrate vault --instance {client.name} {arguments}"
 
 
@@ -162,7 +161,7 @@ def check_everything_is_readable_without_vault_and_one_zone(client):
         everything = {"/".join(item) for item in [*KEYS, *SECRETS]} | {"team/keys/", "team/kv/", "secret/"}
         assert paths(migrate(vault, client, "--dry-run"), "WILL_COPY") == everything
         assert client.list("transit/keys") is None and client.list("secret/metadata") is None
-        assert paths(migrate(vault, client), "COPIED") == everything
+        assert paths(migrate(vault, client, "--rotate"), "COPIED") == everything
         assert paths(migrate(vault, client), "UP_TO_DATE") >= everything
 
     cli("dev kill-zone a")

@@ -45,12 +45,12 @@ def check_kubernetes_role_gets_discovery_and_keeps_its_limits(client: hvac.Clien
         key = '{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}'
         Path("pods.json").write_text(f'{{"keys": [{key}]}}')
         admin("access put-jwt-issuer pods --logins-only --issuer i --audience a --jwks-file pods.json")
-        assert "a year" in migrate(vault, client, "auth/pods --jwt-issuer pods=pods")[path]
+        assert "no TokenReview" in migrate(vault, client, "auth/pods --jwt-issuer pods=pods")[path]
 
         role = f"pods/web --instance {client.name}"
         copy = json.loads(admin(f"access login-role describe {role}"))
         same = f"--caller {copy['caller']} --description '{copy['description']}' --issuer pods"
-        admin(f"access login-role put {role} {same} --claim sub=x --expire-with-jwt --max-jwt-age 2h")
-        migrate(vault, client, "auth/pods --copy-missing")
+        admin(f"access login-role put {role} {same} --replace --claim sub=x --expire-with-jwt --max-jwt-age 2h")
+        migrate(vault, client, "auth/pods --copy-missing --replace-changed")
         later = json.loads(admin(f"access login-role describe {role}"))
         has(later, claims=copy["claims"], expire_with_jwt=True, max_jwt_age_s=7200)

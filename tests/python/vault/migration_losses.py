@@ -99,7 +99,7 @@ def check_xml_disabled_expiry_and_recreated_secrets(_):
         vault.delete("secret/metadata/xml")
         write(vault, "secret/data/xml", data={"new": True})
         follow_remedy(migrate(vault, client, code=1)["secret/xml"])
-        migrate(vault, client)
+        migrate(vault, client, "--copy-missing")
         assert value(client, "xml") == {"new": True}
 
 
@@ -145,6 +145,25 @@ def check_deletions_in_twinkeep_are_not_undone(_):
         assert all(client.read(path) for path in deleted)
 
 
+def check_erased_secret_stays_erased(_):
+    client = tenant()
+    with real_vault() as vault:
+        write(vault, "secret/data/leaked", data={"n": 1})
+        migrate(vault, client)
+        client.delete("secret/metadata/leaked")
+        write(vault, "secret/data/new", data={"n": 1})
+        report = migrate(vault, client, code=1)
+        expect(report, "secret/leaked", "FAILED", "deleted in Twinkeep")
+        expect(report, "secret/new", "COPIED")
+        for record in Path(".local/state/twinkeep/migrations").iterdir():
+            assert all(len(line) == 16 for line in record.read_text().split())
+            record.unlink()
+        for _ in range(2):
+            expect(migrate(vault, client, code=1), "secret/leaked", "FAILED", "no record")
+        assert client.read("secret/data/leaked") is None
+        expect(migrate(vault, client, "--copy-missing"), "secret/leaked", "COPIED")
+
+
 def check_disabled_mounts_stay_disabled(_):
     client, mounts = tenant(), {"old": "kv", "new": "kv-v2", "signing": "transit"}
     with real_vault() as vault:
@@ -155,6 +174,9 @@ def check_disabled_mounts_stay_disabled(_):
         write(vault, "signing/keys/orders", exportable=True)
         migrate(vault, client)
         eventually(lambda: client.delete("old/leaked"))
+        client.delete("new/metadata/db")
+        write(client, "signing/keys/orders/config", deletion_allowed=True)
+        client.delete("signing/keys/orders")
         for mount in mounts:
             client.sys.disable_secrets_engine(mount)
         vault.sys.enable_secrets_engine("transit", path="added")

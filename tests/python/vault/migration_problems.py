@@ -81,7 +81,7 @@ def check_report_names_each_obstacle_and_its_remedy(client):
         for path in ["transit/locked", "transit/restored", "secret/restored"]:
             run(report[path].split("`")[1], env_of(vault))
         excluded = " ".join(f"--exclude {shlex.quote(path)}" for path in unsupported)
-        report = migrate(vault, client, f"{excluded} --skip-hidden-versions --no-rotate")
+        report = migrate(vault, client, f"{excluded} --skip-hidden-versions")
         expect(report, "transit/lost", "COPIED", "without version 1")
         expect(report, "transit/restored", "COPIED", "versions 1 to 2: present")
         key = client.read("transit/keys/lost")["data"]
@@ -152,7 +152,7 @@ def check_used_version_number_has_a_remedy(_):
             report = migrate(busy, client, code=1)
         expect(report, "secret/db", "FAILED", "secret delete --force")
         follow_remedy(report["secret/db"])
-        expect(migrate(vault, client), "secret/db", "COPIED")
+        expect(migrate(vault, client, "--copy-missing"), "secret/db", "COPIED")
 
 
 def check_differences_are_reported_and_nothing_is_overwritten(_):
@@ -194,7 +194,7 @@ def check_differences_are_reported_and_nothing_is_overwritten(_):
 
         for path in ["transit/rotated", "secret/diverged"]:
             follow_remedy(report[path])
-            expect(migrate(vault, client, path), path, "COPIED")
+            expect(migrate(vault, client, f"{path} --copy-missing"), path, "COPIED")
         write(vault, "secret/config", delete_version_after="1h")
         expect(migrate(vault, client, "secret", code=1), "secret/", "FAILED", "other settings")
 

@@ -222,7 +222,8 @@ def differential(pair, rng):
         write(vault, f"auth/approle/role/r{number}", token_policies=list(policies), **settings)
         rules = merged(rule for rules in written for rule in rules)
         roles[f"r{number}"] = ("\n".join(policies.values()), rules, requests, is_plain)
-    report = migrate(vault, twinkeep, "auth --accept-losses")
+    filled = " ".join(f"--allow-access-to {mount}" for mount in MOUNTS)
+    report = migrate(vault, twinkeep, f"auth --accept-losses {filled}")
 
     for role, (policies, rules, requests, is_plain) in roles.items():
         role_id = vault.read(f"auth/approle/role/{role}/role-id")["data"]["role_id"]

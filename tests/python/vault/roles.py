@@ -29,7 +29,7 @@ def jwt(claims):
 
 def make_cluster_admin(client):
     admin(f"access set-default-instances {client.name} --instance {client.name}")
-    admin(f"access grant {client.name} --role ADMIN")
+    admin(f"access grant {client.name} --role ADMIN --cluster-wide")
 
 
 def check_app_roles_follow_vault(client):
@@ -125,6 +125,30 @@ def check_changed_and_recreated_app_roles(client):
         log_in(client, "web", login["role_id"])
     for name in ["web", "other"]:
         admin(f"access login-role delete approle/{name} --instance {client.name}")
+
+
+def check_role_opens_no_other_secret_and_keeps_an_admins_changes(_):
+    client, path = tenant(), "auth/approle/role/kept"
+    role = f"approle/kept --instance {client.name}"
+    with real_vault() as vault:
+        vault.sys.enable_auth_method("approle")
+        vault.sys.create_or_update_policy("reader", READER)
+        write(vault, path, token_policies="reader")
+        write(vault, "secret/data/shop/db", data={})
+        migrate(vault, client, "secret")
+        write(client, "secret/data/payroll/db", data={})
+        for flags in ["--dry-run", "", "--allow-access-to secret/shop"]:
+            assert "secret/payroll/db" in migrate(vault, client, f"--accept-losses {flags}", code=1)[path]
+        assert "kept" not in admin(f"access login-role list --instance {client.name}")
+        vault.sys.create_or_update_policy("reader", READER.replace("*", "shop/*"))
+        migrate(vault, client, "--accept-losses")
+
+        admin(f"access login-role update {role} --secret-id-cidr 10.0.0.0/8")
+        assert "--replace-changed" in migrate(vault, client, "--accept-losses", code=1)[path]
+        assert "10.0.0.0/8" in admin(f"access login-role describe {role}")
+        migrate(vault, client, "--accept-losses --replace-changed")
+        assert "10.0.0.0/8" not in admin(f"access login-role describe {role}")
+    admin(f"access login-role delete {role}")
 
 
 def check_jwt_roles_accept_the_same_claims(client):

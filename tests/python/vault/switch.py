@@ -77,7 +77,7 @@ def check_applications_outlast_three_token_lifetimes_and_a_zone(client):
         proofs["approle"]["secret_id"] = write(vault, "auth/approle/role/shop/secret-id")["secret_id"]
         for login in proofs.items():
             application(connect(vault.url, "", vault.session.verify), *login, ciphertext)
-        cli(f"--as admin access grant {client.name} --role ADMIN")
+        cli(f"--as admin access grant {client.name} --role ADMIN --cluster-wide")
         command = f"migrate vault --instance {client.name} --jwt-issuer k8s/prod=prod"
         run(f"twinkeep --token-file {client.name}.token {command}", env_of(vault))
     proofs["approle"]["secret_id"] = write(client, "auth/approle/role/shop/secret-id")["secret_id"]

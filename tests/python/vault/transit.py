@@ -16,13 +16,11 @@ def payload(text):
     return base64.urlsafe_b64decode(text.split(":")[2] + "==")
 
 
-def check_batch_warns_of_a_key_version_that_no_item_gets(client):
+def check_batch_refuses_a_key_version_that_no_item_gets(client):
     body = {"key_version": 1, "batch_input": [{"plaintext": ""}]}
     client.write_data("transit/keys/batched")
     client.write_data("transit/keys/batched/rotate")
-    reply = client.write_data("transit/encrypt/batched", data=body)
-    assert reply["data"]["batch_results"][0]["key_version"] == 2
-    assert "key_version is ignored" in reply["warnings"][0]
+    assert "in each item" in fails(InvalidRequest, client.write_data, "transit/encrypt/batched", data=body)
 
 
 def check_status_and_mounts(client):

@@ -46,6 +46,7 @@ class Host:
             "PATH": f"{home}/bin:{CLI.parent}:{os.environ['PATH']}",
             "HOME": str(home),
             "CREDENTIALS_DIRECTORY": str(home),
+            "TWINKEEP_RECOVERY_KEY_FILE": str(home / "owner.age"),
             "LD_PRELOAD": str(FAKETIME),
             "FAKETIME_TIMESTAMP_FILE": str(home / "clock"),
             "FAKETIME_CACHE_DURATION": "1",
@@ -98,7 +99,8 @@ class Host:
         """Follows the install guide, including the off-host copy."""
         self.run(f"""
             openssl rand -hex 32 | install -m 0400 /dev/stdin twinkeep-unseal
-            {SETUP} --address {ADDRESS}
+            {SETUP} --address {ADDRESS} --backup $HOME/kms/backup \
+                --recovery-public-key $(twinkeep operator key --out owner.age)
             sed -i -e 's/^outbound.allow = .*/outbound.allow = ["127.0.0.1:8443"]/' \
                 -e '/^local = /a config.doctor.backup-copied-off-host = true' kms/setup/cluster.toml
             twinkeep cluster bootstrap kms/setup/cluster.toml --apply-changes

@@ -112,7 +112,7 @@ async fn changes_are_approved_also_during_a_zone_loss() -> anyhow::Result<()> {
          twinkeep --as admin access login-role put approle/ci --caller ci --instance main
          twinkeep --as admin access create-access-key old-job --out old.secret",
     )?;
-    let review = set_rule(&cluster, "")?;
+    let review = set_rule(&cluster, "--cluster-wide")?;
     ensure!(
         ["2 of 3", "tok-", "old-job", "approle/ci"].iter().all(|text| review.contains(text)),
         "{review}"
@@ -130,7 +130,7 @@ async fn changes_are_approved_also_during_a_zone_loss() -> anyhow::Result<()> {
     cluster.succeeds(rename)?;
     ensure!(requested(&cluster, rename)? != id);
 
-    let delete = "twinkeep --as admin approval delete-rule";
+    let delete = "twinkeep --as admin approval delete-rule --cluster-wide";
     let id = requested(&cluster, delete)?;
     for command in [&signing(&id, "operator-1"), &signing(&id, "operator-2"), delete, rename] {
         cluster.succeeds(command)?;
@@ -162,7 +162,8 @@ fn certificate_needs_two_other_people(cluster: &Cluster) -> anyhow::Result<()> {
 fn policy_cannot_overwrite_its_own_text(cluster: &Cluster) -> anyhow::Result<()> {
     let allow = r#"{"Effect":"Allow","Action":"*","Resource":"*"}"#;
     std::fs::write(cluster.path("policy"), format!("{{\"Statement\":[\n{allow}\r    ]}}"))?;
-    let id = requested(cluster, "twinkeep --as admin access put-policy --caller x --file policy")?;
+    let put = "twinkeep --as admin access put-policy --caller x --cluster-wide --file policy";
+    let id = requested(cluster, put)?;
     let shown = cluster.succeeds(&format!("twinkeep approval show {id}"))?;
     let expected = ["admin asks to put policy", &format!(r"| {allow}\r"), "the whole cluster"];
     ensure!(expected.iter().all(|text| shown.contains(text)), "{shown}");
@@ -189,7 +190,7 @@ async fn slow_terraform_apply_stops_and_completes_after_approval() -> anyhow::Re
         return Ok(());
     }
     let cluster = Cluster::small().await?;
-    set_rule(&cluster, "")?;
+    set_rule(&cluster, "--cluster-wide")?;
     terraform::run(&cluster, "approvals.py", "")
 }
 

@@ -28,6 +28,7 @@ private-key = '$PWD/callers/app.key'"
 printf 'current-context = "a"\n[contexts.a]\n%s\n' "$context" >contexts.toml
 printf '[cluster]\n%s\n[proxy]\nsocket = "agent.sock"\n' "$context" >agent.toml
 cat >cluster.toml <<END
+backup = "none"
 hosts.shell = ["false"]
 operators.first = "$(twinkeep operator key --public operator-1.age)"
 operators.second = "$(twinkeep operator key --public operator-2.age)"

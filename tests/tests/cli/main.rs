@@ -1,5 +1,6 @@
 //! The command line, the client examples and the documented procedures, against real clusters.
 
+mod access_writes;
 mod approvals;
 mod bootstrap;
 mod cluster_status;

@@ -450,9 +450,16 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
     let workstation = Workstation::new().await?;
     workstation.runs("look").await?;
     workstation.runs("alerts").await?;
-    workstation
-        .cluster
-        .twinkeep(&["--as", "admin", "access", "grant", "billing", "--role", "KEY_USER"])?;
+    workstation.cluster.twinkeep(&[
+        "--as",
+        "admin",
+        "access",
+        "grant",
+        "billing",
+        "--role",
+        "KEY_USER",
+        "--cluster-wide",
+    ])?;
     let stolen =
         workstation.cluster.client("app")?.create_key(workstation.cluster.new_key()?).await?;
     let stolen = stolen.key.context("the response has no key")?.key_id;
@@ -543,9 +550,16 @@ async fn planned_work_seals_certificates_and_disks_follow_the_runbook() -> anyho
     workstation.runs("socket").await?;
     // The runbook's `ops` already has this role. Until now, the test used another caller in its
     // place.
-    workstation
-        .cluster
-        .twinkeep(&["--as", "admin", "access", "grant", "ops", "--role", "OPERATOR"])?;
+    workstation.cluster.twinkeep(&[
+        "--as",
+        "admin",
+        "access",
+        "grant",
+        "ops",
+        "--role",
+        "OPERATOR",
+        "--cluster-wide",
+    ])?;
     workstation.cluster.until_caught_up().await?;
     workstation.runs("caller").await?;
 

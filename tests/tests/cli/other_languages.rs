@@ -22,7 +22,7 @@ async fn generated_python_client_lists_encrypts_and_gets_clear_errors() -> anyho
     for name in ["nobody", "watcher"] {
         admin(&["issue-certificate", name, "--out", "callers"])?;
     }
-    admin(&["grant", "watcher", "--role", "AUDITOR"])?;
+    admin(&["grant", "watcher", "--role", "AUDITOR", "--cluster-wide"])?;
     let root = workspace()?;
     let file = |name: &str| cluster.path("callers").join(name);
     let output = Command::new(python)

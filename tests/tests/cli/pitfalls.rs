@@ -104,7 +104,7 @@ async fn access_and_seal_commands_succeed_completely_or_fail() -> anyhow::Result
     cluster.succeeds(&grant)?;
     cluster.until_caught_up().await?;
     cluster.fails(
-        &format!("{access} revoke billing --role KEY_USER"),
+        &format!("{access} revoke billing --role KEY_USER --cluster-wide"),
         4,
         &format!("KEY_USER in {}", cluster.first_key()?),
     )?;

@@ -97,7 +97,9 @@ async fn restored_cluster_without_any_caller_certificate_decrypts_an_old_ciphert
     ))?;
     eventually(|| cluster.succeeds(&recover("ann", &["ann/1", "ann/2"])))?;
     let ann = twinkeep_as(&cluster, "ann")?;
-    eventually(|| cluster.succeeds(&format!("{ann} access grant ann --role KEY_USER")))?;
+    eventually(|| {
+        cluster.succeeds(&format!("{ann} access grant ann --role KEY_USER --cluster-wide"))
+    })?;
     ensure!(cluster.succeeds(&format!("{ann} crypto decrypt old"))? == "kept\n");
     Ok(())
 }

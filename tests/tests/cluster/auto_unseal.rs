@@ -183,7 +183,7 @@ async fn sealed_node_stays_sealed_until_people_unseal_it() -> anyhow::Result<()>
 
     cluster.succeeds(
         "twinkeep --as admin access issue-certificate ann --out ann
-         twinkeep --as admin access grant ann --role UNSEALER",
+         twinkeep --as admin access grant ann --role UNSEALER --cluster-wide",
     )?;
     let ann = format!(
         "twinkeep --endpoint {} --root callers/endpoint-root.pem --certificate ann/ann.pem \

@@ -229,6 +229,12 @@ async fn slow_aws_provider_has_an_empty_plan_after_each_apply() -> anyhow::Resul
         format!("provider_installation {{\n filesystem_mirror {{ path = {plugins:?} }}\n}}\n");
     std::fs::write(clients.cluster.path(".tofurc"), mirror)?;
     clients.run(&format!("cp '{TESTS}/terraform/aws.tf' ."))?;
+    clients.run(
+        "for name in ci keyadmins invoices; do
+           twinkeep --as admin access login-role put sts/$name --instance main --caller $name \\
+             --source-caller aws-app
+         done",
+    )?;
     clients.recipe("Terraform's AWS provider")?;
     clients.run("tofu plan -detailed-exitcode")?;
     clients.run(

@@ -57,7 +57,7 @@ async fn scheduled_snapshot_restores_from_s3_after_every_node_is_lost() -> anyho
     minio::request(&cluster, "-X PUT -H 'x-amz-bucket-object-lock-enabled: true'", "backups")?;
     std::fs::write(cluster.path("secret"), SECRET)?;
     let bucket = format!("--bucket {} {CREDENTIAL}", minio::url("backups"));
-    let set = format!("{SCHEDULE} set {bucket} --interval 30d --keep 1");
+    let set = format!("{SCHEDULE} set {bucket} --interval 30d --keep 1 --no-continuous");
 
     // One node without the allow-list entry is enough for a refusal.
     for name in ["a1", "a2", "b1"] {
@@ -143,7 +143,8 @@ async fn slow_schedule_survives_a_zone_loss_and_a_bucket_outage() -> anyhow::Res
     cluster.succeeds("mkdir -p buckets/disk; ln -s disk buckets/mount")?;
     cluster.fails(&format!("{SCHEDULE} set"), 2, "--bucket")?;
     cluster.fails(&format!("{SCHEDULE} set --bucket file://$PWD/elsewhere"), 4, "directories")?;
-    cluster.succeeds(&format!("{SCHEDULE} set {bucket} --interval 3s --keep unlimited"))?;
+    let settings = "--interval 3s --keep unlimited --no-continuous";
+    cluster.succeeds(&format!("{SCHEDULE} set {bucket} {settings}"))?;
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
     until_listed(&cluster, bucket, |listed| listed.len() >= 2)?;
     cluster.kill(cluster.zone(&leader.zone))?;

@@ -38,7 +38,7 @@ fn start_on(cluster: &Cluster, day: u64) -> anyhow::Result<()> {
     let a1 = cluster.node("a1")?;
     set_clocks(cluster, [a1], day * DAY_S)?;
     restart_with_clocks(cluster, [a1])?;
-    let write = on(day, "twinkeep --as admin access grant reader --role KEY_USER");
+    let write = on(day, "twinkeep --as admin access grant reader --role KEY_USER --cluster-wide");
     eventually(|| cluster.succeeds(&write)).map(drop).with_context(|| cluster.messages(a1))
 }
 
@@ -65,7 +65,7 @@ async fn operators_without_an_admin_certificate_rotate_the_cas_in_their_last_wee
                    --approval new/2
         cp new/admin.{pem,key} callers/
         twinkeep --as admin access revoke-certificate rescue/admin/admin.pem
-        twinkeep --as admin access issue-certificate app --ttl 5d --out issued
+        twinkeep --as admin access issue-certificate app --ttl 5d --renewable --out issued
         cp issued/app.{pem,key} callers/";
     cluster.succeeds(&on(393, recover))?;
     ensure!(facts(&cluster, "admin")?.not_after_unix == end);

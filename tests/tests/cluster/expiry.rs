@@ -74,19 +74,20 @@ async fn final_lifetimes_are_shown_and_kept() -> anyhow::Result<()> {
         format!("{ADMIN} access issue-certificate billing --ttl 1h --out {name} {flag}")
     };
     cluster.succeeds(&format!(
-        "{ADMIN} access grant billing --role AUDITOR; {}",
-        issue("final", "--not-renewable")
+        "{ADMIN} access grant billing --role AUDITOR --cluster-wide; {}",
+        issue("final", "")
     ))?;
     let renew = "twinkeep --config final/billing.toml access renew-certificate";
     let refused = cluster.fails(renew, 3, "issued as not renewable")?.err;
     assert!(refused.contains("issue-certificate") && !refused.contains("grant"), "{refused}");
 
     cluster.succeeds(&format!(
-        "{ADMIN} approval set-rule --approver ann=$(twinkeep approval key --out ann.key) \
+        "{ADMIN} approval set-rule --cluster-wide \
+         --approver ann=$(twinkeep approval key --out ann.key) \
          --approver bob=$(twinkeep approval key --out bob.key) \
          --approver cy=$(twinkeep approval key --out cy.key)"
     ))?;
-    for (name, flag) in [("yes", ""), ("no", "--not-renewable")] {
+    for (name, flag) in [("yes", "--renewable"), ("no", "")] {
         let shown = cluster.succeeds(&format!(
             "{} 2>err || {ADMIN} approval show $(grep -om1 'apr-[0-9a-f]*' err | sed -n 1p)",
             issue(name, flag)

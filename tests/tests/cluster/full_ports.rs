@@ -21,7 +21,7 @@ async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() 
     }
     let cluster = Cluster::small().await?;
     cluster.succeeds(
-        "twinkeep --as admin access grant shop --role KEY_USER
+        "twinkeep --as admin access grant shop --role KEY_USER --cluster-wide
          twinkeep --as admin access issue-certificate shop --out shop
          cp shop/shop.pem shop/shop.key callers",
     )?;

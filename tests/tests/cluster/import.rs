@@ -67,31 +67,33 @@ async fn slow_material_expires_on_an_idle_cluster_and_only_the_same_material_res
         "{IMPORT}
          openssl rand -hex 16 | head -c 32 >material
          openssl rand 32 >other
-         twinkeep alias create alias/byok --key $(import material)
+         twinkeep alias create alias/byok --key $(import material --raw)
          echo kept | twinkeep crypto encrypt --key alias/byok -o old
          twinkeep key delete-material alias/byok --yes"
     ))?;
-    ensure!(imported.code == 0 && imported.err.contains("looks like text"), "{imported:?}");
+    ensure!(imported.code == 0, "{imported:?}");
+    cluster.fails("twinkeep key import material", 2, "looks like text")?;
     cluster.fails("twinkeep crypto decrypt old", 4, "KEY_PENDING_IMPORT")?;
     cluster.fails("twinkeep key import other --into alias/byok", 2, "INCORRECT_KEY_MATERIAL")?;
 
     cluster.kill(cluster.zone("a"))?;
-    eventually(|| cluster.succeeds("twinkeep key import material --into alias/byok"))?;
+    eventually(|| cluster.succeeds("twinkeep key import material --raw --into alias/byok"))?;
     cluster.kill(cluster.nodes())?;
     cluster.start_all()?;
     ensure!(eventually(|| cluster.succeeds("twinkeep crypto decrypt old"))? == "kept\n");
 
     let expiry = "--output json | jq -e .key.material_expires";
     let set = cluster.succeeds(&format!(
-        "twinkeep key import material --into alias/byok --expires 90d {expiry}"
+        "twinkeep key import material --raw --into alias/byok --expires 90d {expiry}"
     ))?;
     ensure!(
-        cluster.succeeds(&format!("twinkeep key import material --into alias/byok {expiry}"))?
+        cluster
+            .succeeds(&format!("twinkeep key import material --raw --into alias/byok {expiry}"))?
             == set
     );
     // Generating the wrapping key can take longer than the material lasts, which is refused.
     eventually(|| {
-        cluster.succeeds("twinkeep key import material --into alias/byok --expires 10s")
+        cluster.succeeds("twinkeep key import material --raw --into alias/byok --expires 10s")
     })?;
     eventually(|| cluster.fails("twinkeep crypto decrypt old", 4, "KEY_PENDING_IMPORT"))?;
     Ok(())

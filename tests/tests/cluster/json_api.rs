@@ -175,5 +175,22 @@ async fn supplied_certificate_is_served_and_reloaded() -> anyhow::Result<()> {
     issue("second")?;
     reload()?;
     eventually(|| call("second"))?;
+
+    // New paths are applied, and another change is named.
+    issue("third")?;
+    cluster.succeeds(
+        r"mv https.key third.key; cp second.pem https.pem
+          sed -i 's/https\.pem/third.pem/; s/https\.key/third.key/' b2/twinkeepd.toml
+          sed -i '/^\[https\]/a connections-max = 77' b2/twinkeepd.toml",
+    )?;
+    reload()?;
+    eventually(|| call("third"))?;
+    eventually(|| {
+        let messages = cluster.messages(b2);
+        let asked = messages.lines().find(|line| line.contains("SIGHUP does not apply"));
+        let asked = asked.context("no restart is asked for")?;
+        ensure!(asked.contains("https.connections-max") && !asked.contains("-file"), "{asked}");
+        Ok(())
+    })?;
     Ok(())
 }

@@ -67,7 +67,7 @@ async fn revocation_reaches_every_node_and_a_login_needs_no_leader() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parallel_updates_all_hold_and_put_names_what_it_drops() -> anyhow::Result<()> {
+async fn parallel_updates_all_hold_and_put_drops_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let role = |verb: &str| format!("twinkeep --as admin access login-role {verb} approle/ci");
     let (put, update) = (role("put") + " --caller ci", role("update"));
@@ -76,11 +76,11 @@ async fn parallel_updates_all_hold_and_put_names_what_it_drops() -> anyhow::Resu
     let updates = limits.map(|limit| format!("{update} {limit} & "));
     cluster.succeeds(&format!("{}wait", updates.concat()))?;
     cluster.fails(&update, 2, "give a setting")?;
-    let warnings = cluster.succeeds(&format!("{put} 2>&1 >/dev/null"))?;
-    for flag in limits.iter().filter_map(|limit| limit.split(' ').next()) {
-        assert!(warnings.contains(&format!("dropped a restriction: {flag} was")), "{warnings}");
+    let refusal = cluster.fails(&put, 4, "login-role put … --replace")?.err;
+    for setting in ["token_cidrs", "no_child_tokens", "secret_id_uses", "max_ttl_s"] {
+        assert!(refusal.contains(setting), "{refusal}");
     }
-    assert!(!cluster.succeeds(&format!("{put} 2>&1"))?.contains("dropped"));
+    cluster.succeeds(&format!("{put} --replace; {put}"))?;
     Ok(())
 }
 

@@ -175,6 +175,28 @@ async fn files_are_rewrapped_whole_or_not_at_all() -> anyhow::Result<()> {
         "twinkeep rewrap --encryption-context a=1 --to {other} link link; test -L link
          twinkeep decrypt --encryption-context a=1 --key {other} docs/big.twinkeep -o - | cmp - big"
     ))?;
+
+    // A file's header counts, and not its name.
+    cluster.succeeds(&format!(
+        "mkdir more; echo hello | twinkeep encrypt --key $KEY -o more/hello.enc
+         twinkeep rewrap --to {other} more; twinkeep decrypt --key {other} more/hello.enc
+         echo hello | twinkeep encrypt --key $KEY --raw -o more/raw"
+    ))?;
+    cluster.fails("twinkeep rewrap more", 1, "more/raw is a raw ciphertext")?;
+    cluster.fails("twinkeep decrypt more", 1, "2 of 2 files were not decrypted")?;
+
+    // So does a message's key, for the data keys of an alias.
+    cluster.succeeds(&format!("twinkeep alias create alias/own --key {other}"))?;
+    let (client, none) = (cluster.client("app")?, &twinkeep_client::Context::NONE);
+    let keys = |key: &str| client.data_keys(key, twinkeep_client::DataKeyOptions::default());
+    let own = keys("alias/own").seal(b"own", none).await?;
+    let foreign = keys(&cluster.first_key()?).seal(b"foreign", none).await?;
+    cluster.succeeds(
+        "next=$(twinkeep key create --output json | jq -r .key.key_id)
+         twinkeep alias update alias/own --key $next",
+    )?;
+    ensure!(*keys("alias/own").open(&own, none).await? == b"own");
+    ensure!(keys("alias/own").open(&foreign, none).await.is_err(), "another key was accepted");
     Ok(())
 }
 

@@ -66,6 +66,15 @@ async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyh
                bash -c 'printf %s "$A" | cmp - text; test ${#B} = 20'"#,
     )?;
     cluster.fails("twinkeep secret exec --env A=t/text -- sh -c 'exit 42'", 42, "")?;
+    // A name may contain the colon that also starts a stage.
+    cluster.succeeds(
+        r#"printf '{"a":1}' | twinkeep secret create Mail:Password
+           printf own | twinkeep secret create t/text:next
+           twinkeep secret exec --env A=Mail:Password#a --env B=Mail:Password:ACSCurrent#a \
+               --env C=t/text:next^ACSCurrent --env D=t/text^next -- \
+               bash -c 'test "$A$B$C${#D}" = 11own20'"#,
+    )?;
+    cluster.fails("twinkeep secret exec --env A=t/text:next -- touch ran", 2, "t/text^next")?;
     cluster.fails("twinkeep secret exec --env A=t/text -- nosuch", 127, "cannot run nosuch")?;
     cluster.fails("twinkeep secret exec --env A=t/text -- ./text", 126, "cannot run ./text")?;
     for (name, code) in [("HUP", 129), ("PIPE", 141)] {
@@ -82,13 +91,15 @@ async fn command_line_keeps_every_byte_and_a_disabled_key_blocks_reads() -> anyh
     cluster.succeeds("twinkeep key enable $KEY; twinkeep secret get t/binary | cmp - binary")?;
 
     // `script` runs a command on a terminal.
+    let delete = "twinkeep key schedule-deletion $KEY";
+    cluster.fails(delete, 4, "1 in all: t/binary")?;
     let asked =
-        cluster.shell("script -qec 'twinkeep key schedule-deletion $KEY' /dev/null <<<n")?;
+        cluster.shell(&format!("script -qec '{delete} --ignore-secrets' /dev/null <<<n"))?;
     ensure!(
         asked.code == 2 && asked.out.contains("t/binary") && asked.out.contains("[y/N]"),
         "{asked:?}"
     );
-    let scheduled = cluster.shell("twinkeep key schedule-deletion $KEY --output json")?;
+    let scheduled = cluster.shell(&format!("{delete} --ignore-secrets --output json"))?;
     ensure!(scheduled.code == 0 && scheduled.err.contains("t/binary"), "{scheduled:?}");
     ensure!(scheduled.out.contains("t/binary"), "{scheduled:?}");
     cluster.succeeds(

@@ -36,7 +36,7 @@ async fn certificates_are_renewed_and_revoked_even_without_a_record() -> anyhow:
     let (ann, renewed) = (as_caller("ann", "ann"), as_caller("new", "ann"));
     cluster.succeeds(
         "twinkeep --as admin access issue-certificate ann --out ann; twinkeep --as admin access \
-         grant ann --role ADMIN; cp ann/ann.pem first.pem",
+         grant ann --role ADMIN --cluster-wide; cp ann/ann.pem first.pem",
     )?;
     cluster.until_caught_up().await?;
     cluster.succeeds(&format!(
@@ -61,9 +61,11 @@ async fn certificates_are_renewed_and_revoked_even_without_a_record() -> anyhow:
         "LAST_ADMIN",
     )?;
     cluster.succeeds("twinkeep --as admin access create-token admin -o admin.token")?;
-    cluster.succeeds(&format!(
+    let by_serial = format!(
         "{ann} access revoke-certificate $(openssl x509 -in callers/admin.pem -noout -serial)"
-    ))?;
+    );
+    cluster.fails(&by_serial, 4, "--unrecorded")?;
+    cluster.succeeds(&format!("{by_serial} --unrecorded"))?;
     cluster.fails("twinkeep --as admin access whoami", 3, "is revoked")?;
     cluster.succeeds("twinkeep --token-file admin.token access revoke-certificate first.pem")?;
     cluster.fails(&format!("{renewed} access whoami"), 3, "is revoked")?;
@@ -86,7 +88,8 @@ async fn token_works_with_the_command_line_curl_and_a_client_that_follows_its_fi
     let (grpc, https) = (node.client_address, node.https_address.unwrap_or(node.client_address));
     let printed = cluster.succeeds(&format!(
         r#"printf hello | twinkeep secret create db >/dev/null
-           twinkeep --as admin access put-policy --caller job --template secret-reader >/dev/null
+           twinkeep --as admin access put-policy --caller job --cluster-wide \
+               --template secret-reader >/dev/null
            twinkeep --as admin access create-token job -o token >/dev/null
            printf '\xef\xbb\xbf%s\r\n' $(cat token) >windows
            TWINKEEP_TOKEN_FILE=windows twinkeep secret get db
@@ -237,12 +240,13 @@ async fn slow_kubernetes_service_account_signs_in() -> anyhow::Result<()> {
            printf %s.%s $signed \
                $(printf %s $signed | openssl dgst -sha256 -sign sa.key | url) >expired.jwt
            printf hello | twinkeep secret create db
-           twinkeep --as admin access put-policy --caller k8s.default.web --template secret-reader"#
+           twinkeep --as admin access put-policy --caller k8s.default.web --cluster-wide \
+               --template secret-reader"#
     ))?;
     for keys in ["--jwks-file jwks.json", "--ca-file ca.pem"] {
         let put = format!(
             "twinkeep --as admin access put-jwt-issuer k8s --issuer https://127.0.0.1:6443 \
-             --audience twinkeep --kubernetes {keys}"
+             --audience twinkeep --kubernetes --replace {keys}"
         );
         eventually(|| cluster.succeeds(&put))?;
         ensure!(cluster.succeeds("twinkeep --token-file twinkeep.jwt secret get db")? == "hello");

@@ -10,7 +10,7 @@ use twinkeep_tests::{Cluster, create_fail_closed, eventually, until};
 const REVOCATIONS: [&str; 3] = [
     "revoke-certificate callers/by-certificate.pem",
     "revoke-token $(twinkeep access list-tokens by-token --output json | jq -r .credentials[0].id)",
-    "put-policy --caller by-deny --file deny.json",
+    "put-policy --caller by-deny --cluster-wide --file deny.json",
 ];
 
 /// Counts the calls that succeed: Encrypt on the client's open stream, and a read of the secret.
@@ -62,12 +62,15 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         ])
         .await?;
         let key_id = create_fail_closed(&cluster.client("app")?, cluster.new_key()?).await?;
+        let key_with_grace = cluster.first_key()?;
         cluster.succeeds(&format!(
-            r#"twinkeep secret create db --random --key {key_id}; admin='twinkeep --as admin access'
+            r#"twinkeep secret create db --random --key {key_id}
+               twinkeep key set-grace {key_with_grace} --grace 1h
+               admin='twinkeep --as admin access'
                for caller in by-certificate by-token by-deny; do
                    $admin issue-certificate $caller --out callers
                    for template in encrypt-only secret-reader; do
-                       $admin put-policy --caller $caller --template $template
+                       $admin put-policy --caller $caller --cluster-wide --template $template
                    done
                done
                $admin create-token by-token -o token
@@ -94,12 +97,13 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         let revoke = |command: &str, filter: &str| {
             cluster.succeeds(&format!(
                 "twinkeep() {{ command twinkeep --as admin --endpoint {through} --timeout 30 \
-                 \"$@\"; }}; twinkeep access {command} --output json | jq -e '{filter}'"
+                 \"$@\"; }}; twinkeep access {command} --output json >out.json || [ $? = 7 ]; \
+                 jq -e '{filter}' out.json"
             ))
         };
         network.inject(Fault::Isolated("b"))?;
         for command in REVOCATIONS {
-            // Keys with a grace period may still be used there, and the response has to say so.
+            // The key with a long grace period may still be used there, so these are pending.
             eventually(|| {
                 revoke(command, r#".effective_everywhere == false and .pending_in[0].zone == "b""#)
             })?;

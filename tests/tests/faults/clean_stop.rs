@@ -24,9 +24,8 @@ async fn revocation_after_a_clean_stop_does_not_wait_out_the_lease() -> anyhow::
     let disable = |key_id| v1::DisableKeyRequest { key_id, ..Default::default() };
     let response = client.disable_key(disable(key_id)).await?;
     ensure!(response.effective_everywhere, "{:?}", response.pending_in);
-    // After a restart, the node may serve a key that has a grace period from its old state.
+    // The node has given up its grace periods too.
     let response = client.disable_key(disable(cluster.first_key()?)).await?;
-    let zones: Vec<_> = response.pending_in.iter().map(|pending| &pending.zone).collect();
-    ensure!(zones == [&leader.zone], "{:?}", response.pending_in);
+    ensure!(response.effective_everywhere, "{:?}", response.pending_in);
     Ok(())
 }

@@ -21,7 +21,7 @@ use twinkeep_net::Connector;
 use twinkeep_pki::{Credential, pem, tls};
 use twinkeep_testkit::tier;
 use twinkeep_tests::network::{Fault, Network, among_clients};
-use twinkeep_tests::{Cluster, Node, create_fail_closed, rounds, seed, unix_ms};
+use twinkeep_tests::{Cluster, Node, create_fail_closed, eventually, rounds, seed, unix_ms, until};
 use v1::crypto_service_client::CryptoServiceClient;
 
 /// Rounds in which a zone is cut off while a key is disabled; `TWINKEEP_TEST_ROUNDS` asks for more.
@@ -530,8 +530,7 @@ fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() -> anyhow::Result<()>
-{
+async fn disable_that_cannot_wait_fails_and_its_repeat_waits() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
     let through = cluster.zone("a").next().context("no such zone")?;
     let admin = cluster.client_at("app", through)?;
@@ -540,26 +539,65 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     let stopped_ms = unix_ms();
     // Enough for an election and for marking the zone unavailable, and less than the five-second
     // lease.
-    let response = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
-    ensure!(
-        !response.effective_everywhere,
-        "the disable cannot be effective in the paused zone yet"
-    );
-    let [pending] = response.pending_in.as_slice() else {
-        anyhow::bail!("only zone b is paused, not {:?}", response.pending_in)
-    };
-    let wait_ms = pending.until_unix_ms.saturating_sub(stopped_ms);
-    ensure!(pending.zone == "b" && wait_ms < 7_500, "{pending:?}, {wait_ms} ms after the stop");
+    let failed = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await;
+    let error = failed.err().context("the disable cannot be effective in the paused zone yet")?;
+    ensure!(error.to_string().contains("the change is stored"), "{error}");
     // With a longer deadline, the call waits until the lease has expired, and the zone's nodes then
     // refuse the key.
     let response = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
     ensure!(response.effective_everywhere, "{:?}", response.pending_in);
-    ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first response overstated the wait");
+    ensure!(unix_ms() >= stopped_ms + 3_900, "the repeat did not wait for the lease");
     cluster.signal("b", Signal::CONT)?;
     for node in cluster.zone("b") {
         let client = cluster.client_at("app", node)?.any_state();
         let used = encrypt(&client.with_deadline(Duration::from_secs(5)), &key_id).await;
         ensure!(used.is_err(), "{} used the key", node.name);
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grace_period_decides_between_done_and_pending_until_an_operator_overrides_it()
+-> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let (a1, b1) = (cluster.node("a1")?, cluster.node("b1")?);
+    let mut keys = Vec::new();
+    for _ in 0..3 {
+        let created = cluster.client("app")?.create_key(cluster.new_key()?).await?;
+        keys.push(created.key.context("no key")?.key_id);
+    }
+    let [short, long, kept] = &keys[..] else { unreachable!() };
+    let closed = create_fail_closed(&cluster.client("app")?, cluster.new_key()?).await?;
+    let at_a = format!("twinkeep --endpoint {}", a1.client_address);
+    let keep = "twinkeep recover keep-serving --socket a1/data/admin.sock --for 1h --yes";
+    cluster.succeeds(&format!(
+        "{at_a} --as admin instance set-grace main --grace 3s && {at_a} key set-grace {long} \
+         --grace 1h"
+    ))?;
+    cluster.fails(keep, 1, "has heard from a leader")?;
+    // The leader forgets the former period.
+    sleep(Duration::from_millis(1_500)).await;
+
+    let lost = Instant::now();
+    cluster.kill([b1])?;
+    cluster.succeeds(&format!("{at_a} key disable {short}"))?;
+    ensure!(lost.elapsed() > Duration::from_millis(2_500), "after {:?}", lost.elapsed());
+    let pending = cluster.shell(&format!("{at_a} key disable {long}"))?;
+    ensure!(pending.code == 7 && pending.out.contains("NOT in b"), "{pending:?}");
+
+    cluster.kill(cluster.nodes().iter().filter(|node| node.name != a1.name))?;
+    let app = cluster.client_at("app", a1)?.any_state();
+    until(async || encrypt(&app, kept).await.err().map(drop).context("the key is still used"))
+        .await?;
+    cluster.succeeds(keep)?;
+    encrypt(&app, kept).await?;
+    ensure!(encrypt(&app, &closed).await.is_err(), "a fail-closed key was used");
+    let shown = cluster.shell(&format!("{at_a} status || true; twinkeep doctor"))?;
+    ensure!(shown.out.contains("kept serving") && shown.out.contains("override"), "{shown:?}");
+    cluster.succeeds("grep -raq KeepServing a1/data/audit")?;
+
+    cluster.start_all()?;
+    let status = eventually(|| cluster.succeeds(&format!("{at_a} status")))?;
+    ensure!(!status.contains("kept serving"), "{status}");
     Ok(())
 }

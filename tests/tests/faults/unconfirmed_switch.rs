@@ -20,8 +20,10 @@ async fn slow_recovery_waits_for_a_node_that_does_not_confirm_the_switch() -> an
     ensure!(ran.code == WAITING && ran.out.contains("Node 2 has not confirmed"), "{ran:?}");
     ensure!(!ran.err.contains("is revoked") && !ran.out.contains("rotation is complete."));
 
-    for step in ["access grant alice --role OPERATOR", "cluster remove 2 --yes --skip-audit-flush"]
-    {
+    for step in [
+        "access grant alice --role OPERATOR --cluster-wide",
+        "cluster remove 2 --yes --skip-audit-flush",
+    ] {
         eventually(|| cluster.succeeds(&format!("twinkeep --config recovery/alice.toml {step}")))?;
     }
     ceremony.switch().map(drop)

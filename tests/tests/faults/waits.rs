@@ -76,7 +76,7 @@ async fn tag_that_a_deny_depends_on_is_enforced_by_a_node_that_was_paused() -> a
     cluster.succeeds(
         r#"echo '{"Statement": [{"Effect": "Deny", "Action": "Encrypt", "Resource": "*",
                   "Condition": {"StringEquals": {"kms:tag/state": "frozen"}}}]}' >frozen.json
-           twinkeep --as admin access put-policy --caller app --file frozen.json"#,
+           twinkeep --as admin access put-policy --caller app --cluster-wide --file frozen.json"#,
     )?;
     cluster.until_caught_up().await?;
     let at_a = cluster.client_at("app", cluster.node("a1")?)?.with_deadline(DEADLINE);

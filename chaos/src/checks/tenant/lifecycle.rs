@@ -5,13 +5,13 @@
 //! must be visible to (docs/internals/protocol.md, "Freshness"):
 //!
 //! - a read that requires its `state_index`;
-//! - a later use, if it was `effective_everywhere`;
+//! - a later use, if it was a deletion or `effective_everywhere`;
 //! - a use more than one lease later, unless the node reports that it relies on a grace period.
 
 use crate::checks::Verdict;
 use crate::history::{History, Micros, SECOND};
 use crate::plan::Node;
-use crate::tenant::events::{Read, Resource, Response, State, Write};
+use crate::tenant::events::{Change, Read, Resource, Response, State, Write};
 use crate::testbed::FRESHNESS_LEASE_MS;
 
 /// The freshness lease with a margin.
@@ -97,7 +97,10 @@ fn must_see(read: &Read, write: &Write) -> bool {
     let Ok(ack) = &write.result else { return false };
     match read.response {
         _ if ack.state_index <= read.min_state_index => true,
-        Response::Used { .. } if ack.effective_everywhere => write.returned < read.sent,
+        // No key has more than the default grace period, so no deletion may be pending.
+        Response::Used { .. } if ack.effective_everywhere || write.change == Change::Delete => {
+            write.returned < read.sent
+        }
         Response::Used { is_stale: false, .. } => write.returned + LEASE < read.sent,
         // Descriptions and refusals need no lease.
         _ => false,

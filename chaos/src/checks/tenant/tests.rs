@@ -149,7 +149,7 @@ fn use_is_a_violation_from_an_effective_deletion_until_the_restore_is_sent() {
 }
 
 #[test]
-fn pending_deletion_allows_use_for_one_lease_or_in_a_grace_period() {
+fn deletion_allows_no_later_use_even_if_it_calls_itself_pending() {
     let pending = |resource, at, is_stale| {
         broken_by(|history| {
             write(history, resource, Change::Delete)
@@ -161,10 +161,9 @@ fn pending_deletion_allows_use_for_one_lease_or_in_a_grace_period() {
         })
     };
     for (resource, check) in CHECKS {
-        assert_eq!(pending(resource, 33, false), NONE);
-        assert_eq!(pending(resource, 34, false), [check]);
+        assert_eq!(pending(resource, 33, false), [check]);
     }
-    assert_eq!(pending(Resource::Secret, 39, true), NONE);
+    assert_eq!(pending(Resource::Secret, 39, true), ["secrets"]);
     assert_eq!(pending(Resource::DeletedKey, 39, true), ["deletion"]);
 }
 

@@ -13,6 +13,7 @@ from ._call import Call
 from ._convert import from_message
 from ._credentials import Credentials
 from ._endpoint import Endpoint
+from ._fence import Fence
 from ._files import StrPath, as_path
 from ._fork import PerProcess
 from ._login import Login
@@ -44,6 +45,7 @@ class Base:
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
+        memory_file: StrPath | None = None,
     ) -> None:
         """Checks the settings. The first call connects.
 
@@ -60,6 +62,7 @@ class Base:
             zone: The zone to prefer.
             timeout: Seconds for each call, including retries. The default depends on the call.
             discover: Whether to learn nodes, zones and the leader from the cluster.
+            memory_file: Keeps the cluster's id and newest incarnation across restarts.
         """
         listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         if login is not None and not isinstance(login, Login):
@@ -74,7 +77,8 @@ class Base:
             renewal = Renewal(as_path("certificate", certificate), as_path("private_key", private_key))
         if instance is not None:
             _instance.check("instance", instance)
-        self._settings = Settings(parsed, credentials, login, renewal, instance, zone, discover)
+        fence = Fence(None if memory_file is None else as_path("memory_file", memory_file))
+        self._settings = Settings(parsed, credentials, fence, login, renewal, instance, zone, discover)
         self._runtimes: PerProcess[Runtime] = PerProcess(partial(Runtime, self._settings))
         self._timeout = _check_timeout(timeout)
         weakref.finalize(self, _on_collected, self._runtimes)
@@ -91,6 +95,7 @@ class Base:
         zone: str | None = None,
         timeout: float | None = None,
         discover: bool = True,
+        memory_file: StrPath | None = None,
     ) -> Self:
         """Uses the same cluster, caller and instance as `twinkeep --context NAME --config CONFIG`.
 
@@ -103,6 +108,7 @@ class Base:
             settings["instance"] = instance
         if login is not None:
             settings.update(login=login, certificate=None, private_key=None, token_file=None)
+        settings["memory_file"] = memory_file
         return cls(**settings, renew_certificate=renew_certificate, timeout=timeout, discover=discover)
 
     @property
@@ -141,7 +147,7 @@ class Base:
         runtime = self._runtimes.get()
         request = Request(method, kind, message, runtime.router.state_index)
         runtime.pool.ensure_started()
-        return Call(runtime.pool, runtime.router, request, timeout or self._timeout or request.timeout, wake)
+        return Call(runtime.pool, runtime.router, request, timeout or self._timeout, wake)
 
     def _call_blocking(self, method: str, kind: Kind, values: Values, timeout: float | None) -> Any:
         """Makes a call. The asyncio client uses this in threads, for files and caches."""

@@ -31,6 +31,8 @@ PAUSE_MAX_S = 0.2
 SETTLE_S = 0.3
 # A rate-limited call is retried only with this much time left: a write that times out has an unknown outcome.
 RATE_LIMITED_TIME_LEFT_MIN_S = 0.25
+# The default timeout of a revocation that is stored, but not in force yet. It outlasts the default grace period.
+REVOCATION_TIMEOUT_S = 60.0
 _MAY_SHED = (("x-twinkeep-may-shed", "1"),)
 _RETRIED_WRITES = (errors.Unavailable, errors.DataLoss)
 _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
@@ -50,7 +52,7 @@ class Call:
         pool: Pool,
         router: Router,
         request: Request,
-        timeout: float,
+        timeout: float | None,
         wake: Callable[[], None],
         authorization: Metadata | None = None,
     ) -> None:
@@ -62,8 +64,9 @@ class Call:
         self.response: Any = None
         self._pool, self._router, self._request, self._wake = pool, router, request, wake
         self._is_write = request.kind is Kind.WRITE
-        self._timeout = timeout
-        self._deadline = time.monotonic() + timeout
+        self._has_default_timeout = timeout is None
+        self._timeout = timeout or request.timeout
+        self._deadline = time.monotonic() + self._timeout
         self._hedge_delay = router.hedge_delay(request)
         self._next_at = 0.0
         self._throttled_until = 0.0
@@ -230,6 +233,9 @@ class Call:
             self._error = error
         if failure.is_transport or (isinstance(error, errors.Unavailable) and not self._is_write):
             node.avoid()
+        if error.reason == "NOT_IN_FORCE" and self._has_default_timeout:
+            self._deadline += REVOCATION_TIMEOUT_S - self._timeout
+            self._timeout = REVOCATION_TIMEOUT_S
 
         if failure.is_transport:
             self._is_final = bool(self._tls_failures) and self._tls_failures.issuperset(self._pool.nodes)

@@ -21,6 +21,7 @@ from . import _fork
 from ._connection import Connection
 from ._credentials import Metadata
 from ._endpoint import Endpoint
+from ._fence import Fence
 from ._status import from_stream
 from ._stream import Broken, Stream
 
@@ -33,9 +34,9 @@ _CLOSED = Broken("the connection was closed")
 
 
 class Channel:
-    def __init__(self, endpoint: Endpoint, tls: ssl.SSLContext) -> None:
+    def __init__(self, endpoint: Endpoint, tls: ssl.SSLContext, fence: Fence) -> None:
         self.closed = _fork.Closed()
-        self._endpoint, self._tls = endpoint, tls
+        self._endpoint, self._tls, self._fence = endpoint, tls, fence
         self._process = _fork.current()
         self._lock = self._process.tls_lock
         self._queued: deque[Stream] = deque()
@@ -132,7 +133,8 @@ class Channel:
                     with self._lock:
                         if self.closed.is_set():
                             return
-                        connection = self._connection = Connection(sock, self._endpoint, self._tls)
+                        connection = Connection(sock, self._endpoint, self._tls, self._fence)
+                        self._connection = connection
                     self._serve(sock, connection)
             except Exception as error:  # If this thread ended, the node would never be used again.
                 if not self._process.is_inherited:

@@ -18,6 +18,7 @@ from h2.exceptions import StreamClosedError
 from h2.settings import SettingCodes
 
 from ._endpoint import Endpoint
+from ._fence import Fence, Incarnation, incarnation_of
 from ._stream import Broken, HeaderEncoder, Stream
 
 READ_BYTES = 64 << 10
@@ -32,7 +33,9 @@ _CONFIG = H2Configuration(
 
 
 class Connection:
-    def __init__(self, sock: socket.socket, endpoint: Endpoint, context: ssl.SSLContext) -> None:
+    def __init__(
+        self, sock: socket.socket, endpoint: Endpoint, context: ssl.SSLContext, fence: Fence
+    ) -> None:
         self.is_ready = False
         """Whether the node has sent its settings. In TLS 1.3, only that shows that it accepts the caller."""
         self.unsent = bytearray()
@@ -43,6 +46,8 @@ class Connection:
         name = endpoint.name or endpoint.host
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
         self._has_keys = False
+        self._fence = fence
+        self._incarnation: Incarnation | None = None
         self._authority = f"{name}:{endpoint.port}" if endpoint.name else endpoint.address
         self._uploads: list[Stream] = []
         self._h2 = H2Connection(_CONFIG)
@@ -64,6 +69,8 @@ class Connection:
     def send(self, queued: deque[Stream]) -> None:
         """Starts queued calls and sends as much as the node's limits and the socket allow."""
         h2 = self._h2
+        # Another connection may have reached a newer incarnation since.
+        self._fence.admit(self._incarnation)
         while queued and self.is_ready and len(self.streams) < h2.remote_settings.max_concurrent_streams:
             self._open(queued[0])
             queued.popleft()
@@ -73,6 +80,9 @@ class Connection:
         if not self._has_keys:
             with suppress(ssl.SSLWantReadError):
                 self._tls.do_handshake()
+                # Before the caller's certificate is sent.
+                self._incarnation = incarnation_of(self._tls.getpeercert())
+                self._fence.admit(self._incarnation)
                 self._has_keys = True
         if self._has_keys and (data := h2.data_to_send()):
             self._tls.write(data)
@@ -83,6 +93,7 @@ class Connection:
 
     def receive(self, changed: list[Stream]) -> bool:
         """Reads the socket and returns whether it had data. Adds the streams to wake to `changed`."""
+        self._fence.admit(self._incarnation)
         try:
             data = self._socket.recv(READ_BYTES)
         except BlockingIOError:

@@ -60,8 +60,8 @@ class _Base:
             max_messages: Messages that one data key encrypts.
             max_bytes: Bytes that one data key encrypts. Its first message may be longer.
             max_keys: Data keys that are kept for decryption.
-            allowed_keys: Ids of the only keys to use. Without them, an alias decrypts a message under any
-                key that the caller may decrypt with.
+            allowed_keys: Ids of the only keys to use. Without them, an alias decrypts a message under a
+                key that has or had that alias.
         """
         limits = {
             "max_age": max_age,
@@ -120,8 +120,10 @@ class _Base:
 
     def _unwrap(self, wrapped: bytes) -> _Key:
         expires = time.monotonic() + self._max_age
-        # An alias may have moved since the message was encrypted. The wrapped key names its own key.
-        pinned = {} if "alias/" in self._key_id else {"key_id": self._key_id}
+        # The wrapped key names its own key, which either the list or the service checks.
+        is_alias = "alias/" in self._key_id
+        is_listed = is_alias and self._allowed_keys is not None
+        pinned = {} if is_listed else {"key_id": self._key_id, "accept_former_key": is_alias}
         response = self._call(DECRYPT, ciphertext=wrapped, **pinned)
         return self._keep(_Key(check_unwrapped_key(response.plaintext), wrapped, expires))
 

@@ -5,12 +5,13 @@ import inspect
 import io
 import os
 import stat
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
+from ._draft import drafting, follow, set_mode
 from ._file_format import Metadata, Read, is_file_name
 from ._files import StrPath
 from .errors import InvalidArgument
@@ -56,49 +57,21 @@ def writing(
         if flush := getattr(destination, "flush", None):
             flush()
         return
-    path = os.path.realpath(destination)
-    if os.path.exists(path) and not os.path.isfile(path):
-        raise InvalidArgument(f"destination {path!r} is not a regular file; open it and pass the stream")
-    if os.path.exists(path) and not overwrite:
-        raise _exists(path)
-    descriptor, temporary = tempfile.mkstemp(prefix=".twinkeep-", dir=os.path.dirname(path))
-    try:
-        with open(descriptor, "wb") as file:
-            yield partial(_write, file)
-            file.flush()
-            if restored.mode is not None:
-                os.chmod(temporary, restored.mode & 0o777)
-            if restored.modified_ns is not None:
-                with suppress(OverflowError):
-                    os.utime(temporary, ns=(restored.modified_ns,) * 2)
-            os.fsync(descriptor)
-        _publish(temporary, path, overwrite)
-    finally:
-        with suppress(FileNotFoundError):
-            os.unlink(temporary)
-
-
-def _publish(temporary: str, path: str, overwrite: bool) -> None:
-    if overwrite:
-        os.replace(temporary, path)
-    else:
-        try:
-            os.link(temporary, path)
-        except OSError:
-            if os.path.lexists(path):
-                raise _exists(path) from None
-            os.replace(temporary, path)  # This file system has no hard links.
-    # The caller may delete the source next. Windows and unreadable directories cannot be synced.
-    with suppress(PermissionError):
-        directory = os.open(os.path.dirname(path), os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
-
-
-def _exists(path: str) -> FileExistsError:
-    return FileExistsError(errno.EEXIST, "the destination exists; pass overwrite=True to replace it", path)
+    if os.path.exists(destination) and not os.path.isfile(destination):
+        shown = os.fspath(destination)
+        raise InvalidArgument(f"destination {shown!r} is not a regular file; open it and pass the stream")
+    path = follow(Path(destination))
+    if path.exists() and not overwrite:
+        why = "the destination exists; pass overwrite=True to replace it"
+        raise FileExistsError(errno.EEXIST, why, str(path))
+    with drafting(path, overwrite=overwrite) as file:
+        yield partial(_write, file)
+        file.flush()
+        if restored.mode is not None:
+            set_mode(file, restored.mode & 0o777)
+        if restored.modified_ns is not None and os.utime in os.supports_fd:
+            with suppress(OverflowError):
+                os.utime(file.fileno(), ns=(restored.modified_ns,) * 2)
 
 
 def _check_stream(name: str, stream: object, method: str) -> None:

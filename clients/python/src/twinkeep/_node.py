@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 
 from ._channel import Channel
 from ._endpoint import Endpoint
+from ._fence import Fence
 from ._schema import message_class
 from .errors import Error
 
@@ -36,7 +37,7 @@ class NodeStatus:
 
 
 class Node:
-    def __init__(self, endpoint: Endpoint, tls: ssl.SSLContext) -> None:
+    def __init__(self, endpoint: Endpoint, tls: ssl.SSLContext, fence: Fence) -> None:
         self.address = endpoint.address
         self.zone = endpoint.zone
         self.is_healthy: bool | None = None
@@ -46,7 +47,7 @@ class Node:
         self.slow_until = 0.0
         self.attempts = 0
         self.open_attempts = 0
-        self.channel = Channel(endpoint, tls)
+        self.channel = Channel(endpoint, tls, fence)
         threading.Thread(target=self._watch_health, name="twinkeep-health", daemon=True).start()
 
     def avoid(self) -> None:

@@ -15,6 +15,7 @@ from . import _fork, errors
 from ._channel import Channel
 from ._credentials import Credentials, Metadata
 from ._endpoint import Endpoint
+from ._fence import Fence
 from ._node import Node, log
 from ._schema import message_class
 from ._session import Session
@@ -37,6 +38,7 @@ class Pool:
         self,
         endpoints: list[Endpoint],
         credentials: Credentials,
+        fence: Fence,
         session: Session | None,
         discover: bool,
         parent: "Pool | None",
@@ -44,6 +46,7 @@ class Pool:
         """A forked child starts with its parent's addresses: the configured ones may be down by then."""
         self.process = _fork.current()
         self.credentials = credentials
+        self._fence = fence
         self.session = session
         # Each runs in its own thread from the first call until `closed` is set.
         self.tasks: list[Callable[[], None]] = []
@@ -118,7 +121,7 @@ class Pool:
         existing = {} if reconnect else {node.address: node for node in self.nodes}
         nodes = []
         for endpoint in list(wanted.values())[:NODES_MAX]:
-            node = existing.get(endpoint.address) or Node(endpoint, self.credentials.tls)
+            node = existing.get(endpoint.address) or Node(endpoint, self.credentials.tls, self._fence)
             member = members.get(node.address)
             node.zone = endpoint.zone or (member.zone if member else None)
             node.is_draining = bool(member and member.draining)

@@ -2,8 +2,6 @@
 
 import os
 import random
-import stat
-import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +11,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from ._draft import drafting, follow, keep_readers
 from ._files import read_text
 from ._fork import Closed
 from ._node import log
@@ -98,33 +97,14 @@ class Renewal:
 
     def _save(self, chain: str, suffix: str) -> None:
         """Replaces the certificate, or its neighbor with a suffix, keeping its owner, group and mode."""
-        (path, old), pid = self._target(), os.getpid()
-        descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
-        try:
-            with open(descriptor, "w", encoding="utf-8") as file:
-                _give(descriptor, old, path)
-                # Not by name, because another user of the directory could put a link there.
-                os.chmod(descriptor if os.chmod in os.supports_fd else name, stat.S_IMODE(old.st_mode))
-                file.write(chain)
-                file.flush()
-                os.fsync(descriptor)
-            os.replace(name, f"{path}{suffix}")
-        finally:
-            # A green thread that a fork has copied must leave its parent's file alone.
-            if os.getpid() == pid:
-                Path(name).unlink(missing_ok=True)
+        path, old = self._target()
+        with drafting(Path(f"{path}{suffix}"), overwrite=True) as file:
+            keep_readers(file, old)
+            file.write(chain.encode())
 
     def _target(self) -> tuple[Path, os.stat_result]:
         """Returns the file to replace, and its status."""
-        named = self._certificate.lstat()
-        if not stat.S_ISLNK(named.st_mode):
-            return self._certificate, named
-        # That user could make root overwrite any certificate.
-        if named.st_uid != 0 and os.geteuid() == 0:
-            raise ConfigError(
-                "it is another user's symbolic link; give the file's own path, or run as that user"
-            )
-        path = Path(os.path.realpath(self._certificate))
+        path = follow(self._certificate)
         return path, path.stat()
 
     def _check(self, chain: str, source: str) -> None:
@@ -148,15 +128,3 @@ class Renewal:
 def _validity(chain: str) -> tuple[float, float]:
     certificate = x509.load_pem_x509_certificate(chain.encode())
     return certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
-
-
-def _give(descriptor: int, old: os.stat_result, path: Path) -> None:
-    if not hasattr(os, "fchown"):
-        return
-    try:
-        os.fchown(descriptor, old.st_uid, old.st_gid)
-    except PermissionError:
-        # Only root can give a file away. Giving up would let the certificate expire for everyone.
-        with suppress(PermissionError):
-            os.fchown(descriptor, -1, old.st_gid)
-        log.warning("the certificate %s gets another owner or group", path)

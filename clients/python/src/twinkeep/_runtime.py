@@ -10,6 +10,7 @@ from typing import Any
 from ._call import Call
 from ._credentials import Credentials, Metadata
 from ._endpoint import Endpoint
+from ._fence import Fence
 from ._login import Login
 from ._pool import Pool
 from ._renewal import Renewal
@@ -22,6 +23,7 @@ from ._session import Session
 class Settings:
     endpoints: list[Endpoint]
     credentials: Credentials
+    fence: Fence
     login: Login | None
     renewal: Renewal | None
     instance: str | None
@@ -40,6 +42,7 @@ class Runtime:
         self.pool: Pool = Pool(
             settings.endpoints,
             settings.credentials,
+            settings.fence,
             session,
             settings.discover,
             parent.pool if parent else None,

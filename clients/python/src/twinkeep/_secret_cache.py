@@ -48,7 +48,8 @@ class _Base:
         Args:
             client: The client that reads the secrets.
             max_age: Seconds after which a value is read again.
-            max_stale: Further seconds for which a value is served while the service is unavailable.
+            max_stale: Further seconds for which a value is served while the service is unavailable. A
+                value under a fail-closed key gets none.
             max_secrets: Values that are kept.
         """
         for name, value in {"max_age": max_age, "max_stale": max_stale, "max_secrets": max_secrets}.items():
@@ -58,8 +59,10 @@ class _Base:
         self._caches: PerProcess[Cache[_Name, _Entry]] = PerProcess(partial(Cache, max_secrets))
 
     def _usable(self, name: _Name) -> _Entry | None:
-        entry = self._caches.get().get(name)
-        return entry if entry and time.monotonic() < entry.read_at + self._max_age + self._max_stale else None
+        if not (entry := self._caches.get().get(name)):
+            return None
+        stale = 0.0 if entry.response.fail_closed else self._max_stale
+        return entry if time.monotonic() < entry.read_at + self._max_age + stale else None
 
     def _cached(self, name: _Name) -> _Entry | None:
         """Returns the value if it is not due, or if another caller is already reading the next one."""

@@ -7,11 +7,11 @@ use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use twinkeep_sysmem::file::Replacement;
+use twinkeep_sysmem::draft::{Draft, Existing};
 
 /// The next contents of a file. Dropping it before [`Self::commit`] leaves the file unchanged.
 pub(crate) struct AtomicFile {
-    replacement: Replacement,
+    draft: Draft,
     target: PathBuf,
 }
 
@@ -19,12 +19,10 @@ impl AtomicFile {
     pub(crate) fn create(target: &Path, mode: u32) -> anyhow::Result<Self> {
         let create = || -> io::Result<Self> {
             Self::check(target)?;
-            // With a fixed name, the next write removes a secret that a crash left behind.
-            let replacement =
-                Replacement::create(target, &hidden_sibling(target, ".twinkeep-new"), mode)?;
+            let draft = Draft::create(target, mode)?;
             // Overrides the umask.
-            replacement.file().set_permissions(Permissions::from_mode(mode))?;
-            Ok(Self { replacement, target: target.to_owned() })
+            draft.file().set_permissions(Permissions::from_mode(mode))?;
+            Ok(Self { draft, target: target.to_owned() })
         };
         create().with_context(|| format!("cannot write {}", target.display()))
     }
@@ -36,8 +34,8 @@ impl AtomicFile {
         gid: Option<u32>,
         mode: u32,
     ) -> io::Result<()> {
-        fchown(self.replacement.file(), uid, gid)?;
-        self.replacement.file().set_permissions(Permissions::from_mode(mode))
+        fchown(self.draft.file(), uid, gid)?;
+        self.draft.file().set_permissions(Permissions::from_mode(mode))
     }
 
     /// Fails if the path exists and must not be replaced.
@@ -54,7 +52,7 @@ impl AtomicFile {
         contents: impl AsRef<[u8]> + Send + 'static,
     ) -> anyhow::Result<()> {
         let failure = format!("cannot write {}", self.target.display());
-        tokio::task::spawn_blocking(move || self.replacement.commit(contents.as_ref()))
+        tokio::task::spawn_blocking(move || self.draft.commit(contents.as_ref(), Existing::Replace))
             .await?
             .context(failure)
     }

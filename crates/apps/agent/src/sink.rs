@@ -1,6 +1,5 @@
 //! The `[[sink]]` entries, which keep a login's token in a file for other programs.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -95,7 +94,7 @@ impl Config {
 fn create_directories(dir: &Path) -> std::io::Result<()> {
     let is_missing = |one: &&Path| !one.as_os_str().is_empty() && !one.exists();
     let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
-    fs::create_dir_all(dir)?;
+    twinkeep_sysmem::draft::create_folder(dir, 0o755)?;
     missing.into_iter().try_for_each(|one| {
         // Through a descriptor, so that root follows no link that has replaced the directory.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -202,6 +201,8 @@ impl Module for Sinks {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[tokio::test]

@@ -26,13 +26,13 @@
 //! | exit code | meaning                                                                |
 //! |----------:|------------------------------------------------------------------------|
 //! | 0         | success                                                                   |
-//! | 1         | file, configuration or internal service error; invalid signature; `doctor` warnings |
+//! | 1         | file, configuration or internal service error; a failed check; a skipped part |
 //! | 2         | usage error, or the service rejected the request as invalid               |
 //! | 3         | permission denied, unknown caller, or certificate rejected                |
 //! | 4         | state conflict: not found, already exists, disabled, changed concurrently |
 //! | 5         | unavailable, and nothing was changed: retry                               |
 //! | 6         | outcome unknown, the operation may have been applied: check before retrying |
-//! | 7         | bootstrap, a restore, a drain or a root key ceremony is waiting: run it again |
+//! | 7         | pending: accepted, but not finished or not in force everywhere: run it again |
 //! | 126, 127  | the command of `secret exec` cannot be run, or was not found              |
 //! | 128 + n   | terminated by signal n, such as Ctrl-C; no partial file is left           |
 
@@ -72,6 +72,7 @@ use crate::commands::{
 use crate::context::Context;
 use crate::invocation::{Invocation, requested_format};
 use crate::ui::exit;
+use crate::ui::outcome::{Cause, Outcome};
 
 /// Command-line client for Twinkeep, a two-zone key management service.
 ///
@@ -192,7 +193,7 @@ async fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     let invocation = match Invocation::parse(words.clone()) {
         Ok(invocation) => invocation,
-        Err(error) => return exit::report_usage(&error, requested_format(&words)),
+        Err(error) => return exit::report_usage(&error, requested_format(&words)).into(),
     };
     let level = if invocation.group() == "agent" { Level::INFO } else { Level::ERROR };
     let filter = EnvFilter::builder().with_default_directive(level.into());
@@ -205,16 +206,17 @@ async fn main() -> ExitCode {
         .init();
     let ended = run(&invocation).await;
     let is_log_written = twinkeep_log::flush();
-    ended.unwrap_or_else(|error| {
+    let outcome = ended.unwrap_or_else(|error| {
         if !is_log_written {
             // The report would block too, and keep the failed agent from being restarted.
-            return ExitCode::FAILURE;
+            return Outcome::Refused(Cause::Failed);
         }
         exit::report(&error, invocation.context.format(), |call| invocation.hint(call))
-    })
+    });
+    ui::effect::outcome(outcome).into()
 }
 
-async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
+async fn run(invocation: &Invocation) -> anyhow::Result<Outcome> {
     let context = &invocation.context;
     let command = Box::pin(invocation.resolve()).await?;
     match command {
@@ -262,7 +264,7 @@ async fn run(invocation: &Invocation) -> anyhow::Result<ExitCode> {
         Command::Completions(command) => command.run(&mut help::command())?,
         Command::Man(command) => command.run(context.format(), help::command())?,
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Outcome::Done)
 }
 
 #[cfg(test)]

@@ -14,13 +14,13 @@ use crate::ui::output::{Format, said};
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  file, configuration or internal service error; invalid signature; `doctor` warnings
+  1  file, configuration or internal service error; a failed check; a skipped part
   2  usage error, or the service rejected the request as invalid
   3  permission denied, unknown caller, or certificate rejected
   4  state conflict: not found, already exists, disabled, changed concurrently
   5  unavailable, and nothing was changed: retry
   6  outcome unknown, the operation may have been applied: check before retrying
-  7  bootstrap, a restore, a drain or a root key ceremony is waiting: run it again
+  7  pending: accepted, but not finished or not in force everywhere: run it again
   126, 127  the command of `secret exec` cannot be run, or was not found
   128 + n  terminated by signal n, such as Ctrl-C; no partial file is left";
 

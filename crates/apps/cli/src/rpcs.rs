@@ -28,6 +28,8 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("CancelKeyDeletion", Command("key cancel-deletion")),
     ("SetDeletionProtection", Command("key protect")),
     ("SetKeyCertificate", Command("key set-certificate")),
+    ("SetKeyGracePeriod", Command("key set-grace")),
+    ("SetInstanceGracePeriod", Command("instance set-grace")),
     ("SetMinKeyVersions", Command("key set-min-versions")),
     ("DeleteKeyMaterial", Command("key delete-material")),
     ("TagKey", Command("key tag")),

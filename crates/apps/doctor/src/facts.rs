@@ -34,6 +34,8 @@ pub struct Facts {
     pub cluster_version: u32,
     /// `None` if no snapshots are scheduled.
     pub snapshot_schedule: Option<ScheduleView>,
+    /// Whether an operator has chosen to have no schedule.
+    pub backup_disabled: bool,
     /// The profile in the replicated state.
     pub timing_profile: TimingProfile,
     /// Operators of the cluster; `None` if no node said.
@@ -109,6 +111,8 @@ pub struct NodeReport {
     pub is_disk_confirmed: bool,
     /// Whether the node holds a freshness lease.
     pub is_fresh: bool,
+    /// The seconds left of an operator's override for a lost quorum; 0 without one.
+    pub keep_serving_s: u32,
     /// Whether it votes and acknowledges: it has met whom it has to since it started.
     pub takes_part: bool,
     /// The software version.

@@ -120,15 +120,15 @@ impl Session {
         self.warnings.lock().push(Warning { summary, detail });
     }
 
-    /// Warns of the zones that a revocation has not reached.
-    pub(crate) fn warn_pending(&self, zones: &[v1::PendingZone]) {
-        for v1::PendingZone { zone, until_unix_ms } in zones {
-            let until = crate::model::time::format(*until_unix_ms).unwrap_or_default();
-            self.warn(
-                format!("The change is not in effect in zone {zone} yet"),
-                format!("An unreachable node there may use its old state until {until}."),
-            );
-        }
+    /// Fails if a revocation is pending in any zone.
+    pub(crate) fn require_in_force(zones: &[v1::PendingZone]) -> anyhow::Result<()> {
+        let Some(last) = zones.iter().max_by_key(|zone| zone.until_unix_ms) else { return Ok(()) };
+        let until = crate::model::time::format(last.until_unix_ms).unwrap_or_default();
+        anyhow::bail!(
+            "the change is stored, but not in force in zone {}: an unreachable node there has a \
+             long grace period, and may use its old state until {until}",
+            last.zone
+        )
     }
 
     pub(crate) fn warnings(self) -> Vec<Warning> {

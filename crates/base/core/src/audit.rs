@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::clock::UnixMs;
+use crate::defaults;
 use crate::id::{DestinationId, InstanceId, NodeId, Revision};
 use crate::name::CallerName;
 use crate::record::index::Indexed;
@@ -28,7 +29,7 @@ pub struct Retention {
 
 impl Retention {
     /// What a new cluster starts with.
-    pub const INITIAL: Self = Self { max_bytes: Some(4 << 30), max_age_s: None };
+    pub const INITIAL: Self = Self { max_bytes: Some(defaults::AUDIT_BYTES_MAX), max_age_s: None };
     /// Smallest size limit.
     pub const BYTES_MIN: u64 = 4 << 20;
     /// Smallest age limit.

@@ -39,12 +39,8 @@ pub struct Plan {
 impl Plan {
     /// Allowed intervals.
     pub const INTERVAL_S: RangeInclusive<u32> = 1..=30 * 86_400;
-    /// The default interval.
-    pub const INTERVAL_DEFAULT_S: u32 = 86_400;
     /// The largest `keep`.
     pub const KEEP_MAX: u32 = 10_000;
-    /// The default `keep`.
-    pub const KEEP_DEFAULT: u32 = 30;
 
     /// Tells whether the log is shipped too.
     #[must_use]
@@ -153,6 +149,13 @@ impl Backups {
     /// [`Fault`] when the store fails.
     pub fn current(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
         Ok(Self::load(state, &())?.unwrap_or(Self { schedule: None, revision: Revision::FIRST }))
+    }
+
+    /// Tells whether an operator has chosen to have no schedule. A cluster whose backup nobody has
+    /// set or disabled still has the first revision.
+    #[must_use]
+    pub fn is_disabled(&self) -> bool {
+        self.schedule.is_none() && self.revision != Revision::FIRST
     }
 
     /// Pauses the schedule of a restored cluster.

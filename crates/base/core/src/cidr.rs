@@ -18,7 +18,15 @@ impl Cidr {
         self.0.contains(&address.to_canonical())
     }
 
-    pub(crate) fn overlaps(self, other: Self) -> bool {
+    /// Tells whether the range has every address of another.
+    #[must_use]
+    pub fn includes(self, other: Self) -> bool {
+        self.0.contains(&other.0)
+    }
+
+    /// Tells whether two ranges share an address.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
         self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 

@@ -30,17 +30,26 @@ pub enum WhenStale {
 }
 
 impl WhenStale {
-    /// What holds for a key when neither it nor its instance says anything.
-    pub const DEFAULT: Self = Self::Grace { seconds: 3600 };
+    /// What holds for a key when neither it nor its instance says anything. A revocation waits out
+    /// a period up to this one.
+    pub const DEFAULT: Self = Self::Grace { seconds: crate::defaults::GRACE_S };
+    /// The default below cluster version 27.
+    pub const FORMER_DEFAULT: Self = Self::Grace { seconds: 3600 };
     /// Longest grace, in seconds: a day.
     pub const GRACE_SECONDS_MAX: u32 = 24 * 3600;
 
-    /// Returns how old the state may be beyond the lease; zero for none at all.
+    /// Returns how old the state may be once the lease has expired; zero for none at all.
     #[must_use]
     pub const fn grace(self) -> Duration {
+        Duration::from_secs(self.seconds() as u64)
+    }
+
+    /// Returns [`Self::grace`] in seconds.
+    #[must_use]
+    pub const fn seconds(self) -> u32 {
         match self {
-            Self::FailClosed => Duration::ZERO,
-            Self::Grace { seconds } => Duration::from_secs(seconds as u64),
+            Self::FailClosed => 0,
+            Self::Grace { seconds } => seconds,
         }
     }
 }

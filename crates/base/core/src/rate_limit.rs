@@ -1,5 +1,6 @@
 //! The rate limits of control calls. They are replicated, and each node enforces them on its own.
 
+use crate::defaults;
 use crate::id::Revision;
 use crate::record::impl_record;
 
@@ -21,10 +22,13 @@ pub struct RateLimits {
 }
 
 impl RateLimits {
-    /// The limits of a new cluster. `apply` stores them, so other values need a new cluster
-    /// version. A caller gets half of an instance's rate, and so cannot exhaust the instance alone.
-    pub const INITIAL: Self =
-        Self { instance_writes: 200, instance_reads: 2000, caller_writes: 100, caller_reads: 1000 };
+    /// The limits of a new cluster.
+    pub const INITIAL: Self = Self {
+        instance_writes: defaults::INSTANCE_WRITES_PER_S,
+        instance_reads: defaults::INSTANCE_READS_PER_S,
+        caller_writes: defaults::CALLER_WRITES_PER_S,
+        caller_reads: defaults::CALLER_READS_PER_S,
+    };
 }
 
 /// The stored limits. A cluster that an earlier release created may lack them until its version

@@ -12,7 +12,8 @@
 //! kind of a CA is a type: `Authority<Callers>` has no method that certifies a node.
 //!
 //! Certificates follow RFC 5280: random serial numbers of 16 bytes, critical basic constraints and
-//! key usage, key identifiers, a critical list of names where the subject is empty.
+//! key usage, key identifiers, a critical list of names where the subject is empty. A caller's
+//! certificate that cannot be renewed has the subject `OU=not renewable`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -34,7 +35,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, Roots};
 use twinkeep_core::state::{Fault, Read};
 
-use crate::certificate::{GENERATION_PREFIX, parse, sha256, unix};
+use crate::certificate::{GENERATION_PREFIX, NOT_RENEWABLE, parse, sha256, unix};
 use crate::identity::Identity;
 use crate::key::{KeyError, PrivateKey, PublicKey};
 
@@ -102,6 +103,7 @@ pub fn trusted_roots<P: Purpose>(
 pub struct Validity {
     not_before_unix: u64,
     not_after_unix: u64,
+    is_final: bool,
 }
 
 impl Validity {
@@ -114,7 +116,14 @@ impl Validity {
         Self {
             not_before_unix: now_unix.saturating_sub(Self::CLOCK_SKEW.as_secs()),
             not_after_unix: now_unix.saturating_add(lifetime.as_secs()),
+            is_final: false,
         }
+    }
+
+    /// Sets whether the certificate is marked as not renewable.
+    #[must_use]
+    pub fn final_if(self, is_final: bool) -> Self {
+        Self { is_final, ..self }
     }
 
     /// Ends then, if it would end later: no certificate outlives the authority's own.
@@ -328,6 +337,9 @@ where
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = P::USAGES.to_vec();
         params.subject_alt_names = names;
+        if validity.is_final {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, NOT_RENEWABLE);
+        }
         params.use_authority_key_identifier_extension = true;
         let issuer = Issuer::from_ca_cert_der(&self.root, &self.key);
         issuer

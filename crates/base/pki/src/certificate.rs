@@ -18,6 +18,8 @@ pub type SpkiSha256 = [u8; 32];
 
 /// Precedes the generation in the common name of a CA.
 pub(crate) const GENERATION_PREFIX: &str = "generation ";
+/// The organizational unit in the subject of a certificate that cannot be renewed.
+pub(crate) const NOT_RENEWABLE: &str = "not renewable";
 
 /// Why a certificate is not one of ours.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +53,8 @@ pub struct Facts {
     pub serial: Serial,
     /// The generation of the CA that the certificate names as its issuer.
     pub generation: u32,
+    /// Whether it is marked as not renewable.
+    pub is_final: bool,
 }
 
 impl Facts {
@@ -66,7 +70,9 @@ impl Facts {
             .rev()
             .zip(x509.raw_serial().iter().rev())
             .for_each(|(ours, theirs)| *ours = *theirs);
+        let unit = x509.subject().iter_organizational_unit().next();
         Ok(Self {
+            is_final: unit.and_then(|unit| unit.as_str().ok()) == Some(NOT_RENEWABLE),
             serial: Serial(serial),
             generation: issuer_generation(&x509).unwrap_or(0),
             identity: only_uri(&x509)?.parse()?,
@@ -88,7 +94,7 @@ impl Facts {
             description: Description::default(),
             renewal_of: None,
             generation: (self.generation > 0).then_some(self.generation),
-            is_final: false,
+            is_final: self.is_final,
         }
     }
 
@@ -106,6 +112,11 @@ impl Facts {
 /// [`InvalidCertificate::Encoding`].
 pub fn end_unix(certificate: &CertificateDer<'_>) -> Result<u64, InvalidCertificate> {
     unix(parse(certificate)?.validity().not_after)
+}
+
+/// Returns the serial number of any CA's certificate, as colon-separated hex.
+pub(crate) fn serial_text(certificate: &CertificateDer<'_>) -> Result<String, InvalidCertificate> {
+    Ok(parse(certificate)?.raw_serial_as_string())
 }
 
 /// Returns the first second of a certificate's validity, unix seconds.

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::{end_unix, start_unix};
+use crate::certificate::{end_unix, serial_text, start_unix};
 use crate::credential::{
     CredentialError, certified, chain_from_pem, read_file, read_key, tls_key_from_pem,
 };
@@ -36,8 +36,22 @@ impl SuppliedCertificate {
     /// # Errors
     /// [`CredentialError`] with the first problem.
     pub fn reload(&self) -> Result<(), CredentialError> {
-        self.current.store(Arc::new(read(&self.chain, &self.key)?));
+        self.load(&self.chain, &self.key)
+    }
+
+    /// As [`Self::reload`], from other files.
+    ///
+    /// # Errors
+    /// [`CredentialError`] with the first problem.
+    pub fn load(&self, chain: &Path, key: &Path) -> Result<(), CredentialError> {
+        self.current.store(Arc::new(read(chain, key)?));
         Ok(())
+    }
+
+    /// Returns the certificate's serial number, as colon-separated hex.
+    #[must_use]
+    pub fn serial(&self) -> Option<String> {
+        serial_text(self.current.load().cert.first()?).ok()
     }
 
     /// Returns the first second of the certificate's validity.

@@ -693,6 +693,21 @@ fn timing_profile_keeps_its_bytes() {
 }
 
 #[test]
+fn grace_periods_keep_their_bytes() {
+    use twinkeep_core::grace::{Extent, FormerGrace, KeyGrace};
+    let CreateKey { id: key, instance, .. } = new_key();
+    let former = |extent| FormerGrace { extent, seconds: 3600, index: 7 };
+    let extents = [Extent::Cluster, Extent::Instance(instance), Extent::Key(instance, key)];
+    let edits = (
+        twinkeep_core::lifecycle::LifecycleEdit::SetGrace(Some(WhenStale::FailClosed)),
+        twinkeep_core::instance::InstanceEdit::SetGrace(None),
+        Command::ForgetGrace { upto: 7 },
+    );
+    let records = (KeyGrace { instance, seconds: 60, key }, extents.map(former).to_vec());
+    check("grace-periods", &(edits, records));
+}
+
+#[test]
 fn rate_limits_keep_their_bytes() {
     use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
     let set = |expected| Command::SetRateLimits { to: RateLimits::INITIAL, expected };

@@ -6,75 +6,26 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Replaces `target` atomically and durably; see [`Replacement::create`].
+use crate::draft::{Draft, Existing};
+
+/// Replaces one of a node's own files atomically and durably, through `temporary`. That path must
+/// be in the target's directory and have no other writer. Other programs use a [`Draft`].
 pub fn replace(target: &Path, temporary: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    Replacement::create(target, temporary, mode)?.commit(contents)
-}
-
-/// The next contents of a file. Dropping it removes the temporary file and leaves the target
-/// unchanged.
-#[derive(Debug)]
-pub struct Replacement {
-    file: File,
-    target: PathBuf,
-    temporary: PathBuf,
-    is_renamed: bool,
-}
-
-impl Replacement {
-    /// Creates `temporary`, which must be in the target's directory and have no other writer. A
-    /// file that a crash left there is removed first.
-    pub fn create(target: &Path, temporary: &Path, mode: u32) -> io::Result<Self> {
-        // If something is still there, opening fails and reports it.
+    // A crash may have left it. If something is still there, opening fails and reports it.
+    let _ = fs::remove_file(temporary);
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(temporary)?;
+    let written = file.write_all(contents).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(temporary, target)).inspect_err(|_| {
         let _ = fs::remove_file(temporary);
-        let file = open_new(temporary, mode)?;
-        Ok(Self {
-            file,
-            target: target.to_owned(),
-            temporary: temporary.to_owned(),
-            is_renamed: false,
-        })
-    }
-
-    /// Returns the temporary file.
-    #[must_use]
-    pub fn file(&self) -> &File {
-        &self.file
-    }
-
-    /// Replaces the target atomically and durably.
-    pub fn commit(self, contents: &[u8]) -> io::Result<()> {
-        let target = self.target.clone();
-        self.rename(contents)?;
-        sync_parent(&target)
-    }
-
-    /// Replaces the target atomically. A power cut can undo this until [`sync_parent`] returns.
-    pub fn rename(mut self, contents: &[u8]) -> io::Result<()> {
-        self.file.write_all(contents)?;
-        self.file.sync_all()?;
-        fs::rename(&self.temporary, &self.target)?;
-        self.is_renamed = true;
-        Ok(())
-    }
+    })?;
+    sync_parent(target)
 }
 
-impl Drop for Replacement {
-    fn drop(&mut self) {
-        if !self.is_renamed {
-            let _ = fs::remove_file(&self.temporary);
-        }
-    }
-}
-
-/// Durably creates a file. Fails if the path exists.
+/// Creates a file atomically and durably. Fails if the path exists.
 pub fn create_new(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    let mut file = open_new(path, mode)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    sync_parent(path)
+    Draft::create(path, mode)?.commit(contents, Existing::Refuse)
 }
 
 /// Durably creates a directory and its missing parents. Succeeds if the directory exists.
@@ -109,10 +60,6 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
-fn open_new(path: &Path, mode: u32) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(mode).open(path)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! - [`heap::Wiping`], a global allocator that overwrites what is freed.
 //! - [`time_slice`], which is no matter of memory: how long the kernel lets a thread run at a time.
 //! - [`mod@file`]: atomic and durable file operations.
+//! - [`draft`]: files that have no name until they are complete.
 //! - [`signal`]: handlers that respect the signals that were ignored at start.
 //! - [`aws_lc`]: the few calls of aws-lc that `aws-lc-rs` does not wrap.
 //!
@@ -24,6 +25,7 @@
 
 pub mod arena;
 pub mod aws_lc;
+pub mod draft;
 pub mod file;
 pub mod heap;
 mod mapping;

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use twinkeep_proto::metadata;
 
-use super::{ATTEMPTS_MAX, CallState, Cause, FinishedAttempt, NextStep, checked};
+use super::{ATTEMPTS_MAX, CallState, Cause, FinishedAttempt, NextStep, REVOCATION_LIMIT, checked};
 use crate::error::{is_transport_error, never_sent, not_done, retry_after};
 use crate::jitter::jitter;
 use crate::message::{ResponseMessage, Unserved};
 use crate::node::Node;
-use crate::reason::{is_concurrent_change, is_rate_limited, is_shed};
+use crate::reason::{is_concurrent_change, is_not_in_force, is_rate_limited, is_shed};
 use crate::refusal::{Refusal, Refuser};
 
 /// Terraform applies ten changes at a time, and each may change the caller's own access.
@@ -21,6 +21,8 @@ const CONFLICT_ATTEMPTS_MAX: u32 = 10;
 /// A rate-limited call is retried only with this much time left: a write that runs into its
 /// deadline has an unknown outcome.
 const RATE_LIMITED_TIME_LEFT_MIN: Duration = Duration::from_millis(250);
+/// A node gives up on a revocation shortly before the deadline, and would do so again at once.
+const REVOCATION_TIME_LEFT_MIN: Duration = Duration::from_secs(1);
 
 impl<A: ResponseMessage> CallState<'_, A> {
     pub(super) fn on_result(&mut self, finished: FinishedAttempt<A>) -> Result<A, NextStep> {
@@ -131,6 +133,7 @@ impl<A: ResponseMessage> CallState<'_, A> {
                 let counted = if safety.writes() { self.hsm_failures } else { self.attempts };
                 if counted < ATTEMPTS_MAX { self.retry_unless_pinned() } else { NextStep::Wait }
             }
+            Code::Unavailable if is_not_in_force(status) => self.on_not_in_force(),
             Code::Unavailable => {
                 let unknown = safety.writes() && !not_done(status);
                 self.maybe_done |= unknown;
@@ -221,6 +224,16 @@ impl<A: ResponseMessage> CallState<'_, A> {
         if self.options.safety.crypto() {
             node.failed();
         }
+    }
+
+    /// Repeats a revocation that is stored, even if the call is pinned: any node can wait for it.
+    fn on_not_in_force(&mut self) -> NextStep {
+        self.maybe_done = true;
+        if self.options.is_default_limit && !self.is_settling {
+            (self.limit, self.deadline) = (REVOCATION_LIMIT, self.started + REVOCATION_LIMIT);
+        }
+        let has_time = Instant::now() + REVOCATION_TIME_LEFT_MIN < self.deadline;
+        if has_time && self.options.safety.repeats() { NextStep::Retry } else { NextStep::Wait }
     }
 
     /// Waits out a rate limit until the deadline. The node changed nothing, so every kind of call

@@ -28,7 +28,7 @@ impl<A: ResponseMessage> CallState<'_, A> {
             let others = (self.refused.len() + unreachable.count()).saturating_sub(1);
             return Some(Error::CertificateRefused { refusal, others });
         }
-        let (attempts, limit) = (self.attempts.max(1), self.options.limit);
+        let (attempts, limit) = (self.attempts.max(1), self.limit);
         let error = Error::of(status, attempts, outcome, limit, self.shared.request_ids);
         // This node's rejection says nothing about an earlier attempt on another node, which may
         // have applied the write.
@@ -62,7 +62,7 @@ impl<A: ResponseMessage> CallState<'_, A> {
             (Some(last), None) => last.reworded(last.to_string()),
             (None, _) => "the nodes that were tried did not respond".into(),
         };
-        Error::DeadlineExceeded { limit: self.options.limit, message, outcome }
+        Error::DeadlineExceeded { limit: self.limit, message, outcome }
     }
 
     fn outcome(&self) -> Outcome {

@@ -163,7 +163,8 @@ impl Sim {
             sim.seen.lock().push(seen);
             play(behavior).boxed()
         };
-        let options = CallOptions { safety, limit, pinned: None, needs_login: true };
+        let options =
+            CallOptions { safety, limit, is_default_limit: true, pinned: None, needs_login: true };
         let (started, first_attempt) = (Instant::now(), FirstAttempt::NotStarted);
         let result = call(&self.shared, &options, started, first_attempt, &send, &|_| Ok(())).await;
         let own = own.lock().clone();
@@ -445,7 +446,13 @@ async fn idempotent_write_is_retried_after_a_concurrent_change() {
                 if *count.lock() > conflicts { Ok(FakeResponse(0, 0)) } else { Err(conflict) };
             std::future::ready(result).boxed()
         };
-        let options = CallOptions { safety, limit: 10_000 * MS, pinned: None, needs_login: true };
+        let options = CallOptions {
+            safety,
+            limit: 10_000 * MS,
+            is_default_limit: true,
+            pinned: None,
+            needs_login: true,
+        };
         let result =
             call(&sim.shared, &options, Instant::now(), FirstAttempt::NotStarted, &send, &|_| {
                 Ok(())
@@ -851,4 +858,16 @@ proptest! {
             prop_assert!(took <= hedge + delay * MS + 2 * MS, "{took:?} {hedge:?}: {seen:?}");
         }
     }
+}
+
+#[test]
+fn revocation_that_is_not_in_force_is_repeated_beyond_the_default_deadline() {
+    runtime().block_on(async {
+        let in_force = Instant::now() + 31_000 * MS;
+        let sim = Sim::new(move |_, at| match at < in_force {
+            true => Behavior::Refuses(ErrorReason::NotInForce),
+            false => Behavior::Respond(MS),
+        });
+        sim.call(Safety::Repeatable).await.map(drop).unwrap();
+    });
 }

@@ -4,10 +4,9 @@
 //! pair. A second certificate is kept as `FILE.previous`, in case a clock is wrong: the replaced
 //! one, or a new one that is not valid yet.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::RangeInclusive;
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use twinkeep_files::input;
 use twinkeep_pki::credential::CredentialError;
 use twinkeep_pki::{Credential, Facts, Validity, pem};
 use twinkeep_proto::v1;
-use twinkeep_sysmem::file::Replacement;
+use twinkeep_sysmem::draft::{self, Contents, Draft, Existing};
 
 use super::{Credentials, with_causes};
 use crate::builder::now_unix;
@@ -106,8 +105,8 @@ impl Renewal {
         let response = client.renew_certificate(request).await?;
         let chain = response.certificate_chain_pem;
         let is_valid = validity(chain.as_bytes(), &key)?.contains(&now_unix());
-        let file = replacement(&self.chain, if is_valid { "" } else { PREVIOUS });
-        let written = spawn_blocking(move || file?.commit(chain.as_bytes())).await?;
+        let (path, suffix) = (self.chain.clone(), if is_valid { "" } else { PREVIOUS });
+        let written = spawn_blocking(move || save(&path, suffix, chain.as_bytes())).await?;
         written.map_err(cannot_write)?;
         if !is_valid {
             return Err("the new certificate is not valid yet; check this host's clock".into());
@@ -172,8 +171,8 @@ fn validity(chain: &[u8], key: &[u8]) -> Result<RangeInclusive<u64>, CredentialE
 }
 
 fn save_both(path: &Path, current: &[u8], previous: &[u8]) -> io::Result<()> {
-    replacement(path, "")?.commit(current)?;
-    replacement(path, PREVIOUS)?.commit(previous)
+    save(path, "", current)?;
+    save(path, PREVIOUS, previous)
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -182,28 +181,13 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Creates the successor of a file, or of its neighbor with a suffix. It gets the file's owner,
-/// group and mode.
-fn replacement(path: &Path, suffix: &str) -> io::Result<Replacement> {
-    let named = path.symlink_metadata()?;
-    let path = if named.is_symlink() { path.canonicalize()? } else { path.to_owned() };
-    let old = if named.is_symlink() { path.metadata()? } else { named.clone() };
-    // Other processes may renew the same file.
-    let name = format!(".certificate-{:016x}.new", RandomState::new().hash_one(0));
-    let new = Replacement::create(&with_suffix(&path, suffix), &path.with_file_name(name), 0o600)?;
-    // That user could make root overwrite any file.
-    if named.is_symlink() && named.uid() != 0 && new.file().metadata()?.uid() == 0 {
-        return Err(io::Error::other(
-            "it is another user's symbolic link; give the file's own path, or run as that user",
-        ));
-    }
-    if let Err(error) = fchown(new.file(), Some(old.uid()), Some(old.gid())) {
-        // Only root can give a file away. Giving up would let the certificate expire for everyone.
-        let keeps_group = fchown(new.file(), None, Some(old.gid())).is_ok();
-        tracing::warn!(?path, %error, keeps_group, "the renewed certificate gets another owner");
-    }
-    new.file().set_permissions(old.permissions())?;
-    Ok(new)
+/// Replaces a certificate's file, or its neighbor with a suffix. Whoever can read the certificate
+/// can read the new file.
+fn save(path: &Path, suffix: &str, chain: &[u8]) -> io::Result<()> {
+    let path = draft::follow(path)?;
+    let (old, new) = (path.metadata()?, Draft::create(&with_suffix(&path, suffix), 0o600)?);
+    new.keep_access(&old, old.mode() & 0o777, Contents::Public)?;
+    new.commit(chain, Existing::Replace)
 }
 
 #[cfg(test)]
@@ -223,12 +207,12 @@ mod tests {
         let [file, link] = ["file", "link"].map(|name| dir.path().join(name));
         fs::write(&file, "old").unwrap();
         symlink(&file, &link).unwrap();
-        replacement(&link, "").unwrap().commit(b"new").unwrap();
+        save(&link, "", b"new").unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"new");
 
         // Only root can give a link away.
         let is_given = lchown(&link, Some(4201), None).is_ok();
-        assert_eq!(replacement(&link, "").is_err(), is_given);
+        assert_eq!(save(&link, "", b"new").is_err(), is_given);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no draft is left");
     }
 

@@ -149,8 +149,8 @@ impl DataKeys {
     /// Decrypts a message from [`Self::seal`]. The plaintext is wiped on drop.
     ///
     /// If the cache was created with a key id, the message must be encrypted under that key. With
-    /// an alias, which can move, it may be under any key that the caller can decrypt with, unless
-    /// [`DataKeyOptions::allowed_keys`] lists the keys.
+    /// an alias, it must be under a key that has or had the alias in the alias's instance, or, if
+    /// [`DataKeyOptions::allowed_keys`] is set, under one of those keys.
     ///
     /// # Errors
     /// [`DataKeyError`] if the data key cannot be unwrapped, the message is damaged, or the context
@@ -258,10 +258,12 @@ impl DataKeys {
     fn unwrap(&self, wrapped: &[u8]) -> SharedFetch<Arc<DataKey>> {
         let (client, options) = (self.0.client.clone(), self.0.options.clone());
         let wrapped = Bytes::copy_from_slice(wrapped);
-        // An alias may have moved since, and the wrapped key names its own KMS key.
+        // The wrapped key names its own KMS key, which either the list or the service checks.
         let is_alias = self.0.key_id.contains(AliasName::PREFIX);
+        let is_listed = is_alias && options.allowed_keys.is_some();
         let request = v1::DecryptRequest {
-            key_id: if is_alias { String::new() } else { self.0.key_id.clone() },
+            key_id: if is_listed { String::new() } else { self.0.key_id.clone() },
+            accept_former_key: is_alias && !is_listed,
             ciphertext: wrapped.clone(),
             encryption_context: self.0.options.encryption_context.clone(),
             ..Default::default()

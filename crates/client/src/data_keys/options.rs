@@ -16,7 +16,7 @@ pub struct DataKeyOptions {
     pub(super) bytes_max: u64,
     pub(super) opened_max: usize,
     pub(super) encryption_context: Vec<v1::ContextPair>,
-    allowed_keys: Option<Vec<String>>,
+    pub(super) allowed_keys: Option<Vec<String>>,
 }
 
 impl Default for DataKeyOptions {
@@ -81,9 +81,9 @@ impl DataKeyOptions {
         self
     }
 
-    /// Encrypts and decrypts only under the keys with these ids, such as the current and earlier
-    /// keys of an alias. By default, a cache that was created with an alias decrypts a message
-    /// under any key that the caller can decrypt with.
+    /// Encrypts and decrypts only under the keys with these ids. By default, a cache that was
+    /// created with an alias decrypts under the keys that the service knows to have or have had
+    /// the alias.
     #[must_use]
     pub fn allowed_keys(mut self, ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.allowed_keys = Some(ids.into_iter().map(Into::into).collect());

@@ -174,6 +174,7 @@ impl<'a> Target<'a> {
                 spare: connection.spare.clone(),
                 last_token: connection.last_token.clone(),
                 vault_request: None,
+                extra_token: None,
             };
             Some(Self { peer, status: operations.directory().xks_status(instance)?, action, key })
         };

@@ -40,6 +40,7 @@ mod protected;
 mod random;
 mod records;
 pub mod recovery;
+pub mod recovery_file;
 pub mod rotation;
 pub mod saved;
 pub mod seal;

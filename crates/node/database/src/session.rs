@@ -54,7 +54,7 @@ impl Session {
     }
 
     /// Atomically creates an account with the privileges of the account `like`. An existing account
-    /// is left unchanged.
+    /// is left unchanged, except that a MariaDB account with other privileges is created again.
     ///
     /// # Errors
     /// [`Error::Rejected`] if this session cannot grant those privileges, or an existing PostgreSQL

@@ -61,6 +61,7 @@ type JobFn = fn(&Scheduler) -> BoxFuture<'_, ()>;
 const JOBS: &[(&str, JobFn)] = &[
     ("clock", |node| node.advance_clock().boxed()),
     ("restore-records", |node| node.record_restores().boxed()),
+    ("grace-periods", |node| node.forget_grace_periods().boxed()),
     ("key-erasure", |node| node.follow_state().boxed()),
     ("key-usage", |node| node.report_usage().boxed()),
     ("rewrap", |node| node.rewrap_records().boxed()),

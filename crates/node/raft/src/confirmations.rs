@@ -47,6 +47,11 @@ impl Confirmations {
         self.wanted.send_modify(|wanted| *wanted = index.max(*wanted));
     }
 
+    /// Returns the highest index that a peer has confirmed.
+    pub(crate) fn confirmed(&self, node: u64) -> u64 {
+        self.peer(node).borrow().confirmed
+    }
+
     /// Waits until a peer has confirmed a requested index.
     pub(crate) async fn until_confirmed(&self, node: u64, index: u64) {
         let mut progress = self.peer(node).subscribe();

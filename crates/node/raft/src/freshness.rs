@@ -15,6 +15,9 @@
 //! node may serve from its old state for one lease from then, plus 1% for clock drift. The
 //! revocation barrier waits for that time, unless the node has returned its lease
 //! ([`crate::returned_leases`]).
+//!
+//! Grace periods count from the same moment as the lease. A node that has stopped cleanly, or whose
+//! machine has rebooted, does not know that moment, and so has no grace (ADR 121).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,7 +60,7 @@ impl Moment {
 /// `[format, boot id, steady ms, unix ms]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Stamp {
-    /// 1; other formats are refused.
+    /// 2; other formats are refused. A node that wrote 1 kept its stamp at a clean stop.
     #[n(0)]
     format: u8,
     #[cbor(n(1), with = "minicbor::bytes")]
@@ -69,23 +72,20 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    const FORMAT: u8 = 1;
+    const FORMAT: u8 = 2;
+    /// Replaces the stamp at a clean stop: CBOR's null.
+    pub(crate) const ERASED: &[u8] = &[0xf6];
 
     fn of(moment: Moment, boot_id: [u8; 16]) -> Self {
         let (steady_ms, unix_ms) = (millis(moment.steady), moment.unix_ms);
         Self { format: Self::FORMAT, boot_id, steady_ms, unix_ms }
     }
 
-    /// Converts the stamp to the clocks of the current boot; the monotonic clock of another boot is
-    /// meaningless. Returns `None` if the machine has rebooted and the wall clock is now before the
-    /// stamp, since the age is then unknown.
-    fn moment(self, boot_id: [u8; 16], now: Moment) -> Option<Moment> {
-        let steady = match self.boot_id == boot_id {
-            true => Duration::from_millis(self.steady_ms),
-            false if now.unix_ms < self.unix_ms => return None,
-            false => now.steady,
-        };
-        Some(Moment { steady, unix_ms: self.unix_ms })
+    /// Returns `None` if the machine has rebooted. Only the wall clock would then show the age, and
+    /// a machine may boot with the time at which it went down.
+    fn moment(self, boot_id: [u8; 16]) -> Option<Moment> {
+        let steady = Duration::from_millis(self.steady_ms);
+        (self.boot_id == boot_id).then_some(Moment { steady, unix_ms: self.unix_ms })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -117,15 +117,34 @@ pub struct Lease {
     known: RwLock<Option<(Moment, bool)>>,
     /// Whether this process has ended its lease permanently.
     is_given_up: AtomicBool,
+    /// Held while a stamp is queued for the disk, so that none follows its erasure.
+    pub(crate) persisting: Mutex<()>,
+    /// When an operator told this node to keep serving, and for how long.
+    kept_serving: Mutex<Option<(Moment, Duration)>>,
 }
 
 impl Lease {
     /// Starts without a lease. `stored` is the stamp that an earlier start persisted.
-    pub fn new(boot_id: [u8; 16], stored: Option<&[u8]>, clock: &dyn Clock) -> Self {
-        let stamp = stored.and_then(Stamp::decode);
-        let known = stamp.and_then(|stamp| stamp.moment(boot_id, Moment::now(clock)));
-        let known = known.map(|moment| (moment, false));
-        Self { boot_id, known: RwLock::new(known), is_given_up: AtomicBool::new(false) }
+    pub fn new(boot_id: [u8; 16], stored: Option<&[u8]>) -> Self {
+        let known = stored.and_then(Stamp::decode).and_then(|stamp| stamp.moment(boot_id));
+        Self {
+            boot_id,
+            known: RwLock::new(known.map(|moment| (moment, false))),
+            is_given_up: AtomicBool::new(false),
+            persisting: Mutex::default(),
+            kept_serving: Mutex::default(),
+        }
+    }
+
+    /// Starts an operator's override, or ends it if `time` is zero.
+    pub(crate) fn keep_serving(&self, time: Duration, clock: &dyn Clock) {
+        *self.kept_serving.lock() = Some((Moment::now(clock), time));
+    }
+
+    /// Returns how long the operator's override still lasts; zero without one.
+    pub(crate) fn keep_serving_left(&self, clock: &dyn Clock) -> Duration {
+        let kept = self.kept_serving.lock().filter(|_| !self.is_given_up());
+        kept.map_or(Duration::ZERO, |(at, time)| time.saturating_sub(Moment::now(clock).since(&at)))
     }
 
     /// Renews the lease: the state covers everything acknowledged before the request that was sent
@@ -134,8 +153,7 @@ impl Lease {
         *self.known.write() = Some((sent, true));
     }
 
-    /// Ends the lease until the next start, even if a renewal is in progress. The age of the state
-    /// stays known, so grace periods count as after a crash.
+    /// Ends the lease and all grace periods until the next start, even if a renewal is in progress.
     pub fn give_up(&self) {
         self.is_given_up.store(true, Ordering::SeqCst);
     }
@@ -146,11 +164,11 @@ impl Lease {
 
     /// Returns the freshness of the state now, for a lease of the given length.
     pub fn freshness(&self, length: Duration, clock: &dyn Clock) -> Freshness {
-        let Some((known, can_hold)) = *self.known.read() else {
+        let Some((known, can_hold)) = self.known.read().filter(|_| !self.is_given_up()) else {
             return Freshness::Stale { age: None };
         };
         let age = Moment::now(clock).since(&known);
-        if is_off(Guarantee::FreshnessLease) || (can_hold && age < length && !self.is_given_up()) {
+        if is_off(Guarantee::FreshnessLease) || (can_hold && age < length) {
             return Freshness::Fresh;
         }
         Freshness::Stale { age: Some(age) }
@@ -166,12 +184,12 @@ impl Lease {
 /// The leader's record of other nodes' freshness leases.
 #[derive(Default)]
 pub(crate) struct Granted {
-    /// When each node last requested a read index.
+    /// When each node last requested a lease.
     last: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Granted {
-    /// Records that a node requests a read index. Must be called before the index is determined.
+    /// Records that a node requests a lease. Must be called before the index is determined.
     pub(crate) fn note(&self, node: u64) {
         self.last.lock().insert(node, Instant::now());
     }
@@ -212,7 +230,7 @@ mod tests {
     #[test]
     fn lease_runs_from_the_request_and_expires_by_the_faster_clock() {
         let clock = ManualClock::at(1_000, 9_000_000);
-        let lease = Lease::new(BOOT, None, &clock);
+        let lease = Lease::new(BOOT, None);
         assert_eq!(lease.freshness(LENGTH, &clock), Freshness::Stale { age: None });
         let sent = Moment::now(&clock);
         clock.advance(3_000 * MS);
@@ -237,33 +255,40 @@ mod tests {
     #[test]
     fn lease_that_was_given_up_is_not_renewed() {
         let clock = ManualClock::at(1_000, 9_000_000);
-        let lease = Lease::new(BOOT, None, &clock);
+        let lease = Lease::new(BOOT, None);
         lease.give_up();
         lease.extend(Moment::now(&clock));
-        assert_eq!(lease.freshness(LENGTH, &clock), stale(Duration::ZERO));
+        assert_eq!(lease.freshness(LENGTH, &clock), Freshness::Stale { age: None });
+    }
+
+    #[test]
+    fn override_lasts_for_its_time_by_the_faster_clock() {
+        let clock = ManualClock::at(1_000, 9_000_000);
+        let lease = Lease::new(BOOT, None);
+        assert_eq!(lease.keep_serving_left(&clock), Duration::ZERO);
+        lease.keep_serving(LENGTH, &clock);
+        clock.advance(1_000 * MS);
+        assert_eq!(lease.keep_serving_left(&clock), 4_000 * MS);
+        clock.wall.fetch_add(4_000, Ordering::Relaxed);
+        assert_eq!(lease.keep_serving_left(&clock), Duration::ZERO);
     }
 
     #[test]
     fn restarted_node_has_no_lease_but_knows_the_age_of_its_state() {
         let clock = ManualClock::at(1_000, 9_000_000);
-        let lease = Lease::new(BOOT, None, &clock);
+        let lease = Lease::new(BOOT, None);
         lease.extend(Moment::now(&clock));
         let stored = lease.stamp().unwrap().encode();
         clock.advance(100 * MS);
-        let restarted = Lease::new(BOOT, Some(&stored), &clock);
+        let restarted = Lease::new(BOOT, Some(&stored));
         assert_eq!(restarted.freshness(LENGTH, &clock), stale(100 * MS));
-        // A reboot: the monotonic clock restarts and the wall clock continues.
-        let rebooted = ManualClock::at(10, 9_060_000);
-        let after = Lease::new([8; 16], Some(&stored), &rebooted);
-        assert_eq!(after.freshness(LENGTH, &rebooted), stale(Duration::from_secs(60)));
-        // The wall clock was set back to before the stamp, so the downtime is unknown.
-        let set_back = ManualClock::at(10, 8_999_999);
-        let after = Lease::new([8; 16], Some(&stored), &set_back);
-        assert_eq!(after.freshness(LENGTH, &set_back), Freshness::Stale { age: None });
-        assert_eq!(
-            Lease::new(BOOT, Some(b"rubbish"), &clock).freshness(LENGTH, &clock),
-            Freshness::Stale { age: None }
-        );
+        // After a reboot, the wall clock may have stood still.
+        let rebooted = Lease::new([8; 16], Some(&stored));
+        assert_eq!(rebooted.freshness(LENGTH, &clock), Freshness::Stale { age: None });
+        for unusable in [b"rubbish", Stamp::ERASED] {
+            let lease = Lease::new(BOOT, Some(unusable));
+            assert_eq!(lease.freshness(LENGTH, &clock), Freshness::Stale { age: None });
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -55,8 +55,8 @@ pub use freshness::Freshness;
 pub use lease::Lease;
 pub use node::{
     BarrierError, Fatal, InitializeError, Laggard, Member, MembershipPending, Node, OpenError,
-    Parts, PeerStatus, ProposeError, Proposed, RaftRole, ReadError, Status, StillLeader,
-    TakeSnapshotError,
+    Parts, PeerStatus, ProposeError, Proposed, QuorumNotLost, RaftRole, ReadError, Status,
+    StillLeader, TakeSnapshotError,
 };
 pub use proposal_queue::{CommandResult, ProposalQueue, Proposer, QueueError, WAITING_MAX};
 pub use replication::{Applied as AppliedReplication, Replication};

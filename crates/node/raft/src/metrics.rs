@@ -70,6 +70,8 @@ pub const PROPOSAL_SECONDS: &str = "twinkeep_raft_proposal_seconds";
 pub const IS_IN_SYNC: &str = "twinkeep_raft_is_in_sync";
 /// Age of the state after the freshness lease has expired.
 pub const STATE_AGE_SECONDS: &str = "twinkeep_raft_state_age_seconds";
+/// Time left of an operator's override for a lost quorum.
+pub const KEEP_SERVING_SECONDS: &str = "twinkeep_raft_keep_serving_seconds";
 /// Changes of the replication mode.
 pub const MODE_CHANGES_TOTAL: &str = "twinkeep_raft_mode_changes_total";
 /// Time that an applied change waits for the zones.
@@ -162,6 +164,11 @@ pub fn describe() {
         "Age of a data node's state after its freshness lease has expired; 0 while the lease is \
          valid"
     );
+    describe_gauge!(
+        KEEP_SERVING_SECONDS,
+        "Time for which a data node still uses keys without a quorum, by an operator's override; 0 \
+         without one"
+    );
     describe_counter!(
         MODE_CHANGES_TOTAL,
         "Changes of the replication mode that the node proposed as leader, by `mode` (`sync`, \
@@ -227,6 +234,7 @@ fn sample_health(node: &Node) {
             Freshness::Fresh => Duration::ZERO,
             Freshness::Stale { age } => age.unwrap_or_else(|| node.uptime()),
         });
+        gauge!(KEEP_SERVING_SECONDS).set(node.keep_serving_left());
     }
     gauge!(NODE_INFO, "peer" => view.node.to_string()).set(1);
     let own = &view.reports[&view.node];

@@ -1,4 +1,4 @@
-//! The leader's record of nodes that have returned their freshness lease (ADR 56).
+//! The leader's record of nodes that have returned their freshness lease (ADR 121).
 //!
 //! A node is listed only while it certainly has no lease:
 //!

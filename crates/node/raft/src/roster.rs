@@ -130,6 +130,11 @@ impl Roster {
         self.removed.load().get(&node).map(Instant::elapsed)
     }
 
+    /// Returns when this process first saw that a node was removed; `None` if it was not.
+    pub(crate) fn removed_at(&self, node: u64) -> Option<Instant> {
+        self.removed.load().get(&node).copied()
+    }
+
     /// Returns all records, removed nodes included.
     #[must_use]
     pub fn records(&self) -> Arc<BTreeMap<u64, NodeRecord>> {

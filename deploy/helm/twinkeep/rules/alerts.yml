@@ -37,7 +37,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The cluster has no leader: writes fail, cryptographic operations continue'
+          summary: 'The cluster has no leader: writes fail, and keys stop after their grace period unless you run twinkeep recover keep-serving'
           runbook_url: docs/runbook.md#no-leader
       - alert: TwinkeepZoneNotCountedOn
         expr: cluster:twinkeep_raft_is_in_sync:newest == 0
@@ -79,8 +79,15 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Node {{ $labels.node }} has no contact with a leader and does not learn of disabled keys'
+          summary: 'Node {{ $labels.node }} has no contact with a leader, and refuses keys after their grace period'
           runbook_url: docs/runbook.md#state-old
+      - alert: TwinkeepKeptServing
+        expr: twinkeep_raft_keep_serving_seconds{job="twinkeep"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} uses keys without a quorum, by an operator's override"
+          runbook_url: docs/runbook.md#kept-serving
       - alert: TwinkeepLeaderUnstable
         # `increase` extrapolates, and would turn four changes into slightly more.
         expr: round(max(increase(twinkeep_raft_leader_changes_total{job="twinkeep"}[10m]))) > 4

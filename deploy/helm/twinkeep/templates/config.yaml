@@ -14,6 +14,8 @@ data:
   size: {{ include "twinkeep.size" . }}
   cluster.toml: |
     # For `twinkeep cluster bootstrap`. Add [operators]. Node configuration belongs in the chart's values, not here.
+    # Choose a backup, and allow its server in the chart's values. "none" loses every key with the volumes.
+    # backup = "s3://BUCKET/PREFIX?region=REGION"
     vpc = {{ toJson .Values.vpc }}
 
     [hosts]

@@ -8,7 +8,7 @@ const SET_RULE: &str = r#"
 for name in dee eve; do
     approvers+=" --approver $name=$(twinkeep approval key --out $name.key)"
 done
-twinkeep --config prod/admin/admin.toml approval set-rule $approvers"#;
+twinkeep --config prod/admin/admin.toml approval set-rule --cluster-wide $approvers"#;
 
 /// Runs bootstrap once, and signs each request that it waits for.
 const APPROVED_BOOTSTRAP: &str = r#"

@@ -8,7 +8,7 @@ use twinkeep_tests::{in_private_network, program};
 
 use super::Workstation;
 
-const BOOTSTRAP: &str = "twinkeep cluster bootstrap prod.toml";
+const BOOTSTRAP: &str = "twinkeep cluster bootstrap prod.toml --recovery-public-key $PUBLIC_KEY";
 const CONFIGURED: &str = "step `start_first` failed";
 
 /// Gives each host its own `/etc/systemd`.
@@ -20,6 +20,7 @@ const SYSTEMCTL: &str = r#"echo "$1" >>/etc/systemd/calls; [ "$1" != enable ]"#;
 
 const SETUP: &str = r#"
 cat >prod.toml <<END
+backup = "none"
 [operators]
 $(for name in ann bob; do echo "$name = '$(twinkeep operator key --out $name.age)'"; done)
 [hosts]
@@ -145,6 +146,29 @@ outbound.directories = ["/mnt/audit", '/mnt/100% "a\b"']
     shell.succeeds("sed -i 's/:7103/:443/' prod.toml")?;
     shell.exits(BOOTSTRAP, 1, &[CONFIGURED])?;
     shell.succeeds(&format!("test ! -s b1/{file}")).map(drop)
+}
+
+#[test]
+fn new_cluster_needs_a_backup_a_key_for_its_shares_and_consent_without_a_tpm() -> anyhow::Result<()>
+{
+    let Some(shell) = configured("")? else { return Ok(()) };
+    shell.exits("twinkeep cluster bootstrap prod.toml", 2, &["--recovery-public-key KEY"])?;
+    for (line, code, phrase) in [
+        ("", 1, "backup: a new cluster needs one"),
+        ("backup = '/mnt/kms'", 1, "outbound.directories"),
+        ("backup = 's3://kms?region=eu-west-1'", 2, "--access-key-id"),
+    ] {
+        shell.succeeds(&format!("sed -i \"1s|.*|{line}|\" prod.toml"))?;
+        shell.exits(BOOTSTRAP, code, &[phrase])?;
+    }
+
+    // This host has no TPM. The credential's file is in /etc/twinkeep, so nothing may write it.
+    shell.script("bin/systemd-creds", r#"echo "$2" >&2; exit 1"#)?;
+    let unseal = "backup = 'none'\\nunseal = { credential = 'test', create-credential = true }";
+    shell.succeeds(&format!("sed -i \"1s|.*|{unseal}|\" prod.toml"))?;
+    shell.exits(BOOTSTRAP, 1, &["--with-key=host+tpm2", "allow-credential-on-disk = true"])?;
+    shell.succeeds("sed -i '2s/ }/, allow-credential-on-disk = true }/' prod.toml")?;
+    shell.exits(BOOTSTRAP, 1, &["--with-key=auto"]).map(drop)
 }
 
 #[test]

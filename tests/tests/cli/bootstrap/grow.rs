@@ -150,11 +150,17 @@ fn one_node_is_healthy_and_is_not_restarted_if_it_would_stay_sealed() -> anyhow:
         &["healthy: keys", "a single node", "node 1 (a1)"],
     )?;
     let findings =
-        ["! node 1 (a1) has operator keys", "! no snapshots", "- the cluster has one node"];
+        ["! node 1 (a1) has operator keys", "- no snapshots", "- the cluster has one node"];
     shell.exits(&format!("{OPS} doctor"), 1, &findings)?;
+    shell.succeeds(r#"rm ann.age; sed -i "s|^backup = .*|backup = '$HOME/backups'|" prod.toml"#)?;
+    shell.exits(BOOTSTRAP, 0, &["enabling the backup"])?;
+    let show = format!("{OPS} backup schedule show --output json");
+    shell.exits(&show, 0, &[r#""continuous": true"#])?;
+    // A new schedule used to save only a snapshot a day.
     shell.succeeds(&format!(
-        "rm ann.age; {OPS} backup schedule set --bucket file://$HOME/backups"
+        "{OPS} backup schedule disable; {OPS} backup schedule set --bucket file://$HOME/backups"
     ))?;
+    shell.exits(&show, 0, &[r#""continuous": true"#])?;
     let found = doctor(shell)?;
     ensure!(found.contains("! backups are stored on") && !found.contains("ann.age"), "{found}");
 

@@ -159,14 +159,19 @@ fn follow(shell: &Workstation, guide: &str) -> anyhow::Result<()> {
         match info {
             "toml" => {
                 let fill = |text: String, key: &String| text.replacen("age1…:…", key.trim(), 1);
-                fs::write(shell.path("prod.toml"), public_keys.iter().fold(text.to_owned(), fill))?;
+                // The containers can reach no bucket.
+                let bucket = "s3://backups/kms?region=eu-central-1&endpoint=https://s3.example.com";
+                let text = text.replace(bucket, "none");
+                fs::write(shell.path("prod.toml"), public_keys.iter().fold(text, fill))?;
             }
             "sh by=operator" => {
                 let run = |name| shell.succeeds(&text.replace("ann", name));
                 public_keys = vec![run("ann")?, run("bob")?, run("cai")?];
             }
             "sh exit=7" => {
-                println!("{}", shell.exits(text, 7, &["0 of 2 received"])?);
+                let bucket = "--access-key-id ID --secret-file FILE";
+                let text = text.replace(bucket, "--recovery-public-key $PUBLIC_KEY");
+                println!("{}", shell.exits(&text, 7, &["0 of 2 received"])?);
                 // The files are handed out.
                 shell.succeeds("cp prod/nodes.order .; mv prod/recovery-bundle prod/shares .")?;
             }

@@ -19,16 +19,21 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
+use twinkeep_keyring::recovery::Identity;
 use twinkeep_tests::ceremony::Shell;
 use twinkeep_tests::{Ran, program};
 
 /// The directory in which commands are typed. Its `bin` comes first in `PATH`.
-struct Workstation(TempDir);
+///
+/// `$PUBLIC_KEY` is a key for recovery files, and commands find its private key.
+struct Workstation(TempDir, String);
 
 impl Workstation {
     fn new() -> anyhow::Result<Self> {
-        let this = Self(tempfile::tempdir()?);
+        let owner = Identity::generate();
+        let this = Self(tempfile::tempdir()?, owner.public_key().to_string());
         fs::create_dir(this.path("bin"))?;
+        fs::write(this.path("bin/owner-key"), owner.danger_to_text())?;
         Ok(this)
     }
 
@@ -52,6 +57,8 @@ impl Workstation {
             .env_clear()
             .env("PATH", path)
             .env("HOME", self.0.path())
+            .env("PUBLIC_KEY", &self.1)
+            .env("TWINKEEP_RECOVERY_KEY_FILE", self.path("bin/owner-key"))
             .output()?;
         let printed = String::from_utf8(output.stdout)?;
         ensure!(

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use twinkeep_tests::{eventually, faketime, in_private_network};
 
 use super::Workstation;
-use super::setup::{KILL, Nodes, SETUP};
+use super::setup::{FIRST, KILL, Nodes, SETUP};
 
 const ADMIN: &str = "my*/setup/cluster/admin/admin.pem";
 const OPS: &str = "my*/setup/cluster/ops/ops.pem";
@@ -53,7 +53,7 @@ fn setup_renews_its_certificates_and_reports_a_failure() -> anyhow::Result<()> {
     let _nodes = Nodes(&shell);
     let renew = format!("{SETUP} --renew");
     shell.exits(&renew, 1, &["run setup without --renew first"])?;
-    shell.succeeds(&format!("{SETUP} --address 127.0.1.1; cp -a my*/setup copy"))?;
+    shell.succeeds(&format!("{SETUP} {FIRST}; cp -a my*/setup copy"))?;
     // Only the real root can give a file away.
     let access = format!("stat -c %u:%g:%a {ADMIN}");
     let given = format!("chmod 640 {ADMIN}; chown 4201:4202 {ADMIN} 2>/dev/null || true; {access}");
@@ -94,6 +94,10 @@ fn root_renews_with_only_the_rights_of_the_user_who_owns_the_volume() -> anyhow:
     shell.exits(renew, 1, &["cluster.toml is not valid"])?;
     shell.succeeds("chown 0:0 kms/setup/cluster.toml; chmod 600 kms/setup/cluster.toml")?;
     shell.exits(renew, 1, &["Permission denied"])?;
+    // The rest of setup used to run the commands of the owner's cluster file as root.
+    shell.exits("twinkeep setup --volume kms", 1, &["running as user 4201"])?;
+    shell.succeeds("mkdir -m 755 home; chown 4203 home; ln -s ../kms home/kms")?;
+    shell.exits("twinkeep setup --volume home/kms", 1, &["belong to different users"])?;
     shell.succeeds("mv kms/setup kms/linked; ln -s linked kms/setup")?;
     shell.exits(renew, 1, &["Permission denied"]).map(drop)
 }
@@ -102,7 +106,7 @@ fn root_renews_with_only_the_rights_of_the_user_who_owns_the_volume() -> anyhow:
 fn container_renews_at_its_start_and_leaves_no_process() -> anyhow::Result<()> {
     let Some(shell) = host()? else { return Ok(()) };
     let _nodes = Nodes(&shell);
-    let start = format!("{SETUP} --foreground --address 127.0.1.1 >>log 2>&1 &");
+    let start = format!("{SETUP} --foreground {FIRST} >>log 2>&1 &");
     let is_renewing = "grep -qa -e --watch /proc/$(cat my*/twinkeep-renew.pid)/cmdline";
     shell.succeeds(&start)?;
     eventually(|| shell.succeeds(&format!("{is_renewing}; twinkeep key list")))?;
@@ -119,7 +123,7 @@ fn container_renews_at_its_start_and_leaves_no_process() -> anyhow::Result<()> {
 fn operators_replace_expired_or_revoked_certificates_with_lasting_ones() -> anyhow::Result<()> {
     let Some(shell) = host()? else { return Ok(()) };
     let _nodes = Nodes(&shell);
-    shell.succeeds(&format!("{SETUP} --address 127.0.1.1; mv my*/setup/recovery keys; {KILL}"))?;
+    shell.succeeds(&format!("{SETUP} {FIRST}; mv my*/setup/recovery keys; {KILL}"))?;
     set_day(&shell, 396)?;
     let refused = shell.exits(SETUP, 3, &["has expired"])?;
     let commands = refused.split("\n\n").find(|part| part.contains("admin-order"));
@@ -148,7 +152,7 @@ fn operators_replace_expired_or_revoked_certificates_with_lasting_ones() -> anyh
 fn node_renews_again_if_the_clock_advances_just_after_a_renewal() -> anyhow::Result<()> {
     let Some(shell) = host()? else { return Ok(()) };
     let _nodes = Nodes(&shell);
-    shell.succeeds(&format!("{SETUP} --address 127.0.1.1"))?;
+    shell.succeeds(&format!("{SETUP} {FIRST}"))?;
     for day in [50, 100] {
         set_day(&shell, day)?;
         let seconds = (day + 89) * 86_400;

@@ -19,7 +19,8 @@ const KEYS: &str = "--bundle prod/recovery-bundle --identity ann.age --identity 
 fn old_host(shell: &Workstation) -> anyhow::Result<()> {
     shell.succeeds(&format!(
         "umask 077; printf %064d 7 >twinkeep-unseal
-         {SETUP} --volume my-old --address 127.0.1.1 --backup $PWD/backup
+         {SETUP} --volume my-old --address 127.0.1.1 --backup $PWD/backup \
+             --recovery-public-key $PUBLIC_KEY
          echo hello | twinkeep encrypt --key alias/first -o hello.enc
          cp -a my-old/setup saved"
     ))?;
@@ -49,7 +50,7 @@ fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
     // Neither the revoked certificate nor the role of `ops` may come back.
     shell.succeeds(
         "twinkeep access issue-certificate admin --ttl 30d --out other
-         twinkeep access revoke ops --role OPERATOR
+         twinkeep access revoke ops --role OPERATOR --cluster-wide
          twinkeep --config other/admin.toml access revoke-certificate \
          saved/cluster/admin/admin.pem",
     )?;

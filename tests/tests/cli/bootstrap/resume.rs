@@ -46,8 +46,9 @@ printf '127.0.0.1 localhost\n127.0.2.11 b1.test\n' >hosts
 mount --bind hosts /etc/hosts
 cat >prod.toml <<END
 timing-profile = "wide-area"
-unseal = { shares = 3, threshold = 2, from-peers = true }
+unseal = { shares = 3, threshold = 2, from-peers = true, plain-shares = true }
 config.audit.reserve-mib = 16
+backup = "none"
 [operators]
 $(for name in ann bob cai; do echo "$name = '$(twinkeep operator key --out $name.age)'"; done)
 [hosts]

@@ -6,6 +6,9 @@ use twinkeep_tests::in_private_network;
 use super::Workstation;
 
 pub(super) const SETUP: &str = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume 'my kms'";
+/// What the first run needs.
+pub(super) const FIRST: &str =
+    "--address 127.0.1.1 --backup $PWD/'my kms/backup' --recovery-public-key $PUBLIC_KEY";
 pub(super) const KILL: &str = r#"for v in my*; do
     test -d "$v/data"
     flock -n "$v/data" true || kill -KILL $(cat "$v/twinkeepd.pid")
@@ -40,6 +43,10 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         ("--address 127.0.1.1 --cidr 0.0.0.0/0", "another zone"),
         ("--address 127.0.1.1 --context prod", "remove `--context prod`"),
         ("--address 127.0.1.1 --backup here", "--backup: give an absolute path"),
+        ("--address 127.0.1.1", "--backup: choose where backups go"),
+        ("--address 127.0.1.1 --backup none", "--recovery-public-key KEY"),
+        ("--address 127.0.1.1 --backup none --recovery-public-key age1", "expected the public key"),
+        ("--address 127.0.1.1 --backup none --recovery-passphrase-file 'my kms/x'", "outside"),
     ] {
         setup(flags, 2, &[phrase])?;
     }
@@ -48,7 +55,23 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
         setup(&format!("--address 127.0.1.1 --backup {backup}"), 1, &["neither contains"])?;
     }
 
-    setup("--address 127.0.1.1 --aws-region eu-west-1", 0, &["off this host", "does not survive"])?;
+    setup(&format!("{FIRST} --aws-region eu-west-1"), 0, &["off this host", "does not survive"])?;
+    // A copy of the volume used to open every key.
+    shell.exits("grep -rlIE -D skip 'tkshare1|AGE-SECRET-KEY' my*", 1, &[])?;
+    let verify = "cd my*/setup/recovery; twinkeep recover verify-bundle recovery-bundle \
+                  --identity operator-1.age --identity operator-2.age";
+    shell.exits(&format!("unset TWINKEEP_RECOVERY_KEY_FILE; {verify}"), 1, &["it is encrypted"])?;
+    shell.succeeds(verify)?;
+    let other = "--recovery-public-key $(twinkeep operator key --out other.age)";
+    setup(other, 2, &["encrypted to another public key"])?;
+    // An earlier release wrote the files without encryption.
+    shell.succeeds(
+        "cd my*/setup/recovery; twinkeep recover decrypt shares/share-1.txt --out plain
+         grep -q tkshare1 plain; mv plain shares/share-1.txt",
+    )?;
+    setup("", 0, &["are not encrypted"])?;
+    setup("--recovery-public-key $PUBLIC_KEY", 0, &["It is encrypted"])?;
+    shell.exits("grep -rl tkshare1 my*/setup", 1, &[])?;
     shell.exits("twinkeep key describe first", 0, &["arn:aws:kms:eu-west-1:"])?;
     setup("--aws-region eu-west-2", 2, &["has the region eu-west-1"])?;
     shell.succeeds("echo hello | twinkeep encrypt --key alias/first -o hello.enc")?;
@@ -57,8 +80,8 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
     shell.succeeds("echo value | twinkeep secret create first")?;
     shell.exits("twinkeep doctor --output json", 1, &["operator-keys-on-host"])?;
     shell.succeeds(
-        "twinkeep access issue-certificate ops --ttl 1d --out short; cp short/ops.{pem,key} \
-         my*/setup/cluster/ops",
+        "twinkeep access issue-certificate ops --ttl 1d --renewable --out short
+         cp short/ops.{pem,key} my*/setup/cluster/ops",
     )?;
     shell.exits("twinkeep doctor", 1, &["ops/ops.pem", "ops/ops.toml"])?;
     ensure!(shell.succeeds("find my*/setup -type f -perm /077")?.is_empty());
@@ -123,6 +146,33 @@ fn setup_leads_to_a_node_that_unseals_itself_and_has_a_backup() -> anyhow::Resul
 }
 
 #[test]
+fn passphrase_protects_a_host_without_a_backup_that_follows_a_ca_rotation() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    shell.succeeds(&format!(
+        "umask 077; printf %064d 7 >twinkeep-unseal; echo correct horse battery staple >phrase
+         {SETUP} --address 127.0.1.1 --backup none --recovery-passphrase-file phrase"
+    ))?;
+    shell.exits("grep -rlIE -D skip 'tkshare1|AGE-SECRET-KEY|battery' my*", 1, &[])?;
+    shell.exits(SETUP, 0, &["Backup   none"])?;
+    shell.exits("twinkeep doctor", 1, &["- no snapshots are scheduled"])?;
+    let decrypt = "twinkeep recover decrypt my*/setup/recovery/operator-1.age --out plain";
+    shell.exits(decrypt, 1, &["passphrase does not decrypt it"])?;
+    shell.succeeds(&format!("TWINKEEP_RECOVERY_KEY_FILE=phrase {decrypt}"))?;
+
+    shell.succeeds(&format!(
+        "twinkeep cluster rotate-ca start --out roots.pem; {SETUP} --renew
+         twinkeep cluster rotate-ca switch; {SETUP} --renew
+         twinkeep cluster rotate-ca retire --out roots.pem; {SETUP} --renew
+         for name in admin ops; do cmp roots.pem my*/setup/cluster/$name/endpoint-root.pem; done"
+    ))?;
+    shell.exits(SETUP, 0, &["is ready"]).map(drop)
+}
+
+#[test]
 fn slow_setup_promotes_a_node_only_if_it_can_write_the_new_backup() -> anyhow::Result<()> {
     if !in_private_network(&[])? {
         return Ok(());
@@ -130,7 +180,10 @@ fn slow_setup_promotes_a_node_only_if_it_can_write_the_new_backup() -> anyhow::R
     let shell = Workstation::new()?;
     let _nodes = Nodes(&shell);
     let setup = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume my-a1 --address 127.0.1.1";
-    shell.succeeds(&format!("umask 077; printf %064d 7 >twinkeep-unseal; {setup}"))?;
+    shell.succeeds(&format!(
+        "umask 077; printf %064d 7 >twinkeep-unseal
+         {setup} --backup $PWD/my-a1/backup --recovery-public-key $PUBLIC_KEY"
+    ))?;
     let grow = r#"mkdir shared; cd my-a1/setup
         sed -i '/^\[hosts\]/,$s/my-a1/my-{node}/g' cluster.toml
         for n in 2 3; do
@@ -157,7 +210,10 @@ fn slow_setup_refuses_its_cluster_file_after_growth_from_a_copy() -> anyhow::Res
     let shell = Workstation::new()?;
     let _nodes = Nodes(&shell);
     let setup = "CREDENTIALS_DIRECTORY=$PWD twinkeep setup --volume my-a1 --address 127.0.1.1";
-    shell.succeeds(&format!("umask 077; printf %064d 7 >twinkeep-unseal; {setup}"))?;
+    shell.succeeds(&format!(
+        "umask 077; printf %064d 7 >twinkeep-unseal
+         {setup} --backup $PWD/my-a1/backup --recovery-public-key $PUBLIC_KEY"
+    ))?;
     let grow = r#"cp -a my-a1/setup copy; cd copy
         sed -i -e '/^\[hosts\]/,$s/my-a1/my-{node}/g' \
             -e 's/^outbound.allow = .*/outbound.allow = ["127.0.9.9:443"]/' cluster.toml

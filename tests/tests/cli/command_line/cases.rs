@@ -151,6 +151,8 @@ pub(crate) const CASES: &[Case] = &[
     ),
     other("key set-certificate").refuses("{ec-key} --file {message}", 2, "CERTIFICATE"),
     other("key certificate").refuses("{ec-key}", 4, "key set-certificate"),
+    one("key set-grace", "{key} --inherit").refuses("{key}", 2, "--grace"),
+    one("instance set-grace", "main --inherit --as admin").refuses("main", 2, "--grace"),
     other("key set-min-versions").refuses("{key}", 2, "--decryption"),
     one("instance mount", "main kv-{n} --as admin --engine kv").refuses("main kv", 2, "--engine"),
     one("instance unmount", "main kv-{n} --as admin"),
@@ -318,12 +320,9 @@ pub(crate) const CASES: &[Case] = &[
     ),
     other("secret set-rotation").refuses("none --interval 5s", 2, "1m to 365d"),
     other("secret rotate").refuses("none --instance {instance}", 4, "twinkeep secret list"),
-    one("access put-policy", "--caller p-{n} --template encrypt-only --as admin").refuses(
-        "--caller p --template all --as admin",
-        2,
-        "secret-reader",
-    ),
-    one("access get-policy", "--caller p-{n} --name encrypt-only").refuses(
+    one("access put-policy", "--caller p-{n} --cluster-wide --template encrypt-only --as admin")
+        .refuses("--caller p --cluster-wide --template all --as admin", 2, "secret-reader"),
+    one("access get-policy", "--caller p-{n} --cluster-wide --name encrypt-only").refuses(
         "--key {key}",
         4,
         "list-policies",
@@ -331,11 +330,8 @@ pub(crate) const CASES: &[Case] = &[
     one("access list-policies", "").refuses("--name x", 2, "--caller"),
     one("access explain", "p-{n} Encrypt --key {key}").refuses("app Fly", 2, "Decrypt"),
     one("access who-can", "--key {key}").refuses("--key {no-key}", 4, KEYS),
-    one("access delete-policy", "--caller p-{n} --name encrypt-only --as admin").refuses(
-        "--caller p --as admin",
-        4,
-        "list-policies",
-    ),
+    one("access delete-policy", "--caller p-{n} --cluster-wide --name encrypt-only --as admin")
+        .refuses("--caller p --cluster-wide --as admin", 4, "list-policies"),
     one("access set-default-instances", "p-{n} --instance main --as admin").refuses(
         "p --instance nowhere --as admin",
         4,
@@ -506,13 +502,13 @@ pub(crate) const CASES: &[Case] = &[
         3,
         "--as admin",
     ),
-    one("access grant", "caller-{n} --role KEY_USER --as admin").refuses(
+    one("access grant", "caller-{n} --role KEY_USER --cluster-wide --as admin").refuses(
         "x --role KING --as admin",
         2,
         "KEY_ADMIN",
     ),
-    one("access revoke", "caller-{n} --role KEY_USER --as admin").refuses(
-        "caller-x --role ADMIN",
+    one("access revoke", "caller-{n} --role KEY_USER --cluster-wide --as admin").refuses(
+        "admin --role ADMIN --cluster-wide",
         3,
         "--as admin",
     ),
@@ -569,16 +565,13 @@ pub(crate) const CASES: &[Case] = &[
         2,
         "PERMISSION_DENIED",
     ),
-    one("audit enable", "--as admin --bucket file://{buckets}/{n}").refuses(
+    one("audit enable", "--as admin --replace --bucket file://{buckets}/{n}").refuses(
         "--bucket s3://logs",
         2,
         "region",
     ),
-    one("instance audit enable", "{instance} --as admin --bucket file://{buckets}/{n}").refuses(
-        "{instance} --bucket /mnt",
-        2,
-        "file:///",
-    ),
+    one("instance audit enable", "{instance} --as admin --replace --bucket file://{buckets}/{n}")
+        .refuses("{instance} --bucket /mnt", 2, "file:///"),
     one("audit status", "").refuses(AWAY, 5, LOOK),
     one("instance audit status", "{instance}").refuses("none", 4, "twinkeep instance list"),
     one("audit destinations", "").refuses(AWAY, 5, LOOK),
@@ -604,6 +597,7 @@ pub(crate) const CASES: &[Case] = &[
         "{bundle} --identity {operator-key} --identity {other-operator-key}",
     )
     .refuses("{message} --identity {operator-key}", 1, "not a recovery bundle"),
+    other("recover decrypt").refuses("missing.age --out plain", 1, "cannot read"),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
     // The fixture's profile, which nodes must keep when the `dev` commands restart them.
@@ -672,6 +666,7 @@ pub(crate) const CASES: &[Case] = &[
     other("recover plan").refuses("--zone a", 1, "twinkeep doctor"),
     other("recover apply").refuses("{message} --approval x", 1, "is neither an approval"),
     other("recover undo").refuses("--config {folder}/none {message}", 1, "No such file"),
+    other("recover keep-serving").refuses("--socket {folder}/none --for 1h", 2, "--yes"),
     other("recover override").refuses("--socket {folder}/none", 1, "--yes"),
     other("recover admin-order").refuses(
         "ann --socket {folder}/none --out {folder}/ann",
@@ -693,8 +688,8 @@ pub(crate) const CASES: &[Case] = &[
     one("approval list-rules", "--as admin").refuses(AWAY, 5, LOOK),
     one("approval list-credentials", "--as admin").refuses(AWAY, 5, LOOK),
     // A rule would stop the other commands: approvals.rs.
-    other("approval set-rule").refuses("--approver ann", 2, "twinkeep approval key"),
-    other("approval delete-rule").refuses("--as admin", 4, "no approval rule"),
+    other("approval set-rule").refuses("--cluster-wide --approver ann", 2, "twinkeep approval key"),
+    other("approval delete-rule").refuses("--cluster-wide --as admin", 4, "no approval rule"),
     other("approval show").refuses(
         "apr-0123456789abcdef0123456789abcdef",
         4,

@@ -49,7 +49,8 @@ impl Rig {
         cluster.fails(&create, 4, "allow-list")?;
         cluster.succeeds(&format!(
             r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml
-            twinkeep --as admin access put-policy --caller admin --template secret-admin
+            twinkeep --as admin access put-policy --caller admin --cluster-wide \
+                --template secret-admin
             printf '{{"username": "{ADMIN}", "password": "{ADMIN_PASSWORD}"}}' |
                 twinkeep secret create db/admin"#
         ))?;

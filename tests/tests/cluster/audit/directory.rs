@@ -78,7 +78,8 @@ async fn documented_search_finds_who_decrypted_and_auditors_see_their_own_instan
     cluster.fails("twinkeep audit search --operation Decrpyt", 2, "such as Decrypt")?;
     cluster.fails(
         &format!(
-            "{ADMIN} instance audit enable other --bucket file://$PWD/buckets/main/{main}/records"
+            "{ADMIN} instance audit enable other --replace \
+             --bucket file://$PWD/buckets/main/{main}/records"
         ),
         4,
         "choose another",

@@ -20,6 +20,7 @@ async fn brief_certificate(cluster: &Cluster, caller: &str) -> anyhow::Result<()
         caller: caller.to_owned(),
         csr_pem: pem::certificate_request(&key.certificate_request()?),
         lifetime_s: 16,
+        renewable: true,
         ..Default::default()
     };
     let issued = cluster.client("admin")?.issue_caller_certificate(request).await?;
@@ -44,7 +45,8 @@ async fn certificate_is_renewed_and_reloaded_and_a_refusal_is_logged_once() -> a
     // No certificate is issued while the files cannot be written.
     brief_certificate(&cluster, "stuck").await?;
     cluster.succeeds(
-        "twinkeep --as admin access grant stuck --role AUDITOR; mkdir stuck.pem.previous",
+        "twinkeep --as admin access grant stuck --role AUDITOR --cluster-wide
+         mkdir stuck.pem.previous",
     )?;
     let files = (cluster.path("stuck.pem"), cluster.path("stuck.key"));
     let stuck =

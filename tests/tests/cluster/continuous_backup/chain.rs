@@ -19,7 +19,7 @@ fn swap_bucket(cluster: &Cluster) -> anyhow::Result<()> {
 /// Replaces the only admin with one whom no earlier point knows.
 async fn replace_admin(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.succeeds(
-        "twinkeep --as admin access grant ann --role ADMIN
+        "twinkeep --as admin access grant ann --role ADMIN --cluster-wide
          twinkeep --as admin access create-token ann -o ann.token",
     )?;
     cluster.until_caught_up().await?;
@@ -39,7 +39,9 @@ fn check_admin_is_needed(
     let twinkeep = start_restored(cluster)?;
     cluster.fails(&format!("{twinkeep} --as admin access whoami"), 3, "is revoked")?;
     let admin = "--certificate rescue/admin/admin.pem --private-key rescue/admin/admin.key";
-    cluster.succeeds(&format!("{twinkeep} {admin} access grant bob --role ADMIN")).map(drop)
+    cluster
+        .succeeds(&format!("{twinkeep} {admin} access grant bob --role ADMIN --cluster-wide"))
+        .map(drop)
 }
 
 /// Damages the snapshots under the second root key, in a copy of the bucket.

@@ -187,12 +187,12 @@ async fn slow_every_snapshot_is_needed_after_two_restores_of_one_file() -> anyho
     let cluster = Cluster::small().await?;
     let backup = Backup::local(&cluster);
     backup.pin_keys()?;
-    enable_again(&cluster, "")?;
+    enable_again(&cluster, "--no-continuous")?;
     cluster.succeeds("twinkeep backup save saved")?;
     // Retention must not declare a snapshot expired because it is missing.
     let first = newest(&cluster, "*.snapshot")?.remove(0);
     fs::rename(&first, cluster.path("away"))?;
-    enable_again(&cluster, "")?;
+    enable_again(&cluster, "--no-continuous")?;
     ensure!(backup.verify("--all").is_err());
     fs::rename(cluster.path("away"), first)?;
 
@@ -219,7 +219,7 @@ async fn slow_every_snapshot_is_needed_after_two_restores_of_one_file() -> anyho
     restore("")?;
     let mut expired = files(&cluster, "*")?;
     expired.retain(|path| !kept.contains(path));
-    enable_again(&cluster, "--keep 1")?;
+    enable_again(&cluster, "--no-continuous --keep 1")?;
     until_deleted(&expired)?;
     ensure!(kept.iter().all(|path| path.exists()), "retention deleted another restore's snapshot");
     check_each_object(&cluster, || newest(&cluster, "*.json"))?;

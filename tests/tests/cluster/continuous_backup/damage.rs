@@ -63,7 +63,7 @@ async fn slow_damaged_log_is_named_and_not_replayed() -> anyhow::Result<()> {
     let backup = Backup::local(&cluster);
     let first = backup.enable()?;
     cluster.succeeds(&format!(
-        "twinkeep --as admin access grant {CALLER} --role KEY_USER
+        "twinkeep --as admin access grant {CALLER} --role KEY_USER --cluster-wide
          twinkeep alias create alias/{ALIAS} --key $KEY
          printf {} | twinkeep secret create {SECRET}",
         VALUES[0]

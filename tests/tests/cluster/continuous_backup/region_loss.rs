@@ -22,7 +22,8 @@ const NEW_NODE: &str = "127.0.2.22:7100";
 /// The new hosts are folders. Each node records its pid where the cluster looks when it is dropped.
 const CLUSTER_FILE: &str = r#"
 vpc = "vpc-dev"
-unseal = { shares = 3, threshold = 2 }
+backup = "none"
+unseal = { shares = 3, threshold = 2, plain-shares = true }
 config.audit.reserve-mib = 8
 data-config.outbound.allow = ["@MINIO@"]
 [hosts]

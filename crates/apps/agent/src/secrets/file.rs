@@ -17,7 +17,7 @@ impl SecretFile {
     /// Creates the file's directory if necessary, and fails if the file cannot be written.
     pub(super) fn create(&self) -> anyhow::Result<AtomicFile> {
         if let Some(dir) = self.path.parent() {
-            let created = twinkeep_sysmem::file::create_dir_all(dir, 0o700);
+            let created = twinkeep_sysmem::draft::create_folder(dir, 0o700);
             created.with_context(|| format!("cannot create {}", dir.display()))?;
         }
         AtomicFile::create(&self.path, MODE)

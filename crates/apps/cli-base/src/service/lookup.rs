@@ -8,7 +8,7 @@ use twinkeep_core::id::InstanceId;
 
 /// How long to retry a name lookup: a script's previous command may have created the instance
 /// through another node.
-const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
+pub const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The pause before a node is asked again about an instance that has just changed.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

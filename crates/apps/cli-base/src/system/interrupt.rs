@@ -6,6 +6,8 @@ use std::pin::pin;
 use tokio::signal::unix::SignalKind;
 use twinkeep_sysmem::signal::Signals;
 
+use crate::ui::outcome::{Cause, Outcome};
+
 /// Listens for signals; from then on they end the process no more.
 #[derive(Debug)]
 pub struct Interrupts(Signals);
@@ -75,5 +77,5 @@ pub async fn until<T>(work: impl Future<Output = T>) -> T {
     // `select!` has dropped the work. Exit without waiting for the runtime, since one of its
     // threads may block on a terminal read indefinitely.
     eprintln!("twinkeep: interrupted; no partial files were left");
-    std::process::exit(128 + number)
+    std::process::exit(Outcome::Refused(Cause::Signal(number)).code().into())
 }

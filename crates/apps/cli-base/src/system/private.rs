@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use twinkeep_sysmem::file;
+use twinkeep_sysmem::{draft, file};
 
 /// Durably creates a directory and its missing parents, with mode 0700.
 pub fn private_folder(path: &Path) -> anyhow::Result<()> {
-    file::create_dir_all(path, 0o700).with_context(|| format!("cannot create {}", path.display()))
+    draft::create_folder(path, 0o700).with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file that its owner alone can read, durably; an existing one is not touched.

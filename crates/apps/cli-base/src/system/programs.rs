@@ -5,11 +5,12 @@ use std::env;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::process::{ChildStdin, Command, ExitCode, Output, Stdio};
+use std::process::{ChildStdin, Command, Output, Stdio};
 
 use anyhow::{Context as _, bail};
 
 use crate::ui::failure::Failure;
+use crate::ui::outcome::{Cause, Outcome};
 use crate::ui::output::{Format, document};
 
 /// Runs `twinkeepd` and hands on what it printed and how it ended. A document for programs has the
@@ -18,7 +19,7 @@ pub fn twinkeepd(
     format: Format,
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Outcome> {
     let input = if matches!(format, Format::Table) { Stdio::inherit() } else { Stdio::null() };
     run(format, what, arguments, input, |_| Ok(()))
 }
@@ -29,7 +30,7 @@ pub fn twinkeepd_with_input(
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
     write: impl FnOnce(ChildStdin) -> io::Result<()>,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Outcome> {
     run(format, what, arguments, Stdio::piped(), write)
 }
 
@@ -39,7 +40,7 @@ fn run(
     arguments: impl IntoIterator<Item = OsString>,
     input: Stdio,
     write: impl FnOnce(ChildStdin) -> io::Result<()>,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Outcome> {
     let program = beside("twinkeepd")?;
     let mut command = Command::new(&program);
     command.args(arguments).stdin(input);
@@ -61,7 +62,7 @@ fn run(
         let message = "twinkeepd failed; its output above has the cause";
         Failure { message, exit_code: code, ..Failure::default() }.print(format);
     }
-    Ok(ExitCode::from(code))
+    Ok(if code == 0 { Outcome::Done } else { Outcome::Refused(Cause::Program(code)) })
 }
 
 /// Returns the path of another Twinkeep program, in the same directory as this one.

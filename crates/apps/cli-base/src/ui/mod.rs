@@ -3,5 +3,6 @@
 pub mod duration;
 pub mod failure;
 pub mod names;
+pub mod outcome;
 pub mod output;
 pub mod yaml;

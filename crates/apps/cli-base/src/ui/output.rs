@@ -11,7 +11,7 @@ use twinkeep_core::clock::Utc;
 use twinkeep_files::text::is_unsafe;
 pub use twinkeep_files::text::plain;
 use twinkeep_report::Report;
-use twinkeep_sysmem::file::{Replacement, sync_parent};
+use twinkeep_sysmem::draft::{Draft, Existing};
 
 use crate::ui::yaml;
 
@@ -281,25 +281,9 @@ pub fn replace_with(
             OpenOptions::new().write(true).open(path).and_then(|mut to| to.write_all(bytes));
         return written.with_context(|| format!("cannot write to {}", shown(path)));
     }
-    let Some(name) = path.file_name() else { bail!("{} is not a file", shown(path)) };
-    let mut draft_name = name.to_owned();
-    draft_name.push(format!(".{}.tmp", std::process::id()));
-    let draft = path.with_file_name(draft_name);
-    let written = Replacement::create(path, &draft, mode)
-        .and_then(|new| prepare(new.file()).and_then(|()| new.rename(bytes)));
-    written.with_context(|| format!("cannot write {}", shown(path)))?;
-    match sync_parent(path) {
-        Err(error) if twinkeep_sysmem::file::cannot_sync(&error) => {
-            eprintln!(
-                "twinkeep: warning: {} may not survive a power failure: {error}",
-                shown(path)
-            );
-            Ok(())
-        }
-        synced => {
-            synced.with_context(|| format!("{} may not survive a power failure", shown(path)))
-        }
-    }
+    Draft::create(path, mode)
+        .and_then(|new| prepare(new.file()).and_then(|()| new.commit(bytes, Existing::Replace)))
+        .with_context(|| format!("cannot write {}", shown(path)))
 }
 
 #[cfg(test)]

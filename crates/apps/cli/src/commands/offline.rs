@@ -3,12 +3,16 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::ExitCode;
+
+use anyhow::Context as _;
+use twinkeep_keyring::recovery_file;
 
 use crate::commands::cluster::ChangeOperators;
 use crate::context::Context;
+use crate::system::private::write_private;
 use crate::system::programs::twinkeepd;
-use crate::ui::output::Format;
+use crate::ui::outcome::Outcome;
+use crate::ui::output::{Format, said, shown};
 
 /// A recovery bundle and the keys that decrypt it.
 #[derive(Debug, clap::Args)]
@@ -22,13 +26,34 @@ pub(crate) struct VerifyBundle {
 
 impl VerifyBundle {
     /// Runs the command.
-    pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(crate) fn run(self, format: Format) -> anyhow::Result<Outcome> {
         let Self { bundle, identities } = self;
         let mut arguments = vec!["recovery-verify".into(), bundle.into_os_string()];
         for identity in identities {
             arguments.extend(["--identity".into(), identity.into_os_string()]);
         }
         twinkeepd(format, "report", arguments)
+    }
+}
+
+/// An encrypted operator key or share, and the file for its plaintext.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Decrypt {
+    /// The encrypted file. Its passphrase or private key comes from the file that
+    /// $TWINKEEP_RECOVERY_KEY_FILE names, or from the terminal.
+    file: PathBuf,
+    /// File for the plaintext, mode 0600. Never overwritten.
+    #[arg(short, long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+impl Decrypt {
+    /// Runs the command.
+    pub(crate) fn run(self, format: Format) -> anyhow::Result<()> {
+        let cannot = || format!("cannot read {}", shown(&self.file));
+        let text = recovery_file::read(&self.file, None).with_context(cannot)?;
+        write_private(&self.out, text.as_bytes())?;
+        said(format, format!("wrote {}, which is not encrypted", shown(&self.out)))
     }
 }
 
@@ -80,7 +105,7 @@ pub(crate) enum Operator {
 
 impl Operator {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         let mut arguments: Vec<OsString> = Vec::new();
         let what = match self {
             Self::Key { out, public } => {

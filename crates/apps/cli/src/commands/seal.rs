@@ -10,6 +10,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use twinkeep_client::{Client, Fault, v1};
 use twinkeep_console::formats::unseal_secret::{Secret, may_have_pins};
+use twinkeep_keyring::recovery_file;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_proto::local::v1::{self as local, unseal_request};
 
@@ -356,7 +357,9 @@ impl Show for NodeResults {
 }
 
 fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Secret> {
-    let text = read_lines(path, "share or passphrase", may_have_pins)?;
+    let has_more = |line: &str| may_have_pins(line) || recovery_file::is_encrypted(line);
+    let text = read_lines(path, "share or passphrase", has_more)?;
+    let text = recovery_file::open(text, None).context("cannot read the share")?;
     Secret::parse(text).map_err(anyhow::Error::msg)
 }
 

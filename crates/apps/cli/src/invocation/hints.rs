@@ -1,6 +1,7 @@
 //! Error hints that depend on the command line.
 
 use twinkeep_client::Error;
+use twinkeep_client::v1::ErrorReason;
 
 use super::Invocation;
 
@@ -14,6 +15,7 @@ impl Invocation {
     pub(crate) fn hint(&self, error: &Error) -> Option<String> {
         match error {
             Error::NotFound(_) => self.not_found(),
+            _ if error.reason() == Some(ErrorReason::ReplaceRequired) => Some(self.replacing()),
             Error::Invalid(_) if self.path == ["approval", "approve"] => {
                 Some("--name must be the approver whose key is in --key".to_owned())
             }
@@ -37,6 +39,18 @@ impl Invocation {
             }
             _ => None,
         }
+    }
+
+    /// Shows how to keep what a command would remove, and how to remove it.
+    fn replacing(&self) -> String {
+        let command = self.path.join(" ");
+        let keep = match &*command {
+            "access put-policy" => "to keep it, edit the output of `twinkeep access get-policy`; ",
+            "access login-role put" => "to change single settings, use `login-role update`; ",
+            "access put-jwt-issuer" => "`twinkeep access list-jwt-issuers` shows the settings; ",
+            _ => "",
+        };
+        format!("{keep}to store only what you gave, run `twinkeep {command} … --replace`")
     }
 
     /// Names the commands that list the kinds of resource on the command line.

@@ -5,12 +5,14 @@
 
 mod hints;
 mod resolve;
+mod scope;
 
 use std::ffi::OsString;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
 
+pub(crate) use self::scope::Scope;
 use crate::context::Context;
 use crate::ui::duration;
 use crate::ui::output::Format;
@@ -43,7 +45,9 @@ impl Invocation {
             leaf = below;
             path.push(name.to_owned());
         }
-        let arguments = command.get_arguments().filter(|one| one.get_action().takes_values());
+        let arguments = command.get_arguments().filter(|one| {
+            one.get_action().takes_values() || matches!(one.get_action(), ArgAction::SetTrue)
+        });
         let arguments = arguments.map(|one| (one.clone(), typed_values(one, leaf))).collect();
         let context = Context::from_arg_matches(&matches)?.with_environment();
         let mut invocation = Self { context, words, matches, path, arguments };

@@ -19,6 +19,7 @@ impl Invocation {
     /// Returns the command to run.
     pub(crate) async fn resolve(&self) -> anyhow::Result<Command> {
         let instance = self.default_instance();
+        self.check_scope(instance.as_deref())?;
         let replacements = self.replacements(instance.as_deref()).await?;
         // clap needs a static default value.
         let instance = instance.filter(|_| self.takes_default()).map(|name| &*name.leak());
@@ -45,19 +46,17 @@ impl Invocation {
         if is_needed && !self.has("instance") { self.context.instance() } else { None }
     }
 
-    /// Returns whether `--instance` only says where a resource is. In a grant, a caller's policy or
-    /// an audit search, omitting it means the whole cluster, and a default must not change that.
+    /// Returns whether `--instance` gives a scope or says where a resource is. In a list of
+    /// policies or an audit search it is a filter, and a default must not hide results.
     fn takes_default(&self) -> bool {
         let has_flag = self.arguments.iter().any(|(one, _)| one.get_long() == Some("instance"));
         has_flag
             && match self.group() {
-                "secret" | "database" | "login" => true,
+                "secret" | "database" => true,
                 "key" | "alias" => self.values("KEY").next().is_none(),
-                "access" => {
-                    self.has("secret_name")
-                        || matches!(self.path[1].as_str(), "login-role" | "secret-id")
-                }
-                _ => false,
+                "access" if self.path[1] == "list-policies" => self.has("secret_name"),
+                "access" if self.has("secret_name") => true,
+                _ => self.omits_scope(),
             }
     }
 
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn default_instance_locates_resources_and_never_changes_a_scope() {
+    async fn default_instance_locates_resources_and_is_the_omitted_scope() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "endpoints = []\ninstance = 'shop'\n").unwrap();
         for (line, expected) in [
@@ -133,9 +132,15 @@ mod tests {
             ("secret update db --untag team", r#"["team"]"#),
             ("secret create db --instance other --key a", r#"key: Some("alias/a")"#),
             ("access who-can --secret-name db", r#"instance: Some("shop")"#),
-            ("access grant ann --role KEY_USER --key a", r#"None, key: Some("shop/alias/a")"#),
-            ("access revoke ann --role ADMIN", "instance: None"),
-            ("access delete-policy --caller ann", "instance: None"),
+            ("access grant ann --role KEY_USER --key a", r#"key: Some("shop/alias/a")"#),
+            ("access grant ann --role KEY_USER --key a", "instance: None"),
+            ("access grant ann --role ADMIN", r#"instance: Some("shop")"#),
+            ("access grant ann --role ADMIN --cluster-wide", "instance: None"),
+            ("access revoke ann --all", "instance: None"),
+            ("access delete-policy --caller ann", r#"instance: Some("shop")"#),
+            ("access login-role list --cluster-wide", "instance: None"),
+            ("access list-policies", "instance: None"),
+            ("approval delete-rule", r#"instance: Some("shop")"#),
             ("audit search --secret-name db", "instance: None"),
         ] {
             let words = ["twinkeep", "--config", file.path().to_str().unwrap()];

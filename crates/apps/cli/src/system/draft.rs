@@ -1,26 +1,21 @@
-//! Atomic file output: a hidden file in the target's directory, renamed when complete.
+//! Streams into a file that gets its name when it is complete.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use tempfile::{NamedTempFile, PersistError};
 use tokio::fs::File;
+use twinkeep_sysmem::draft::{self, Existing, create_folder, folder_of};
 
 use crate::ui::output::shown;
 
-/// The start of a draft's file name.
-pub(crate) const DRAFT_PREFIX: &str = ".twinkeep-";
-/// The end of a draft's file name.
-pub(crate) const DRAFT_SUFFIX: &str = ".tmp";
-
-/// A hidden file, readable by its owner alone; removed when it is dropped unfinished.
+/// A file that only its owner can read. Dropping it leaves the target unchanged.
 #[derive(Debug)]
 pub(crate) struct Draft {
-    hidden: NamedTempFile,
+    new: draft::Draft,
     target: PathBuf,
-    force: bool,
+    existing: Existing,
 }
 
 impl Draft {
@@ -34,56 +29,40 @@ impl Draft {
             return Err(exists(target));
         }
         let folder = folder_of(target);
-        twinkeep_sysmem::file::create_dir_all(folder, 0o777)
+        create_folder(folder, 0o777)
             .with_context(|| format!("cannot create the directory {}", shown(folder)))?;
-        let hidden = tempfile::Builder::new()
-            .prefix(DRAFT_PREFIX)
-            .suffix(DRAFT_SUFFIX)
-            .tempfile_in(folder)
+        let new = draft::Draft::create(target, 0o600)
             .with_context(|| format!("cannot write to {}", shown(folder)))?;
-        Ok(Self { hidden, target: target.to_owned(), force })
+        let existing = if force { Existing::Replace } else { Existing::Refuse };
+        Ok(Self { new, target: target.to_owned(), existing })
     }
 
     /// A handle to write with.
     pub(crate) fn writer(&self) -> anyhow::Result<File> {
-        let file = self.hidden.as_file().try_clone().context("cannot write")?;
-        Ok(File::from_std(file))
+        Ok(File::from_std(self.file().try_clone().context("cannot write")?))
     }
 
     /// The file, to set its mode and time.
     pub(crate) fn file(&self) -> &fs::File {
-        self.hidden.as_file()
+        self.new.file()
     }
 
     /// Syncs the file, gives it its name and syncs the folder. Nobody sees it before it is on the
     /// disk.
     pub(crate) async fn finish(self, writer: File) -> anyhow::Result<()> {
-        let Self { hidden, target, force } = self;
+        let Self { new, target, existing } = self;
         let cannot = || format!("cannot write {}", shown(&target));
-        // Sync separately from the rename, so that cancellation here still removes the draft.
+        // This is the long wait, which a signal can cancel.
         writer.sync_all().await.with_context(cannot)?;
-        let moved = if force { hidden.persist(&target) } else { hidden.persist_noclobber(&target) };
-        match moved {
-            Ok(_) => {}
-            Err(PersistError { error, .. }) if error.kind() == io::ErrorKind::AlreadyExists => {
-                return Err(exists(&target));
-            }
-            Err(PersistError { error, .. }) => return Err(error).with_context(cannot),
+        match new.finish(existing) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(&target)),
+            finished => finished.with_context(cannot),
         }
-        twinkeep_sysmem::file::sync_parent(&target)
-            .with_context(|| format!("{} may not survive a power failure", shown(&target)))
     }
 }
 
 fn exists(target: &Path) -> anyhow::Error {
     anyhow!("{} exists; `--force` replaces it", shown(target))
-}
-
-fn folder_of(target: &Path) -> &Path {
-    match target.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    }
 }
 
 #[cfg(test)]
@@ -112,8 +91,8 @@ mod tests {
         let target = folder.path().join("new/inner/file");
         let draft = Draft::beside(&target, false).unwrap();
         assert!(!target.exists());
-        let hidden = draft.hidden.path().to_owned();
-        assert_eq!(fs::metadata(&hidden).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(names(target.parent().unwrap()), [""; 0]);
+        assert_eq!(draft.file().metadata().unwrap().permissions().mode() & 0o777, 0o600);
         write(draft, b"content").await.unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"content");
         assert_eq!(names(target.parent().unwrap()), ["file"]);

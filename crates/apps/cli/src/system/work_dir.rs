@@ -10,8 +10,6 @@ use twinkeep_files::input;
 use super::private::private_folder;
 use crate::ui::output::{replace, shown};
 
-/// The exit code of a run that waits for people or for the cluster.
-pub(crate) const EXIT_WAITING: u8 = 7;
 /// Most files of a folder of signatures.
 const FILES_MAX: usize = 256;
 

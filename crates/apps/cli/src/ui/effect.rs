@@ -1,11 +1,25 @@
 //! Shows the effect of a change: its durability, and the zones where a revocation is still pending.
 
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use crate::ui::outcome::Outcome;
 use crate::ui::output::time;
+
+/// Whether a revocation of this command is pending. Every [`Effect`] reports here, so that no
+/// command can show one and exit with 0.
+static IS_PENDING: AtomicBool = AtomicBool::new(false);
+
+/// Returns the outcome of a command, given the revocations that it has made.
+pub(crate) fn outcome(outcome: Outcome) -> Outcome {
+    match outcome {
+        Outcome::Done => Outcome::done_or_pending(!IS_PENDING.load(Ordering::Relaxed)),
+        other => other,
+    }
+}
 
 /// How far a disable or a revocation has propagated.
 #[derive(Debug, Serialize)]
@@ -57,6 +71,12 @@ struct Pending {
 
 impl Effect {
     pub(crate) fn of(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
+        IS_PENDING.fetch_or(!pending_in.is_empty(), Ordering::Relaxed);
+        Self::for_now(effective_everywhere, pending_in)
+    }
+
+    /// As [`Self::of`], for a command that goes on to ask each node itself.
+    pub(crate) fn for_now(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
         let pending = |pending: v1::PendingZone| Pending {
             zone: pending.zone,
             until: time(pending.until_unix_ms),

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::io;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use twinkeep_client::v1::ErrorReason;
-use twinkeep_client::{BuildError, Error, Outcome};
+use twinkeep_client::{BuildError, Error, Outcome as Call};
 
 use super::failure::Failure;
+use super::outcome::{Cause, Outcome};
 use super::output::Format;
 
 /// How a caller gets a certificate.
@@ -56,17 +56,21 @@ impl fmt::Display for NotStarted {
     }
 }
 
-/// Prints an error, what to do about it, and returns the exit code; see the table in `main.rs`.
+/// Prints an error, what to do about it, and returns the outcome.
 /// `command_hint` returns a hint for a failed call that depends on the command line.
 pub(crate) fn report(
     error: &anyhow::Error,
     format: Format,
     command_hint: impl FnOnce(&Error) -> Option<String>,
-) -> ExitCode {
+) -> Outcome {
     // The reader of a stream has seen enough. Results that decide the exit code ignore a closed
     // pipe instead (`output::show`).
     if is_broken_pipe(error) {
-        return ExitCode::SUCCESS;
+        return Outcome::Done;
+    }
+    // The command has printed its result.
+    if error.chain().count() == 1 && error.is::<Outcome>() {
+        return outcome(error);
     }
     let call = error.chain().find_map(|cause| cause.downcast_ref::<Error>());
     let hint = call.filter(|_| !error.is::<Advice>()).and_then(command_hint);
@@ -77,22 +81,24 @@ pub(crate) fn report(
         request_id: call.and_then(Error::request_id),
         approval_id: call.and_then(Error::approval_id),
         hint: hint.as_deref().or(advice(error)),
-        exit_code: code(error),
+        exit_code: outcome(error).code(),
     };
     failure.print(format);
-    ExitCode::from(failure.exit_code)
+    outcome(error)
 }
 
 /// Prints the help, the version or an error of the argument parser.
-pub(crate) fn report_usage(error: &clap::Error, format: Format) -> ExitCode {
+pub(crate) fn report_usage(error: &clap::Error, format: Format) -> Outcome {
     if !(error.use_stderr() && format.is_document()) {
         error.exit();
     }
     let text = error.to_string();
     let text = text.trim_start_matches("error: ");
     let (message, hint) = text.split_once("\n\n").unwrap_or((text, "see `--help`"));
-    Failure { message, hint: Some(hint.trim()), exit_code: 2, ..Failure::default() }.print(format);
-    ExitCode::from(2)
+    let outcome = Outcome::Refused(Cause::Invalid);
+    Failure { message, hint: Some(hint.trim()), exit_code: outcome.code(), ..Failure::default() }
+        .print(format);
+    outcome
 }
 
 pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
@@ -104,28 +110,39 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     causes.any(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-fn code(error: &anyhow::Error) -> u8 {
+fn outcome(error: &anyhow::Error) -> Outcome {
+    match error.downcast_ref() {
+        Some(Outcome::Done) | None => Outcome::Refused(cause(error)),
+        Some(carried) => *carried,
+    }
+}
+
+fn cause(error: &anyhow::Error) -> Cause {
     if error.is::<Usage>() {
-        return 2;
+        return Cause::Invalid;
     }
     if let Some(NotStarted(cause)) = error.downcast_ref::<NotStarted>() {
-        // As in POSIX shells.
-        return if cause.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+        let is_missing = cause.kind() == io::ErrorKind::NotFound;
+        return if is_missing { Cause::NoSuchProgram } else { Cause::NotExecutable };
     }
     let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) else {
-        return 1;
+        return Cause::Failed;
     };
     match error {
-        Error::Invalid(_) | Error::Exhausted { retry_after: None, .. } => 2,
-        Error::Unauthenticated(_) | Error::CertificateRefused { .. } | Error::Denied(_) => 3,
-        Error::NotFound(_) | Error::Exists(_) | Error::Precondition(_) | Error::Aborted(_) => 4,
+        Error::Invalid(_) | Error::Exhausted { retry_after: None, .. } => Cause::Invalid,
+        Error::Unauthenticated(_) | Error::CertificateRefused { .. } | Error::Denied(_) => {
+            Cause::Denied
+        }
+        Error::NotFound(_) | Error::Exists(_) | Error::Precondition(_) | Error::Aborted(_) => {
+            Cause::Conflict
+        }
         error if error.is_retryable() => match error.outcome() {
-            Outcome::NotDone => 5,
-            Outcome::Unknown => 6,
+            Call::NotDone => Cause::Unavailable,
+            Call::Unknown => Cause::Unknown,
         },
         // One node refused it, and another one may have done it before.
-        Error::Other { outcome: Outcome::Unknown, .. } => 6,
-        _ => 1,
+        Error::Other { outcome: Call::Unknown, .. } => Cause::Unknown,
+        _ => Cause::Failed,
     }
 }
 
@@ -141,10 +158,10 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              list` their CIDRs"
         }
         (Some(error), _) if error.approval_id().is_some() => match error.outcome() {
-            Outcome::NotDone => {
+            Call::NotDone => {
                 "run the same command again after the approval, or now with --wait-for-approval"
             }
-            Outcome::Unknown => {
+            Call::Unknown => {
                 "a response was lost, so an approved change may have been applied: if it was, \
                  withdraw this request with `twinkeep approval reject`; otherwise run the command \
                  again"
@@ -171,7 +188,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep context show` shows which certificate, private key and root are used"
         }
         (Some(error), _)
-            if error.outcome() == Outcome::Unknown
+            if error.outcome() == Call::Unknown
                 && (error.is_retryable() || matches!(error, Error::Other { .. })) =>
         {
             "the change may have been applied; check before retrying, for example with `twinkeep \
@@ -233,6 +250,10 @@ mod tests {
 
     use super::*;
 
+    fn code(error: &anyhow::Error) -> u8 {
+        outcome(error).code()
+    }
+
     fn code_of(error: Error) -> u8 {
         code(&anyhow::Error::from(error).context("the key was not made"))
     }
@@ -259,7 +280,7 @@ mod tests {
         let message = Detail::from(format!("apr-{}", "1a".repeat(16)));
         let message = message.with_reason(ErrorReason::ApprovalRequired);
         let code = tonic::Code::FailedPrecondition;
-        let error = Error::Other { code, message, outcome: Outcome::Unknown };
+        let error = Error::Other { code, message, outcome: Call::Unknown };
         assert_eq!(code_of(error.clone()), 6);
         assert!(advice(&error.into()).is_some_and(|hint| hint.contains("may have been applied")));
     }
@@ -277,7 +298,7 @@ mod tests {
     fn lost_hsm_is_not_blamed_on_the_cluster() {
         let message =
             Detail::from("the HSM does not serve").with_reason(ErrorReason::HsmUnavailable);
-        let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
+        let error = Error::Unavailable { message, attempts: 1, outcome: Call::NotDone };
         assert!(error.to_string().ends_with("(after 1 attempt)"));
         assert!(advice(&error.into()).is_some_and(|advice| advice.contains("their HSM")));
     }
@@ -295,15 +316,15 @@ mod tests {
         let exhausted = |retry_after| Error::Exhausted { message: text(), retry_after };
         assert_eq!(code_of(exhausted(None)), 2);
         assert_eq!(code_of(exhausted(Some(std::time::Duration::from_secs(1)))), 5);
-        assert_eq!(code_of(unavailable(Outcome::NotDone)), 5);
-        assert_eq!(code_of(unavailable(Outcome::Unknown)), 6);
+        assert_eq!(code_of(unavailable(Call::NotDone)), 5);
+        assert_eq!(code_of(unavailable(Call::Unknown)), 6);
         let other = Error::Other {
             code: tonic::Code::PermissionDenied,
             message: text(),
-            outcome: Outcome::Unknown,
+            outcome: Call::Unknown,
         };
         assert_eq!(code_of(other), 6);
-        let internal = Error::Internal { message: text(), outcome: Outcome::Unknown };
+        let internal = Error::Internal { message: text(), outcome: Call::Unknown };
         assert_eq!(code_of(internal), 1);
         assert_eq!(code(&anyhow::anyhow!("no file")), 1);
     }

@@ -8,4 +8,4 @@ pub(crate) mod prompt;
 pub(crate) mod screen;
 pub(crate) mod stale;
 
-pub(crate) use twinkeep_cli_base::ui::{duration, failure, names, output, yaml};
+pub(crate) use twinkeep_cli_base::ui::{duration, failure, names, outcome, output, yaml};

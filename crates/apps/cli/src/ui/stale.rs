@@ -11,7 +11,7 @@ pub(crate) struct WhenStale {
     #[arg(long, conflicts_with = "grace_s")]
     fail_closed: bool,
     /// Allow key use for this long on a node without leader contact, at most one day.
-    /// Default: one hour, if neither the key nor its instance sets a policy.
+    /// Default: 30s. A revocation does not wait out a longer period, and is pending meanwhile.
     #[arg(long = "grace", value_name = "DURATION")]
     #[arg(value_parser = super::duration::seconds_with_unit(0..=u32::MAX))]
     grace_s: Option<u32>,
@@ -29,6 +29,33 @@ impl WhenStale {
     }
 }
 
+/// A change of the choice.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct NewPeriod {
+    /// The new period, at most one day. A revocation waits out up to 30s, and is pending during a
+    /// longer period.
+    #[arg(long = "grace", value_name = "DURATION")]
+    #[arg(value_parser = super::duration::seconds_with_unit(0..=u32::MAX))]
+    grace_s: Option<u32>,
+    /// Refuse key use on a node without leader contact.
+    #[arg(long)]
+    fail_closed: bool,
+    /// Remove the choice: a key inherits its instance's, and an instance gets the default of 30s.
+    #[arg(long)]
+    inherit: bool,
+}
+
+impl NewPeriod {
+    pub(crate) fn chosen(&self) -> Option<v1::WhenStale> {
+        let Self { grace_s, fail_closed, inherit } = *self;
+        WhenStale { fail_closed, grace_s }.chosen().filter(|_| !inherit)
+    }
+}
+
+/// The JSON value for an instance without a choice.
+pub(crate) const DEFAULT: &str = "the default";
+
 /// The JSON value for a key without its own choice. Programs compare it.
 pub(crate) const INHERITED: &str = "as its instance says";
 
@@ -36,6 +63,7 @@ pub(crate) const INHERITED: &str = "as its instance says";
 pub(crate) fn sentence(words: &str) -> String {
     match words {
         INHERITED => "inherited from the instance".to_owned(),
+        DEFAULT => "the default: 30 s, or one hour below cluster version 27".to_owned(),
         _ => format!("{words} on a node that has lost contact with the leader"),
     }
 }

@@ -166,15 +166,15 @@ fn rules_file_that_would_lose_a_condition_is_refused() {
 }
 
 #[test]
-fn fixed_keys_for_an_eks_issuer_print_a_warning() {
-    for (issuer, is_warned) in [
+fn fixed_keys_for_an_eks_issuer_are_refused() {
+    for (issuer, is_refused) in [
         ("https://oidc.eks.eu-central-1.amazonaws.com/id/1", true),
         ("https://kubernetes.default.svc.cluster.local", false),
     ] {
         // The missing file ends the command before its call.
         let output = put_jwt_issuer(&format!("--issuer {issuer} --jwks-file missing.json"), "[]");
-        assert!(said(&output).contains("missing.json"), "{}", said(&output));
-        assert_eq!(said(&output).contains("omit --jwks-file"), is_warned, "{}", said(&output));
+        assert_eq!(said(&output).contains("missing.json"), !is_refused, "{}", said(&output));
+        assert_eq!(said(&output).contains("omit --jwks-file"), is_refused, "{}", said(&output));
     }
 }
 
@@ -222,7 +222,7 @@ fn closed_pipe_prints_no_error() {
 }
 
 #[test]
-fn audit_search_prints_its_range_and_warns_about_a_future_start() {
+fn audit_search_prints_its_range_and_refuses_a_future_start() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = format!("file://{}", folder.path().display());
     let search = |range: &[&str]| {
@@ -235,7 +235,8 @@ fn audit_search_prints_its_range_and_warns_about_a_future_start() {
     assert!(past.contains("from 2020-01-31T00:00:00Z until 2020-02-01T00:00:00Z"), "{past}");
     assert!(!past.contains("warning"), "{past}");
     let future = search(&["--since", "2999-12-31 13:00:00"]);
-    assert!(future.contains("warning: --since 2999-12-31T13:00:00Z is in the future"), "{future}");
+    assert!(future.contains("--since 2999-12-31T13:00:00Z is in the future"), "{future}");
+    assert!(future.contains(r#""exit_code":2"#), "{future}");
 }
 
 #[test]

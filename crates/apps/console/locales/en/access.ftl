@@ -78,6 +78,7 @@ access-accesskey-secret = AccessKey secret
 access-certificate = Certificate
 access-endpoint-ca = Endpoint CA
 access-not-renewable = Not renewable
+access-renewable = Renewable even if it is valid for 7 days or less
 access-token = Token
 access-credential-pending = Node { $node } may not accept the credential yet.
 access-credential-defaults = The caller's unqualified names resolve in { $instances }.

@@ -123,7 +123,7 @@ operations-usage-default = The spec's default
 operations-usage-hint = Required for RSA keys.
 operations-rotate-summary = The key encrypts with this new material from now on. Keep a copy of the material of every version: the key works only while it has all of them.
 operations-imported = The material was imported.
-operations-imported-text = The material was imported, but it looks like text, and its characters became the key. If it is hex or Base64, decode it and import it as a new key.
+operations-material-is-text = The file looks like text. If it is hex or Base64, decode it first. If its characters are the key, import it with the CLI and --raw.
 
 ## JWT issuers
 

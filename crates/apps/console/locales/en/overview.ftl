@@ -118,6 +118,7 @@ FINDING_DEPENDENCY_DOWN = A server or bucket cannot be used
 FINDING_DEPENDENCY_NOT_ALLOWED = The allow-list lacks a server that is in use
 FINDING_DEPENDENCY_UNCHECKED = The state of a dependency is unknown
 FINDING_DISK_FILLS = A disk is nearly full
+FINDING_KEPT_SERVING = An operator keeps a node serving without a quorum
 FINDING_DISK_UNCONFIRMED = A node's disk is unconfirmed
 FINDING_EXTERNAL_DISCONNECTED = An XKS proxy is disconnected
 FINDING_EXTERNAL_PROXY_DOWN = An XKS proxy is failing

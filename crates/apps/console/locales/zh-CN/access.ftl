@@ -80,6 +80,7 @@ access-accesskey-secret = AccessKey Secret
 access-certificate = 证书
 access-endpoint-ca = 服务端 CA 证书
 access-not-renewable = 不可续期
+access-renewable = 有效期不超过 7 天时仍可续期
 access-token = 令牌
 access-credential-pending = 节点 { $node } 可能暂不接受该身份凭证。
 access-credential-defaults = 该调用方未指定实例的名称将在 { $instances } 中解析。

@@ -125,7 +125,7 @@ operations-usage-default = 该规格的默认用途
 operations-usage-hint = RSA 密钥必须选择。
 operations-rotate-summary = 此后密钥将使用这份新材料加密。请保留每个版本的密钥材料副本：只有全部材料齐备时，密钥才可使用。
 operations-imported = 密钥材料已导入。
-operations-imported-text = 密钥材料已导入，但其内容像是文本，这些字符已直接用作密钥。如果是十六进制或 Base64，请解码后导入为新密钥。
+operations-material-is-text = 文件内容像是文本。如果是十六进制或 Base64，请先解码。如果这些字符就是密钥，请使用命令行并加上 --raw 导入。
 
 ## JWT issuers
 

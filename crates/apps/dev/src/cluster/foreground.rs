@@ -4,7 +4,9 @@
 //! node without terminating TLS, so a cluster is reachable from outside only while it runs.
 
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -35,15 +37,32 @@ pub(super) async fn run(home: &Path, up: Up, format: Format) -> anyhow::Result<(
     );
     std::fs::remove_file(home.join(CONTEXT_FILE)).ok();
     let mut interrupts = Interrupts::listen();
+    let mut guard = stop_when_killed(home).context("cannot start a shell")?;
     let ended = interrupts.unless(Box::pin(serve(home, up, format))).await;
     if let Some(layout) = Layout::load(home)? {
         console::stop(&layout).await;
         progress(&stop_all(&layout)?);
     }
+    guard.kill().and_then(|()| guard.wait())?;
     match ended {
         Err(Stop::Failed(error)) => Err(error),
         Ok(()) | Err(Stop::Signal(_)) => Ok(()),
     }
+}
+
+/// Starts a process that stops the cluster once this one is gone, even after SIGKILL. It waits for
+/// the end of a pipe that only this process has open.
+fn stop_when_killed(home: &Path) -> std::io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", r#"read -r _; exec "$0" dev --home "$1" down"#])
+        .arg(std::env::current_exe()?)
+        .arg(home)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        // A signal to this command's group must not reach it.
+        .process_group(0)
+        .spawn()
 }
 
 async fn serve(home: &Path, up: Up, format: Format) -> anyhow::Result<()> {

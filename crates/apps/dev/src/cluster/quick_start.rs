@@ -15,6 +15,8 @@ use crate::layout::Layout;
 
 /// Puts `twinkeep` on a shell's PATH, and points it at this cluster.
 const SHELL_FILE: &str = "env";
+/// Exists until a new cluster's instance is enabled, so that the next run finishes that.
+const UNFINISHED_FILE: &str = "quick-start";
 
 #[derive(Serialize)]
 struct Started {
@@ -31,7 +33,13 @@ struct Started {
 
 pub(super) async fn run(home: &Path, up: Up, format: Format) -> anyhow::Result<()> {
     let first_instance = || std::fs::read_to_string(home.join("first-instance"));
-    let (is_new, before) = (!home.join("ready").exists(), first_instance().ok());
+    let (unfinished, before) = (home.join(UNFINISHED_FILE), first_instance().ok());
+    let is_new = unfinished.exists() || !home.join("ready").exists();
+    if is_new {
+        std::fs::create_dir_all(home)
+            .and_then(|()| std::fs::write(&unfinished, ""))
+            .with_context(|| format!("cannot write to {}", home.display()))?;
+    }
     let has_credentials = up.sdk_credentials;
     let (layout, took) = up.start(home).await?;
     let (admin, instance_id) = (setup_client(&layout, ADMIN)?, first_instance()?);
@@ -41,11 +49,12 @@ pub(super) async fn run(home: &Path, up: Up, format: Format) -> anyhow::Result<(
     zones.dedup();
     // What an earlier run created may have been changed on purpose since.
     let mut enabled = None;
-    if before.as_ref() != Some(&instance_id) {
+    if is_new || before.as_ref() != Some(&instance_id) {
         enabled = Some(enable(&admin, instance_id, &zones).await?);
     }
     if is_new {
         name_nodes(&layout, &admin).await?;
+        std::fs::remove_file(unfinished)?;
     }
     if has_credentials && let Err(error) = alibaba::write_admin_credentials(&layout).await {
         progress(&format!("no AccessKey of the admin: {error:#}"));

@@ -10,9 +10,9 @@ mod watch;
 mod zone_loss;
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use futures::future::BoxFuture;
+use twinkeep_cli_base::ui::outcome::Outcome;
 use twinkeep_cli_base::ui::output::Format;
 use twinkeep_client::{Client, Error};
 
@@ -42,7 +42,7 @@ impl Drill {
         layout: Layout,
         problem: HealthCheck,
         format: Format,
-    ) -> anyhow::Result<ExitCode> {
+    ) -> anyhow::Result<Outcome> {
         let Self::ZoneLoss(drill) = self;
         drill.run(layout, problem, format).await
     }

@@ -2,7 +2,6 @@
 //! fails or is interrupted.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -10,6 +9,7 @@ use tokio::time::{sleep, sleep_until};
 use twinkeep_cli_base::service::status::from_leader;
 use twinkeep_cli_base::system::interrupt::{Interrupts, Stop};
 use twinkeep_cli_base::ui::duration;
+use twinkeep_cli_base::ui::outcome::{Cause, Outcome};
 use twinkeep_cli_base::ui::output::{Format, replace, show};
 use twinkeep_client::Client;
 use twinkeep_core::timing::TimingProfile;
@@ -107,7 +107,7 @@ impl ZoneLoss {
         layout: Layout,
         problem: HealthCheck,
         format: Format,
-    ) -> anyhow::Result<ExitCode> {
+    ) -> anyhow::Result<Outcome> {
         let _lock = process::lock(&layout.path(""))?;
         let leader = check::check_ready(&layout, problem).await?;
         make_folder(&self.out)?;
@@ -129,7 +129,7 @@ impl ZoneLoss {
             Err(Stop::Signal(number)) => {
                 closed?;
                 progress("interrupted before the measurement finished; nothing was written");
-                Ok(ExitCode::from(u8::try_from(128 + number).unwrap_or(1)))
+                Ok(Outcome::Refused(Cause::Signal(number)))
             }
             // Report the first error.
             Err(Stop::Failed(error)) => Err(error),
@@ -137,7 +137,7 @@ impl ZoneLoss {
     }
 
     /// Prints, writes and draws what was measured.
-    fn publish(&self, measured: &Measured, format: Format) -> anyhow::Result<ExitCode> {
+    fn publish(&self, measured: &Measured, format: Format) -> anyhow::Result<Outcome> {
         let Measured { timeline, lost, disabled } = measured;
         let objectives = figures::objectives(timeline, lost.len(), disabled);
         let report = figures::report(timeline, &objectives, disabled);
@@ -158,7 +158,7 @@ impl ZoneLoss {
         replace(&self.out, chart::draw(timeline, &objectives, &report).as_bytes(), 0o644)?;
         eprintln!("written to {} and {}", written.display(), self.out.display());
         ensure!(report.holds(), "a target was missed; see above");
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::Done)
     }
 }
 

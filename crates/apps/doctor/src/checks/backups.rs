@@ -8,12 +8,16 @@ const GAP_REPORTED_S: u64 = 7 * 86_400;
 
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let Some(schedule) = &facts.snapshot_schedule else {
-        let remedy =
-            "unless you save them yourself, run `twinkeep backup schedule set --bucket URL`";
-        // Without a backup, a single node's disk is the only copy of every key.
-        let level = if facts.is_single_zone && facts.nodes.len() == 1 { warning } else { note };
-        return (!facts.dev)
-            .then(|| level("backup-unscheduled", "no snapshots are scheduled", remedy));
+        let (code, text) = ("backup-unscheduled", "no snapshots are scheduled");
+        let set = "run `twinkeep backup schedule set --bucket URL`";
+        return (!facts.dev).then(|| match facts.backup_disabled {
+            true => note(code, text, format!("unless you save them yourself, {set}")),
+            false => warning(
+                code,
+                text,
+                format!("{set}, or choose to have none with `twinkeep backup schedule disable`"),
+            ),
+        });
     };
     let text = format!("scheduled snapshots to {} are {}", schedule.bucket, schedule.summary());
     let runbook = Remedy::page("runbook.md", "backup-overdue");
@@ -74,6 +78,15 @@ mod tests {
         assert_eq!(code(Some(&schedule)), "backup-overdue");
         schedule.paused = true;
         assert_eq!(code(Some(&schedule)), "backup-paused");
+    }
+
+    #[test]
+    fn missing_backup_is_a_warning_unless_an_operator_has_chosen_none() {
+        let level = |backup_disabled| {
+            finding(&Facts { backup_disabled, ..facts(two_two_one()) }).unwrap().level
+        };
+        assert_eq!(level(false), warning("", "", "").level);
+        assert_eq!(level(true), note("", "", "").level);
     }
 
     #[test]

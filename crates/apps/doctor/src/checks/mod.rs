@@ -85,6 +85,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all
 }
 
+const NO_MAJORITY_REMEDY: &str = "start the unreachable nodes; if they are down, `twinkeep recover \
+    keep-serving` on each surviving data node keeps keys usable";
+
 fn leader(facts: &Facts) -> Option<Finding> {
     let (all, voters_up, majority) = (facts.voters().count(), facts.voters_up(), facts.majority());
     let serves = facts.nodes.iter().any(|node| facts.completes_calls(node));
@@ -95,7 +98,7 @@ fn leader(facts: &Facts) -> Option<Finding> {
             "writes are unavailable: {voters_up} of {all} voters are up, and {majority} are \
              needed; {keys}"
         );
-        return Some(warning("no-majority", text, "start the unreachable nodes"));
+        return Some(warning("no-majority", text, NO_MAJORITY_REMEDY));
     }
     if facts.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| own.is_sealed) {
         let text =
@@ -226,6 +229,17 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
         )
         .see("incidents.md", "loss of a zone and the witness");
         found.push(warning("disk-unconfirmed", text, hint).with_subject(id));
+    }
+    if own.keep_serving_s > 0 {
+        let text = format!(
+            "uses keys without a quorum for {} more minutes, by an operator's override: it misses \
+             revocations if the other voters are running",
+            own.keep_serving_s.div_ceil(60)
+        );
+        let hint =
+            Remedy::from("restore the quorum, or repeat `twinkeep recover keep-serving` in time")
+                .see("incidents.md", "loss of a zone and the witness");
+        found.push(warning("kept-serving", text, hint).with_subject(id));
     }
     if !own.takes_part {
         let text = "does not vote: since it started, it has not reached enough peers, or none \

@@ -32,8 +32,8 @@ pub(super) fn on_host(facts: &Facts) -> Vec<Finding> {
     for (id, own) in reports().filter(|(_, own)| !own.operator_key_files.is_empty()) {
         let (text, action) = match own.operator_key_files.iter().any(|path| path.ends_with('/')) {
             true => (
-                "has setup's recovery directory on its host, where an intruder could decrypt every \
-                 backup with it, and where it would be lost with the host",
+                "has setup's recovery directory on its host, where it would be lost with the host, \
+                 and where an intruder could copy it",
                 "store the whole directory on another machine, because a restore needs its \
                  operator keys, recovery bundle and shares; then delete the directory on the host",
             ),

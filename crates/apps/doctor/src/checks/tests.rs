@@ -36,6 +36,7 @@ fn own() -> NodeReport {
         seal: Default::default(),
         is_disk_confirmed: true,
         is_fresh: true,
+        keep_serving_s: 0,
         takes_part: true,
         version: "1.0.0".to_owned(),
         cluster_version_max: 2,
@@ -119,6 +120,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         majority_zone: None,
         cluster_version: 2,
         snapshot_schedule: None,
+        backup_disabled: true,
         timing_profile: TimingProfile::Default,
         operators: Some(3),
         approvals_min: 2,
@@ -320,6 +322,7 @@ fn node_awaiting_peer_confirmation_is_found() {
 #[test]
 fn stale_node_is_found() {
     assert_eq!(found(|facts| report_of(facts, 2).is_fresh = false), ["state-old"]);
+    assert_eq!(found(|facts| report_of(facts, 2).keep_serving_s = 60), ["kept-serving"]);
 }
 
 #[test]

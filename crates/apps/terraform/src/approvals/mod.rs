@@ -6,7 +6,7 @@
 mod order;
 mod policy;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use tokio::sync::OnceCell;
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission;
@@ -29,7 +29,7 @@ const SECRET: &str = "twinkeep_secret";
 const IDENTITY: [&str; 7] =
     ["caller", "role", "mount", "name", "secret_name", "key_id", "instance_id"];
 /// The arguments that only a later destroy uses.
-const LOCAL: [&str; 2] = ["pending_window_days", "recovery_window_days"];
+const LOCAL: [&str; 3] = ["pending_window_days", "recovery_window_days", "move_secrets"];
 const SECRET_VALUE: [&str; 3] = ["value", "value_base64", "value_wo_version"];
 
 /// Read once, so that all changes of a plan are judged alike.
@@ -68,15 +68,11 @@ impl<'a> Ruled<'a> {
             let request = v1::ListApprovalsRequest { page_size: 1, ..Default::default() };
             session.client.list_approvals(request).await
         };
-        let rules = match RULES.get_or_try_init(load).await {
-            Ok(rules) if rules.rule_scopes.is_empty() => return Ok(None),
-            Ok(rules) => rules,
-            Err(error) => {
-                let summary = "Cannot tell whether this change needs approval".to_owned();
-                session.warn(summary, error.to_string());
-                return Ok(None);
-            }
-        };
+        let rules = RULES.get_or_try_init(load).await;
+        let rules = rules.context("cannot tell whether the change needs approval; plan again")?;
+        if rules.rule_scopes.is_empty() {
+            return Ok(None);
+        }
         let has_rule = |scope: &str| rules.rule_scopes.iter().any(|one| one == scope);
         let (mut is_certain, mut is_known) = (has_rule("cluster"), true);
         for state in [change.old, change.new].into_iter().filter(|state| state.is_set()) {

@@ -1,9 +1,15 @@
 //! Times: RFC 3339 in Terraform, and milliseconds since 1970 in the API, where 0 means none.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The end of the year 9999.
 const UNIX_MS_MAX: u64 = 253_402_300_799_999;
+
+#[expect(clippy::disallowed_methods, reason = "the provider's tests use real clusters")]
+pub(crate) fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(UNIX_MS_MAX)
+}
 
 pub(crate) fn format(unix_ms: u64) -> Option<String> {
     let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX));

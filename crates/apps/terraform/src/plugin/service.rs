@@ -132,10 +132,16 @@ impl Provider for Service {
         let resource = find(resources::ALL, &request.type_name)?;
         let (attributes, prior) = (resource.schema().attributes, decode(request.prior)?);
         let config = decode(request.config)?;
-        let planned = plan::planned(&attributes, &prior, &config);
+        let (session, mut planned) =
+            (self.session().ok(), plan::planned(&attributes, &prior, &config));
+        let amended = match &session {
+            Some(session) => resource.amend_plan(session, &prior, &mut planned).await,
+            None => Ok(()),
+        };
         let replaced = plan::replaced(&attributes, &prior, &planned);
-        let (session, change) = (self.session().ok(), Change { old: &prior, new: &planned });
+        let change = Change { old: &prior, new: &planned };
         let result = async {
+            amended?;
             guards::check(resource, session.as_ref(), change, &replaced).await?;
             let Some(session) = &session else { return Ok(false) };
             let action = Action::of(change, &replaced);

@@ -36,7 +36,7 @@ impl Resource for Alias {
         };
         let _serialized = SHARED_RECORDS.lock().await;
         let response = created(&id, session.client.create_alias(request).await)?;
-        session.warn_pending(&response.pending_in);
+        Session::require_in_force(&response.pending_in)?;
         Ok(id)
     }
 
@@ -60,7 +60,7 @@ impl Resource for Alias {
         };
         let _serialized = SHARED_RECORDS.lock().await;
         let response = session.client.update_alias(request).await?;
-        session.warn_pending(&response.pending_in);
+        Session::require_in_force(&response.pending_in)?;
         Ok(())
     }
 
@@ -68,7 +68,7 @@ impl Resource for Alias {
         let request = v1::DeleteAliasRequest { alias: state["id"].string(), ..Default::default() };
         let _serialized = SHARED_RECORDS.lock().await;
         if let Some(response) = found(session.client.delete_alias(request).await)? {
-            session.warn_pending(&response.pending_in);
+            Session::require_in_force(&response.pending_in)?;
         }
         Ok(())
     }

@@ -115,6 +115,7 @@ fn request(wanted: &Value, expected_revision: Option<u64>) -> v1::PutDatabaseCon
         admin_secret: wanted["admin_secret"].string(),
         accounts: wanted["accounts"].strings(),
         expected_revision,
+        replace: true,
         ..Default::default()
     }
 }

@@ -61,6 +61,6 @@ async fn set(session: &Session, caller: &str, instance_ids: Vec<String>) -> Resu
         ..Default::default()
     };
     let response = session.client.set_default_instances(request).await?;
-    session.warn_pending(&response.pending_in);
+    Session::require_in_force(&response.pending_in)?;
     Ok(())
 }

@@ -4,7 +4,6 @@ use twinkeep_client::v1::{self, when_stale::Choice};
 
 use super::checks;
 use crate::Value;
-use crate::model::plan::Change;
 use crate::model::schema::Type::{Bool, Map, Number, Text};
 use crate::model::schema::{Attribute, Mode, optional, output, required};
 
@@ -88,18 +87,9 @@ pub(super) fn tags_from_api(tags: Vec<v1::Tag>) -> Value {
 }
 
 pub(super) fn stale_grace() -> Attribute {
-    let description =
-        "How long a node without a leader allows key use; 0 fails closed. Fixed at creation.";
+    let description = "How long a node without a leader allows key use; 0 fails closed. Default: \
+                       the instance's period for a key, and 30 for an instance.";
     optional("stale_grace_seconds", Number(0..=86_400), description).mode(Mode::Inherited)
-}
-
-/// The API cannot change this setting, and it is no reason to replace keys.
-pub(super) fn keep_stale_grace(change: Change<'_>) -> anyhow::Result<()> {
-    anyhow::ensure!(
-        !(change.new["stale_grace_seconds"].is_set() && change.affects(&["stale_grace_seconds"])),
-        "stale_grace_seconds is fixed at creation; restore or remove the argument"
-    );
-    Ok(())
 }
 
 pub(super) fn stale_grace_to_api(seconds: &Value) -> Option<v1::WhenStale> {

@@ -9,7 +9,7 @@ use super::fields::{self, Named as _};
 use super::{Resource, checks, found, secret_keys};
 use crate::connection::Session;
 use crate::model::plan::{Action, Change};
-use crate::model::schema::Type::{Bool, Number, Text};
+use crate::model::schema::Type::{Bool, Number, Set, Text};
 use crate::model::schema::{Mode, Schema, optional, output};
 use crate::model::time;
 use crate::model::value::{Value, object};
@@ -64,6 +64,11 @@ impl Resource for Key {
             fields::tags(),
             fields::deletion_protection(),
             fields::pending_window_days(),
+            optional(
+                "move_secrets",
+                Set,
+                "The secrets that a destroy may move to another key; `*` matches any text.",
+            ),
             output("id", Text, "The key id."),
             output("aws_arn", Text, "Its name in the AWS KMS API."),
             output("state", Text, "The key's state.")
@@ -71,11 +76,7 @@ impl Resource for Key {
             output("created_at", Text, "When it was created."),
             fields::pending_deletion(),
         ];
-        Schema {
-            description: "A key. Destroying it moves its secrets to another key and schedules its \
-                          deletion.",
-            attributes,
-        }
+        Schema { description: "A key. Destroying it schedules its deletion.", attributes }
     }
 
     fn validate(&self, config: &Value) -> Result<()> {
@@ -97,10 +98,6 @@ impl Resource for Key {
         Ok(())
     }
 
-    fn validate_update(&self, change: Change<'_>) -> Result<()> {
-        fields::keep_stale_grace(change)
-    }
-
     fn holds_data(&self) -> bool {
         true
     }
@@ -114,9 +111,10 @@ impl Resource for Key {
                 "Their versions under it cannot be read while it is disabled."
             }
             Action::Replace | Action::Destroy => {
-                "Those that are not deleted or moved first are re-encrypted under the instance's \
-                 default key, or under their newer key if they have one. That includes secrets \
-                 that Terraform does not manage."
+                secret_keys::review_destruction(session, change.old).await?;
+                "Those in move_secrets are re-encrypted under their newer key, or else under the \
+                 instance's default key. The destroy fails if any other is not deleted or moved \
+                 first."
             }
             Action::Create | Action::Update => return Ok(()),
         };
@@ -174,7 +172,15 @@ impl Resource for Key {
         update_metadata(session, id, change).await?;
         if is_enabled && !wanted["enabled"].is_true() {
             let request = v1::DisableKeyRequest { key_id: id.into(), ..Default::default() };
-            session.warn_pending(&client.disable_key(request).await?.pending_in);
+            Session::require_in_force(&client.disable_key(request).await?.pending_in)?;
+        }
+        if change.affects(&["stale_grace_seconds"]) {
+            let request = v1::SetKeyGracePeriodRequest {
+                key_id: id.into(),
+                when_stale: fields::stale_grace_to_api(&wanted["stale_grace_seconds"]),
+                ..Default::default()
+            };
+            Session::require_in_force(&client.set_key_grace_period(request).await?.pending_in)?;
         }
         // Last, so that a key whose creation failed halfway can be replaced.
         if change.affects(&["deletion_protection"]) {
@@ -195,17 +201,19 @@ impl Resource for Key {
             !key.deletion_protection,
             "it is protected; apply deletion_protection = false first"
         );
-        // Terraform destroys a key before it updates the secrets that referred to it.
-        secret_keys::vacate(session, &key).await?;
         if key.deletion_unix_ms != 0 {
             return Ok(());
         }
+        // Terraform destroys a key before it updates the secrets that referred to it.
+        let days = secret_keys::vacate(session, &key, state).await?;
         let request = v1::ScheduleKeyDeletionRequest {
             key_id: key.key_id,
-            pending_window_days: state["pending_window_days"].number().unwrap_or_default(),
+            pending_window_days: days.max(state["pending_window_days"].number().unwrap_or(0)),
             ..Default::default()
         };
-        session.warn_pending(&session.client.schedule_key_deletion(request).await?.pending_in);
+        Session::require_in_force(
+            &session.client.schedule_key_deletion(request).await?.pending_in,
+        )?;
         Ok(())
     }
 }
@@ -267,18 +275,18 @@ async fn update_metadata(session: &Session, id: &str, change: Change<'_>) -> Res
             min_encryption_version: encryption,
             ..Default::default()
         };
-        session.warn_pending(&client.set_min_key_versions(request).await?.pending_in);
+        Session::require_in_force(&client.set_min_key_versions(request).await?.pending_in)?;
     }
     let (tag_keys, tags) = (change.removed_keys("tags"), fields::tags_to_api(&wanted["tags"]));
     if !tag_keys.is_empty() {
         let request = v1::UntagKeyRequest { key_id: id.into(), tag_keys, ..Default::default() };
         let response = client.untag_key(request).await?;
-        session.warn_pending(&response.pending_in);
+        Session::require_in_force(&response.pending_in)?;
     }
     if change.affects(&["tags"]) && !tags.is_empty() {
         let request = v1::TagKeyRequest { key_id: id.into(), tags, ..Default::default() };
         let response = client.tag_key(request).await?;
-        session.warn_pending(&response.pending_in);
+        Session::require_in_force(&response.pending_in)?;
     }
     Ok(())
 }

@@ -198,8 +198,9 @@ async fn warn_of_stale_policies(session: &Session, role: &Value) {
             format!("Key policies must be set again for the role {}", id(role)),
             format!(
                 "The policies of these keys are bound to an earlier role, and do not match the \
-                 new one: {}. Apply again to update each `twinkeep_policy`, and set the others \
-                 with `twinkeep access put-policy`.",
+                 new one: {}. This apply updates each `twinkeep_policy` that refers to the role's \
+                 aws_arn. Apply again for the other ones, and set unmanaged policies with \
+                 `twinkeep access put-policy`.",
                 keys.join(", ")
             ),
         );
@@ -255,5 +256,10 @@ fn request(wanted: &Value, create_only: bool) -> Result<v1::PutLoginRoleRequest>
         aws_name: wanted["aws_name"].string(),
         ..Default::default()
     };
-    Ok(v1::PutLoginRoleRequest { role: Some(role), create_only, ..Default::default() })
+    Ok(v1::PutLoginRoleRequest {
+        role: Some(role),
+        create_only,
+        replace: true,
+        ..Default::default()
+    })
 }

@@ -65,6 +65,11 @@ pub(crate) trait Resource: Sync {
         false
     }
 
+    /// Marks what only the cluster knows to be outdated. It writes nothing.
+    async fn amend_plan(&self, _: &Session, _prior: &Value, _plan: &mut Value) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks a planned change against the cluster and the plan's other changes. It writes nothing.
     async fn review(&self, _session: &Session, _action: Action, _change: Change<'_>) -> Result<()> {
         Ok(())

@@ -47,7 +47,7 @@ impl Resource for Vpc {
             remove_cidrs: change.removed("cidrs"),
             ..Default::default()
         };
-        session.warn_pending(&session.client.update_vpc(request).await?.pending_in);
+        Session::require_in_force(&session.client.update_vpc(request).await?.pending_in)?;
         Ok(())
     }
 

@@ -1,13 +1,14 @@
 //! `twinkeep_policy`.
 
 use anyhow::{Result, bail, ensure};
+use twinkeep_client::Error;
 use twinkeep_client::v1::{self, PolicyTarget};
 use twinkeep_core::secret::SecretName;
 use twinkeep_files::input::decode_str;
 
 use super::{Resource, SHARED_RECORDS, already_exists, checks, found};
 use crate::connection::Session;
-use crate::model::plan::Change;
+use crate::model::plan::{Action, Change};
 use crate::model::schema::Type::{Bool, Set, Text};
 use crate::model::schema::{Mode, Schema, optional, output};
 use crate::model::validate::{at_most_one, exactly_one, needs, together};
@@ -15,6 +16,10 @@ use crate::model::value::{Value, object};
 
 /// Part of the cluster's warning about a principal that is bound to a role's predecessor.
 const ROLE_REPLACED: &str = "was replaced after the policy was set";
+/// Part of the cluster's refusal of a role that does not exist. The same apply may create it.
+const ROLE_MISSING: &str = "is not a role of this account";
+/// The arguments that make up the statements.
+const CONTENT: [&str; 4] = ["document", "template", "resources", "principals"];
 
 pub(super) struct Policy;
 
@@ -82,6 +87,31 @@ impl Resource for Policy {
         needs(config, "principals", "template")
     }
 
+    async fn amend_plan(&self, session: &Session, prior: &Value, plan: &mut Value) -> Result<()> {
+        if !prior["document"].as_str().contains(":role/") || !plan.is_set() {
+            return Ok(());
+        }
+        // A replaced role's ARN is unknown in the plan, and then turns out to be the same.
+        // Terraform plans again before it applies, and skips an update that changes nothing.
+        let is_outdated = plan["document"].has_unknown()
+            || plan == prior
+                && find(session, &target(prior)).await?.is_some_and(|one| one.role_replaced);
+        if is_outdated {
+            plan.set("role_replaced", Value::Unknown);
+        }
+        Ok(())
+    }
+
+    async fn review(&self, session: &Session, _: Action, change: Change<'_>) -> Result<()> {
+        let Change { old, new } = change;
+        if new.is_null() || old == new || CONTENT.iter().any(|name| new[name].has_unknown()) {
+            return Ok(());
+        }
+        let problem = problem(session, new).await?;
+        ensure!(problem.is_empty() || problem.contains(ROLE_MISSING), "document: {problem}");
+        Ok(())
+    }
+
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
         let target = target(wanted);
         let _serialized = SHARED_RECORDS.lock().await;
@@ -115,13 +145,54 @@ impl Resource for Policy {
         let request = v1::DeletePolicyRequest { target: Some(target(state)), ..Default::default() };
         let _serialized = SHARED_RECORDS.lock().await;
         let response = found(session.client.delete_policy(request).await)?;
-        session.warn_pending(&response.unwrap_or_default().pending_in);
+        Session::require_in_force(&response.unwrap_or_default().pending_in)?;
         Ok(())
     }
 }
 
+/// Returns the cluster's objection to a planned policy, whose target may not exist yet.
+async fn problem(session: &Session, wanted: &Value) -> Result<String> {
+    let is_on = |name: &str| !wanted[name].is_null();
+    let own = v1::ValidatePolicyRequest {
+        // Unknown arguments are empty, so a new instance's policy is checked as a cluster-wide one.
+        target: Some(target(wanted)),
+        document: decode_str(wanted["document"].as_str()).to_owned(),
+        template: wanted["template"].string(),
+        resources: wanted["resources"].strings(),
+        principals: wanted["principals"].strings(),
+        replace: true,
+        ..Default::default()
+    };
+    let instance_id = wanted["instance_id"].string();
+    let for_new = v1::ValidatePolicyRequest {
+        target: Some(PolicyTarget { instance_id, ..Default::default() }),
+        for_new_key: is_on("key_id"),
+        for_new_secret: is_on("secret_name"),
+        ..own.clone()
+    };
+    let is_new_secret = is_on("secret_name") && wanted["instance_id"].has_unknown();
+    let requests = [(!is_new_secret).then_some(own), (!is_on("caller")).then_some(for_new)];
+    for request in requests.into_iter().flatten() {
+        match session.client.validate_policy(request).await {
+            Ok(response) => return Ok(response.problem),
+            // The same apply may create the target, or give the provider its access.
+            Err(Error::NotFound(_) | Error::Denied(_)) => {}
+            Err(error @ Error::Invalid(_)) if is_about_target(&error) => {}
+            Err(error) if error.reason() == Some(v1::ErrorReason::InstanceReleased) => break,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(String::new())
+}
+
+fn is_about_target(error: &Error) -> bool {
+    error.reason() == Some(v1::ErrorReason::AmbiguousName)
+        || error.to_string().starts_with("target")
+}
+
 async fn put(session: &Session, wanted: &Value) -> Result<()> {
     let request = v1::PutPolicyRequest {
+        replace: true,
         target: Some(target(wanted)),
         document: decode_str(wanted["document"].as_str()).to_owned(),
         template: wanted["template"].string(),
@@ -130,7 +201,7 @@ async fn put(session: &Session, wanted: &Value) -> Result<()> {
         ..Default::default()
     };
     let response = session.client.put_policy(request).await?;
-    session.warn_pending(&response.pending_in);
+    Session::require_in_force(&response.pending_in)?;
     if !response.warnings.is_empty() {
         session.warn(
             "Parts of the key policy work differently than at AWS".to_owned(),

@@ -72,7 +72,7 @@ impl Resource for RoleBinding {
         let request = v1::RevokeRolesRequest { caller, grants: vec![grant], ..Default::default() };
         let _serialized = SHARED_RECORDS.lock().await;
         let response = found(session.client.revoke_roles(request).await)?;
-        session.warn_pending(&response.unwrap_or_default().pending_in);
+        Session::require_in_force(&response.unwrap_or_default().pending_in)?;
         Ok(())
     }
 }

@@ -3,9 +3,16 @@
 use anyhow::{Context as _, Result, ensure};
 use tokio::sync::RwLock;
 use twinkeep_client::{Error, v1};
+use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::policy::Glob;
 
-use super::found;
+use super::{found, key};
+use crate::Value;
 use crate::connection::Session;
+use crate::model::time;
+
+/// Most secrets that an error names.
+pub(super) const NAMES_MAX: usize = 20;
 
 /// Exclusive while a key is vacated, so that the destinations that were chosen for its secrets stay
 /// valid. Terraform does not order a key and a secret that no longer refers to it.
@@ -46,39 +53,68 @@ pub(super) async fn users(session: &Session, key: &str) -> Result<Option<v1::Key
     Ok(session.client.describe_key(request).await?.secrets)
 }
 
-/// Moves every secret off a key, except those that are scheduled for deletion, and earlier versions
-/// that are unreadable already. The cluster holds the key's destruction for both.
-pub(super) async fn vacate(session: &Session, key: &v1::Key) -> Result<()> {
-    if users(session, &key.key_id).await?.is_some_and(|users| users.count == 0) {
-        return Ok(());
-    }
-    let _exclusive = MOVES.write().await;
-    let (active, deleted): (Vec<_>, Vec<_>) =
-        list(session, key).await?.into_iter().partition(|secret| secret.deletion_unix_ms == 0);
-    let mut left = deleted.len();
-    for secret in active {
-        let has_moved = found(move_off(session, &secret, key).await).with_context(|| {
-            format!(
-                "secret {} uses the key and could not be re-encrypted; move or delete the secret \
-                 first, or replace the key with create_before_destroy",
-                secret.name
-            )
-        })?;
-        left += usize::from(has_moved == Some(false));
-    }
-    let remaining = users(session, &key.key_id).await?.unwrap_or_default().count;
+/// Fails for the active secrets that a key's `move_secrets` does not name.
+fn check_named<'a>(state: &Value, secrets: impl Iterator<Item = &'a v1::Secret>) -> Result<()> {
+    let named: Vec<_> = state["move_secrets"].strings().into_iter().map(Glob::new).collect();
+    let others: Vec<_> = secrets
+        .filter(|one| one.deletion_unix_ms == 0 && !named.iter().any(|n| n.matches(&one.name)))
+        .map(|secret| secret.name.as_str())
+        .take(NAMES_MAX)
+        .collect();
     ensure!(
-        remaining <= u64::try_from(left)?,
-        "secrets that the caller may not list use the key; move or delete them first"
+        others.is_empty(),
+        "these secrets use the key {}: {}. Move or delete them first, or name them in the key's \
+         move_secrets and apply that first",
+        state["id"].as_str(),
+        others.join(", ")
     );
     Ok(())
 }
 
-/// Lists the key's secrets that the caller may see.
-async fn list(session: &Session, key: &v1::Key) -> Result<Vec<v1::Secret>> {
+/// Refuses a plan that would destroy a key with another caller's secrets. A plan shows the provider
+/// one resource at a time, so any other secret may still be deleted or moved in time.
+pub(super) async fn review_destruction(session: &Session, state: &Value) -> Result<()> {
+    let Some(key) = key::find(session, state["id"].as_str()).await? else { return Ok(()) };
+    if key.deletion_unix_ms != 0 || is_unused(session, &key).await? {
+        return Ok(());
+    }
+    let request = v1::GetCallerIdentityRequest::default();
+    let own = session.client.get_caller_identity(request).await?.caller;
+    let secrets = list(session, &key.instance_id, &key.key_id).await?;
+    check_named(state, secrets.iter().filter(|secret| secret.created_by != own))
+}
+
+async fn is_unused(session: &Session, key: &v1::Key) -> Result<bool> {
+    Ok(users(session, &key.key_id).await?.is_some_and(|users| users.count == 0))
+}
+
+/// Moves the secrets that `move_secrets` names off a key. Returns the days until the last of its
+/// deleted secrets is gone, which the key must outlast.
+pub(super) async fn vacate(session: &Session, key: &v1::Key, state: &Value) -> Result<u32> {
+    if is_unused(session, key).await? {
+        return Ok(0);
+    }
+    let _exclusive = MOVES.write().await;
+    let secrets = list(session, &key.instance_id, &key.key_id).await?;
+    check_named(state, secrets.iter())?;
+    for secret in secrets.iter().filter(|secret| secret.deletion_unix_ms == 0) {
+        found(move_off(session, secret, key).await).with_context(|| {
+            format!(
+                "secret {} uses the key and could not be re-encrypted; enable the key, move or \
+                 delete the secret first, or replace the key with create_before_destroy",
+                secret.name
+            )
+        })?;
+    }
+    let last_ms = secrets.iter().map(|secret| secret.deletion_unix_ms).max().unwrap_or_default();
+    Ok(u32::try_from(last_ms.saturating_sub(time::now_ms()).div_ceil(DAY_MS))?)
+}
+
+/// Lists the secrets that the caller may see. An empty `key` selects all of the instance.
+pub(super) async fn list(session: &Session, instance: &str, key: &str) -> Result<Vec<v1::Secret>> {
     let mut request = v1::ListSecretsRequest {
-        instance_id: key.instance_id.clone(),
-        key_id: key.key_id.clone(),
+        instance_id: instance.to_owned(),
+        key_id: key.to_owned(),
         ..Default::default()
     };
     let mut secrets = Vec::new();
@@ -95,8 +131,7 @@ async fn list(session: &Session, key: &v1::Key) -> Result<Vec<v1::Secret>> {
     }
 }
 
-/// Returns `false` if earlier versions stay under the key, because it is not enabled.
-async fn move_off(session: &Session, secret: &v1::Secret, key: &v1::Key) -> Result<bool, Error> {
+async fn move_off(session: &Session, secret: &v1::Secret, key: &v1::Key) -> Result<(), Error> {
     let (instance_id, name) = (secret.instance_id.clone(), secret.name.clone());
     let request = v1::DescribeSecretRequest {
         instance_id: instance_id.clone(),
@@ -104,19 +139,9 @@ async fn move_off(session: &Session, secret: &v1::Secret, key: &v1::Key) -> Resu
         ..Default::default()
     };
     let described = session.client.describe_secret(request).await?;
-    let Some(key_id) = destination(&described, &key.key_id) else { return Ok(true) };
+    let Some(key_id) = destination(&described, &key.key_id) else { return Ok(()) };
     let request = v1::ReEncryptSecretRequest { instance_id, name, key_id, ..Default::default() };
-    let Err(error) = session.client.re_encrypt_secret(request).await else { return Ok(true) };
-    let is_needed = secret.key_id == key.key_id
-        || described
-            .versions
-            .iter()
-            .any(|one| one.version_id == secret.current_version_id && one.key_id == key.key_id);
-    if is_needed || key.state() == v1::KeyState::Enabled || !is_key_unusable(&error) {
-        return Err(error);
-    }
-    warn_left_behind(session, &secret.name, &error);
-    Ok(false)
+    session.client.re_encrypt_secret(request).await.map(drop)
 }
 
 /// Returns the key for a secret that must leave `key`: its current version's, else the one for

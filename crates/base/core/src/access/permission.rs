@@ -6,7 +6,7 @@ use crate::closed_set::closed_set;
 include!(concat!(env!("OUT_DIR"), "/permission.rs"));
 
 /// The permissions that this release adds. A node of the previous release cannot decode them.
-const NEW: &[Permission] = &[];
+const NEW: &[Permission] = &[Permission::SetKeyGracePeriod, Permission::SetInstanceGracePeriod];
 
 /// What a permission allows. It determines the [`Class`].
 #[derive(Clone, Copy)]
@@ -66,6 +66,7 @@ impl Permission {
             Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin]),
             Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin]),
             Self::SetKeyCertificate => (ManageKey, &[KeyAdmin]),
+            Self::SetKeyGracePeriod => (ManageKey, &[KeyAdmin]),
             Self::TagKey => (ManageKey, &[KeyAdmin]),
             Self::UntagKey => (ManageKey, &[KeyAdmin]),
             Self::Encrypt => (UseKey, &[KeyUser]),
@@ -114,6 +115,7 @@ impl Permission {
             Self::UpgradeInstance => (Administer, &[Admin]),
             Self::RenewInstance => (Administer, &[Admin]),
             Self::UpdateInstance => (Administer, &[Admin]),
+            Self::SetInstanceGracePeriod => (Administer, &[Admin]),
             Self::ReleaseInstance => (Administer, &[Admin]),
             Self::CancelInstanceRelease => (Administer, &[Admin]),
             Self::DescribeNetwork => (Administer, &[Admin, Operator, Auditor]),

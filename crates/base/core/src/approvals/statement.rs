@@ -50,7 +50,10 @@ impl GatedCall {
     /// Tells whether the holder can renew the certificate that the call issues, if it issues one.
     #[must_use]
     pub fn is_renewable(&self) -> Option<bool> {
-        let is_final = self.fields.iter().any(|(name, _)| name == "not_renewable");
+        let field = |wanted| self.fields.iter().find(|(name, _)| name == wanted);
+        let lifetime_s = field("lifetime_s").and_then(|(_, text)| text.parse().ok()).unwrap_or(0);
+        let is_final = field("not_renewable").is_some()
+            || field("renewable").is_none() && crate::credential::is_final_by_default(lifetime_s);
         (self.operation == "IssueCallerCertificate").then_some(!is_final)
     }
 

@@ -16,6 +16,13 @@ use crate::state::{Fault, Read};
 /// Most bytes of a bearer token. A JWT of Microsoft Entra ID with 200 groups has about 12,000.
 pub const BEARER_BYTES_MAX: usize = 16 << 10;
 
+/// Tells whether a certificate of this lifetime is renewable only on request. 0 is the default
+/// lifetime, which is longer.
+#[must_use]
+pub const fn is_final_by_default(lifetime_s: u64) -> bool {
+    lifetime_s != 0 && lifetime_s <= 7 * 24 * 3600
+}
+
 /// The serial number of a caller certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
 #[cbor(transparent)]

@@ -68,6 +68,9 @@ pub enum InstanceEdit {
     /// Destroys the next keys of a release that is due and not held, or finishes it.
     #[n(6)]
     ContinueRelease,
+    /// Sets the grace period, or restores the default.
+    #[n(20)]
+    SetGrace(#[n(0)] Option<crate::freshness::WhenStale>),
 }
 
 impl InstanceChange {
@@ -82,6 +85,7 @@ impl InstanceChange {
             InstanceEdit::SetTerms(_) => "upgrade or renew an instance",
             InstanceEdit::SetProperties(..) => "update an instance",
             InstanceEdit::ScheduleRelease(_) => "schedule an instance's release",
+            InstanceEdit::SetGrace(_) => "set an instance's grace period",
             InstanceEdit::CancelRelease => "cancel an instance's release",
             InstanceEdit::ContinueRelease => "release an instance",
         };

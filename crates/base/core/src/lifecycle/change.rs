@@ -3,6 +3,7 @@
 use super::{AliasName, Fingerprint, OpenImport};
 use crate::clock::UnixMs;
 use crate::create::CreateKey;
+use crate::freshness::WhenStale;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::KeyState;
 use crate::record::{SealedRecord, Token};
@@ -189,6 +190,9 @@ pub enum LifecycleEdit {
     /// Stores a PEM certificate chain for a version, or deletes it.
     #[n(25)]
     SetCertificate(#[n(0)] Option<(KeyVersionNumber, String)>),
+    /// Sets the grace period, or inherits the instance's.
+    #[n(40)]
+    SetGrace(#[n(0)] Option<WhenStale>),
 }
 
 impl LifecycleChange {
@@ -229,6 +233,7 @@ impl LifecycleEdit {
             Self::MoveAlias(_) => "update an alias",
             Self::RemoveAlias(_) => "delete an alias",
             Self::SetCertificate(_) => "change the certificate of a key",
+            Self::SetGrace(_) => "set a key's grace period",
             Self::ForgetAlias(_) => "forget a former alias",
         }
     }

@@ -31,6 +31,16 @@ fn certificate_has_the_requested_fields() {
 }
 
 #[test]
+fn certificate_says_whether_it_is_renewable() {
+    let (authorities, key) = (authorities(), PrivateKey::generate().unwrap().public_key());
+    for is_final in [false, true] {
+        let validity = Validity::starting(now(), HOUR).final_if(is_final);
+        let der = authorities.callers.issue_caller(&key, "app".parse().unwrap(), validity).unwrap();
+        assert_eq!(Facts::of(&der).unwrap().is_final, is_final);
+    }
+}
+
+#[test]
 fn serial_numbers_do_not_repeat() {
     let authorities = authorities();
     let key = PrivateKey::generate().unwrap().public_key();

@@ -175,6 +175,7 @@ impl Apply<'_> {
         self.migrate(&cluster, to)?;
         if to > ClusterVersion::OLDEST_SERVED {
             self.default_rate_limits()?;
+            self.start_tracking_grace()?;
         }
         let revision = super::next_revision(cluster.revision)?;
         ClusterRecord { version: to, revision, ..cluster }.store(self.state);

@@ -76,6 +76,7 @@ impl Apply<'_> {
             InstanceEdit::Enable { wanted, hsm } => {
                 return self.enable(instance, &wanted, hsm);
             }
+            InstanceEdit::SetGrace(to) => self.set_instance_grace(&mut instance, to)?,
             InstanceEdit::SetTerms(terms) => self.set_terms(&mut instance, terms)?,
             InstanceEdit::SetProperties(name, properties) => {
                 self.set_properties(&mut instance, name, properties)?

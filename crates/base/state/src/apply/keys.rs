@@ -92,6 +92,7 @@ impl Apply<'_> {
         new.sealed.store(self.state);
         version.store(self.state);
         key.store(self.state);
+        self.index_grace(&key)?;
         self.count_keys(key.instance, 1)?;
         Ok(Applied::Key(Box::new(key)))
     }

@@ -46,6 +46,7 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         LifecycleEdit::DeleteMaterial
         | LifecycleEdit::DeleteVersionMaterial(_)
         | LifecycleEdit::ExpireMaterial
+        | LifecycleEdit::SetGrace(_)
         | LifecycleEdit::ForgetAlias(_)
         | LifecycleEdit::RemoveAlias(_) => &[Enabled, Disabled, PendingImport, PendingDeletion],
         LifecycleEdit::CancelDeletion
@@ -196,6 +197,7 @@ impl Apply<'_> {
             LifecycleEdit::SetCertificate(Some((version, pem))) => {
                 KeyCertificate { key: id, version, pem }.store(self.state);
             }
+            LifecycleEdit::SetGrace(to) => self.set_key_grace(&mut key, to)?,
             LifecycleEdit::SetCertificate(None) => self.delete_certificate(id)?,
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,
             LifecycleEdit::MoveAlias(name) => self.move_alias(&mut key, name)?,

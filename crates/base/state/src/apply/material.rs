@@ -224,6 +224,7 @@ impl Apply<'_> {
         key.lifecycle.former_aliases.clear();
         key.lifecycle.imported.clear();
         self.delete_certificate(key.id)?;
+        self.unindex_grace(key);
         self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
         if let Some(external) = key.lifecycle.external_key_id.clone() {
             self.state.delete(KeyLink::TABLE, &KeyLink::row(&(key.instance, external)));

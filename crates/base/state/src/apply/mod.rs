@@ -21,6 +21,7 @@ mod connections;
 mod credentials;
 mod defaults;
 mod external;
+mod grace;
 mod homes;
 mod hsm;
 mod imported_versions;
@@ -315,6 +316,7 @@ impl<'a> Apply<'a> {
             (Command::AccessPoint(change), Some(cluster)) => self.access_point(*change, &cluster),
             (Command::Backup(change), Some(cluster)) => self.backup(*change, &cluster),
             (Command::LogShipped(report), Some(cluster)) => self.log_shipped(*report, &cluster),
+            (Command::ForgetGrace { upto }, Some(_)) => self.forget_grace(upto),
             (Command::RestoreRecorded { begins }, Some(_)) => self.restore_recorded(begins),
             (Command::Approval(change), Some(cluster)) => self.change_approvals(*change, &cluster),
             (Command::Ca(change), Some(cluster)) => self.change_cas(*change, cluster),

@@ -1,12 +1,18 @@
 //! Tells an operator what raising the cluster version changes.
 
 use twinkeep_core::audit;
+use twinkeep_core::grace::is_tracked;
 use twinkeep_core::legacy::access_changes;
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::state::{Fault, Read};
 
 use super::cluster_of;
+
+const SHORT_GRACE: &str = "from cluster version 27, the default grace period is 30 seconds instead \
+    of one hour, also for existing keys and instances that did not choose one; without a quorum, \
+    their keys then stop until an operator runs `twinkeep recover keep-serving`; an admin can \
+    choose a longer period with `twinkeep instance set-grace`";
 
 /// The effects of raising a cluster to the newest version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +33,8 @@ impl Preview {
     /// [`Fault`] when the store fails, has no cluster, or has an unknown version.
     pub fn of(state: &dyn Read) -> Result<Self, Fault> {
         let from = cluster_of(state)?.version;
-        let mut notes = Vec::from_iter(access_changes(from));
+        let mut notes = Vec::from_iter((!is_tracked(from)).then(|| SHORT_GRACE.to_owned()));
+        notes.extend(access_changes(from));
         if from < ClusterVersion::NEWEST && RateLimitsRecord::load(state, &())?.is_none() {
             let RateLimits { instance_writes, instance_reads, caller_writes, caller_reads } =
                 RateLimits::INITIAL;

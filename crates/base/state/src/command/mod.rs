@@ -270,6 +270,13 @@ pub enum Command {
     /// A change to a caller's roles or default instances.
     #[n(36)]
     Binding(#[n(0)] Box<BindingChange>),
+    /// Deletes the records of former grace periods, which no node can use any more.
+    #[n(80)]
+    ForgetGrace {
+        /// The last log entry whose change this covers.
+        #[n(0)]
+        upto: u64,
+    },
     /// Sets the rate limits of control calls.
     #[n(40)]
     SetRateLimits {
@@ -371,6 +378,7 @@ impl Command {
             Self::ApproveMembership { .. } => ("approve a membership change", None),
             Self::RaiseVersion { to, .. } => ("raise the version", Some(to.0.to_string())),
             Self::SetTimingProfile { to, .. } => ("set the timing profile", Some(to.to_string())),
+            Self::ForgetGrace { .. } => ("forget former grace periods", None),
             Self::SetRateLimits { .. } => ("set the rate limits", None),
             Self::RenameNode { node, .. } => ("rename a node", Some(node.to_string())),
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),

@@ -78,6 +78,7 @@ impl Command {
             | Self::Approval(_)
             | Self::LogShipped(_)
             | Self::RestoreRecorded { .. }
+            | Self::ForgetGrace { .. }
             | Self::SetRateLimits { .. } => Vec::new(),
         }
     }
@@ -136,6 +137,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         | LifecycleEdit::Untag(_)
         | LifecycleEdit::SetMinVersions(_)
         | LifecycleEdit::SetCertificate(_)
+        | LifecycleEdit::SetGrace(_)
         | LifecycleEdit::AddAlias(_)
         | LifecycleEdit::MoveAlias(_)
         | LifecycleEdit::RemoveAlias(_)
@@ -152,6 +154,7 @@ fn of_instance(change: &InstanceChange) -> Vec<&SealedRecord> {
             InstanceEdit::SetTerms(_)
             | InstanceEdit::SetProperties(..)
             | InstanceEdit::ScheduleRelease(_)
+            | InstanceEdit::SetGrace(_)
             | InstanceEdit::CancelRelease
             | InstanceEdit::ContinueRelease => Vec::new(),
         },

@@ -115,6 +115,35 @@ fn stale_node_policy_of_a_key_is_recorded_and_bounded() {
 }
 
 #[test]
+fn raise_indexes_the_periods_of_keys_and_remembers_each_replaced_one() {
+    use twinkeep_core::grace::{Extent, Periods};
+    use twinkeep_core::lifecycle::LifecycleEdit;
+    use twinkeep_core::state::{Read as _, Table};
+
+    use super::secrets::{edit_key, raised, succeeds};
+
+    let node = &mut raised(ClusterVersion::OLDEST_SERVED);
+    succeeds(node, create_key_with(2, Some(WhenStale::Grace { seconds: 600 })));
+    assert_eq!(node.state.scan(Table::Cluster, b"key-grace/", &[], 9).unwrap(), []);
+    let expected = root::cluster(node).revision;
+    succeeds(node, Command::RaiseVersion { to: ClusterVersion::NEWEST, expected });
+    // For a node that has applied nothing, and for one that has applied everything.
+    let seconds = |node: &Node, extent| {
+        let periods = Periods::of(&node.state, extent).unwrap();
+        [0, u64::MAX].map(|index| periods.after(index).as_secs())
+    };
+    let (first, second) = (Extent::key(&node.key(1)), Extent::key(&node.key(2)));
+    assert_eq!([first, second].map(|key| seconds(node, key)), [[3600, 30], [600, 600]]);
+    assert_eq!(seconds(node, Extent::Cluster), [3600, 600]);
+
+    succeeds(node, edit_key(node, LifecycleEdit::SetGrace(Some(WhenStale::FailClosed))));
+    assert_eq!(seconds(node, first), [3600, 0]);
+    succeeds(node, Command::ForgetGrace { upto: u64::MAX });
+    assert_eq!(seconds(node, first), [0, 0]);
+    assert_eq!(seconds(node, Extent::Instance(node.key(1).instance)), [600, 600]);
+}
+
+#[test]
 fn node_stops_at_a_version_that_it_does_not_know() {
     let mut node = Node::initialized();
     let to = ClusterVersion(ClusterVersion::NEWEST.0 + 1);

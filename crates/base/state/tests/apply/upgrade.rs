@@ -23,7 +23,7 @@ fn raise_turns_the_default_rate_limits_on_and_says_so() {
     let node = &mut raised(ClusterVersion::OLDEST_SERVED);
     assert_eq!(limits(node), None, "the previous release must get the same state");
     let notes = Preview::of(&node.state).unwrap().notes;
-    assert!(matches!(&notes[..], [note] if note.contains("100 writes")), "{notes:?}");
+    assert!(matches!(&notes[..], [_, note] if note.contains("100 writes")), "{notes:?}");
     raise(node);
     assert_eq!(limits(node), Some(RateLimits::INITIAL));
     assert_eq!(Preview::of(&node.state).unwrap().notes, [""; 0]);
@@ -33,7 +33,8 @@ fn raise_turns_the_default_rate_limits_on_and_says_so() {
 fn raise_keeps_rate_limits_that_were_turned_off() {
     let node = &mut raised(ClusterVersion::OLDEST_SERVED);
     succeeds(node, Command::SetRateLimits { to: RateLimits::default(), expected: None });
-    assert_eq!(Preview::of(&node.state).unwrap().notes, [""; 0]);
+    let notes = Preview::of(&node.state).unwrap().notes;
+    assert!(matches!(&notes[..], [note] if note.contains("grace period")), "{notes:?}");
     raise(node);
     assert_eq!(limits(node), Some(RateLimits::default()));
 }
@@ -51,7 +52,7 @@ fn preview_lists_only_the_versions_that_are_crossed() {
     let notes = Preview::of(&raised(ClusterVersion(24)).state).unwrap().notes;
     let mut versions = Vec::from_iter(notes.iter().map(|note| note.split(',').next().unwrap()));
     versions.dedup();
-    assert_eq!(versions, [25, 26, 27].map(|version| format!("from cluster version {version}")));
+    assert_eq!(versions, [27, 25, 26, 27].map(|version| format!("from cluster version {version}")));
 }
 
 #[test]

@@ -99,7 +99,6 @@ pub(super) fn client<'a>(
     principal: Principal,
 ) -> LocalClient<'a> {
     LocalClient::new(operations, signer_as(principal, head))
-        .with_earlier_versions()
         .with_symmetric_data_keys()
         .with_report(&head.extensions)
         .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))

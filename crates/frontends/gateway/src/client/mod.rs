@@ -81,6 +81,7 @@ pub(crate) fn peer_as(principal: Principal, head: &Parts) -> Peer {
         spare: connection.and_then(|peer| peer.spare.clone()),
         last_token: connection.map(|peer| peer.last_token.clone()).unwrap_or_default(),
         vault_request: head.extensions.get().cloned(),
+        extra_token: None,
     }
 }
 
@@ -102,7 +103,6 @@ pub(crate) struct LocalClient<'a> {
     traceparent: Option<String>,
     details: Vec<(&'static str, String)>,
     encrypt_mode: EncryptMode,
-    tries_earlier_versions: bool,
     ignores_unused_context: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
@@ -118,7 +118,6 @@ impl<'a> LocalClient<'a> {
             traceparent: None,
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
-            tries_earlier_versions: false,
             ignores_unused_context: false,
             report: None,
             request_audit: None,
@@ -139,11 +138,6 @@ impl<'a> LocalClient<'a> {
     /// Reports each call to the request's [`RequestAudit`], and to its [`Report`] if it has one.
     pub(crate) fn with_report(self, request: &Extensions) -> Self {
         Self { report: request.get().cloned(), request_audit: request.get().cloned(), ..self }
-    }
-
-    /// Has Verify and VerifyMac try earlier key versions, for clients that do not name a version.
-    pub(crate) fn with_earlier_versions(self) -> Self {
-        Self { tries_earlier_versions: true, ..self }
     }
 
     /// Has a key that is not derived ignore a derivation context, as Vault does.
@@ -252,7 +246,6 @@ impl<'a> LocalClient<'a> {
             .with_trace(self.traceparent)
             .with_details(self.details)
             .with_encrypt_mode(self.encrypt_mode)
-            .with_earlier_versions(self.tries_earlier_versions)
             .with_unused_context(self.ignores_unused_context)
             .with_request_audit(self.request_audit)
             .with_plan(self.plan.into_inner())

@@ -196,7 +196,7 @@ requests! {
     EncryptRequest: key_id plaintext encryption_context aad algorithm plaintext_crc32c aad_crc32c
         min_state_index key_version derivation_context;
     DecryptRequest: key_id ciphertext encryption_context aad algorithm ciphertext_crc32c aad_crc32c
-        key_version_id min_state_index key_version derivation_context;
+        key_version_id min_state_index key_version derivation_context accept_former_key;
     ReEncryptRequest: ciphertext source_key_id source_encryption_context source_aad source_algorithm
         destination_key_id destination_encryption_context destination_aad destination_algorithm
         ciphertext_crc32c source_key_version_id min_state_index source_key_version

@@ -6,14 +6,13 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Extensions, StatusCode};
-use serde_json::Value;
 use twinkeep_api::{EncodedRpc, Namespace, Rpc};
 use twinkeep_core::mount::MountPath;
 use twinkeep_pipeline::limits::DEADLINE_MAX;
 use twinkeep_proto::v1::{ErrorReason, method};
 
 use super::error::Error;
-use super::params::{Params, is_default};
+use super::params::Params;
 use super::reply::{Outcome, Reply};
 use super::target::Verb;
 use crate::client::{ActionCalls, Kind, LocalClient, Retries, decode, rpc_of};
@@ -141,15 +140,19 @@ impl<'a> Call<'a> {
     }
 
     pub(super) async fn respond(&self, mount_type: &str) -> Result<Response, Error> {
+        // Vault ignores unknown parameters, and clients rely on that when they use a key or read.
+        if self.route.is_write() || self.route.verb == Verb::List {
+            self.params.refuse_unknown("", self.route.params)?;
+        }
         // A stranger's failed login must not make the node catch up.
         let reply = if self.route.kind == Kind::Use && !self.token.is_empty() {
             self.client.retry_after_catch_up(|| self.run_when_ready(), Error::may_be_stale).await?
         } else {
             (self.route.run)(self).await?
         };
-        // Clients send every setting with its default, which needs no warning.
-        let matters = |value: &Value| !reply.is_empty() || !is_default(value);
-        let warning = self.params.unknown(self.route.params, matters);
+        let unknown = self.params.unknown(self.route.params, |_| !reply.is_empty());
+        let warning = unknown
+            .map(|names| format!("Endpoint ignored these unrecognized parameters: [{names}]"));
         let reply = warning.into_iter().fold(reply, Reply::with_warning);
         Ok(reply.into_response(self.calls.request(), mount_type))
     }

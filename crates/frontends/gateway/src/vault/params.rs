@@ -181,8 +181,17 @@ impl<'a> Params<'a> {
         }
     }
 
-    /// Returns Vault's warning about parameters that are not among the `known` ones, and whose
-    /// value `matters`.
+    /// Refuses the parameters that are not among the `known` ones, unless they have the default
+    /// that clients send for each setting. `place` names the object that contains them.
+    pub(super) fn refuse_unknown(self, place: &str, known: &str) -> Result<(), Error> {
+        let Some(names) = self.unknown(known, |value| !is_default(value)) else { return Ok(()) };
+        let known = Some(known).filter(|all| !all.is_empty()).unwrap_or("none");
+        Err(Error::invalid(format!(
+            "{place}unsupported parameters [{names}]; omit them. Supported: {known}"
+        )))
+    }
+
+    /// Lists the parameters that are not among the `known` ones, and whose value `matters`.
     pub(super) fn unknown(self, known: &str, matters: impl Fn(&Value) -> bool) -> Option<String> {
         let is_name = |name: &str| {
             name.len() <= 32 && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
@@ -194,14 +203,12 @@ impl<'a> Params<'a> {
             .filter(|name| !known.split(' ').any(|known| known == *name || known == "*"));
         let shown: Vec<_> =
             unknown.take(16).map(|name| if is_name(name) { name.as_str() } else { "?" }).collect();
-        (!shown.is_empty()).then(|| {
-            format!("Endpoint ignored these unrecognized parameters: [{}]", shown.join(" "))
-        })
+        (!shown.is_empty()).then(|| shown.join(" "))
     }
 }
 
 /// Tells whether a value is one that clients send for a setting that the user did not give.
-pub(super) fn is_default(value: &Value) -> bool {
+fn is_default(value: &Value) -> bool {
     match value {
         Value::String(text) => matches!(text.as_str(), "" | "0" | "0s" | "system" | "hidden"),
         Value::Array(items) => items.iter().all(|item| item == ""),

@@ -13,6 +13,7 @@ use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
 
 use super::error::Error;
+use super::params::Params;
 use crate::encoding::{BASE64, wiped};
 use crate::http::json_response;
 
@@ -62,9 +63,18 @@ impl Reply {
         members.fold(Self::data(data), |reply, (name, value)| reply.member(name, value))
     }
 
-    /// Returns a list. Vault reports an empty one as missing.
-    pub(super) fn keys(keys: impl IntoIterator<Item = String>) -> Outcome {
-        let keys = Vec::from_iter(keys);
+    /// Returns a list, or the page that OpenBao's `after` and `limit` select. Vault reports an
+    /// empty one as missing.
+    pub(super) fn keys(params: Params<'_>, keys: impl IntoIterator<Item = String>) -> Outcome {
+        let after = params.text("after")?.unwrap_or_default();
+        let mut keys: Vec<_> = keys.into_iter().filter(|key| key.as_str() > &*after).collect();
+        keys.sort_unstable();
+        // A negative limit means none, like 0.
+        if !params.text("limit")?.is_some_and(|text| text.parse().is_ok_and(i64::is_negative))
+            && let Some(limit @ 1..) = params.number("limit")?
+        {
+            keys.truncate(limit as usize);
+        }
         (!keys.is_empty())
             .then(|| Self::data(&json!({ "keys": keys })))
             .ok_or_else(Error::not_found)

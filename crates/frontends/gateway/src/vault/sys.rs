@@ -10,7 +10,7 @@ use twinkeep_proto::v1;
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
-use super::params::{Params, is_default};
+use super::params::Params;
 use super::reply::{Outcome, Reply};
 use super::tools;
 
@@ -133,7 +133,9 @@ async fn containing(call: &Call<'_>) -> Outcome {
 }
 
 fn kv_version(call: &Call<'_>) -> Result<Option<u32>, Error> {
-    call.params.object("options")?.map_or(Ok(None), |options| options.number("version"))
+    let Some(options) = call.params.object("options")? else { return Ok(None) };
+    options.refuse_unknown("options: ", "version")?;
+    options.number("version")
 }
 
 /// Reads `default_lease_ttl`: `None` keeps the mount's lease, and 0 resets it.
@@ -161,22 +163,13 @@ async fn mount(call: &Call<'_>) -> Outcome {
     // The other engines return no leases.
     let (config, has_lease) = (call.params.object("config")?, engine == MountEngine::Kv1);
     let lease_s = config.filter(|_| has_lease).map_or(Ok(None), lease_s)?;
-    let reply = put(call, engine, description.map(String::from), lease_s, Vec::new()).await?;
     let known = if has_lease { LEASE } else { "" };
-    let ignored = config.and_then(|config| config.unknown(known, |value| !is_default(value)));
-    Ok(ignored.into_iter().fold(reply, Reply::with_warning))
+    config.map_or(Ok(()), |config| config.refuse_unknown("config: ", known))?;
+    put(call, engine, description.map(String::from), lease_s, Vec::new()).await
 }
 
 /// Sets a mount's description or lease, or upgrades it to KV version 2.
 async fn tune(call: &Call<'_>) -> Outcome {
-    // Clients send every setting, with its default.
-    let is_known = |name: &str| matches!(name, "description" | "options" | LEASE);
-    if !call.params.0.iter().all(|(name, value)| is_known(name) || is_default(value)) {
-        return Err(Error::invalid(
-            "only a mount's description, KV version and default_lease_ttl can be tuned; omit the \
-             other settings",
-        ));
-    }
     let (engine, replaced) = match (named(call).await?.1, kv_version(call)?) {
         (MountEngine::Kv1, Some(2)) => (MountEngine::Kv, vec![call.arg(0).to_owned()]),
         (same, None) | (same @ MountEngine::Kv1, Some(1)) | (same @ MountEngine::Kv, Some(2)) => {

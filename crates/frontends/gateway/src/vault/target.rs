@@ -71,6 +71,7 @@ impl Target {
                 return Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, message));
             }
         };
+        Params(&query).refuse("scan", "list each folder")?;
         query.remove("list");
         let mut path = percent_decode_str(uri.path().strip_prefix(PATH_PREFIX).unwrap_or_default())
             .decode_utf8()

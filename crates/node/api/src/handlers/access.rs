@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_core::access::{Grant, Permission, Resource, Role, Scope};
+use twinkeep_core::credential::is_final_by_default;
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -18,6 +19,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::{InstanceRef, KeyRef};
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::ports::{CallerIssuer, Ports, Reached};
+use twinkeep_pipeline::propagation::Extent;
 use twinkeep_pipeline::state::page;
 use twinkeep_pipeline::state::page::Row;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
@@ -54,23 +56,28 @@ impl Handle<op::IssueCallerCertificate> for Access {
             &caller,
             &request.csr_pem,
             lifetime,
+            is_final(request)?,
         )?;
-        let state_index = super::credentials::record_issued(
-            &self.changes,
-            call,
-            &caller,
-            &issued.facts,
-            request.not_renewable,
-        )
-        .await?;
+        let state_index =
+            super::credentials::record_issued(&self.changes, call, &caller, &issued.facts).await?;
         Ok(v1::IssueCallerCertificateResponse {
             certificate_chain_pem: issued.certificate_chain_pem,
             endpoint_trust_pem: issued.endpoint_trust_pem,
             not_after_unix_ms: issued.not_after_unix_ms,
-            not_renewable: request.not_renewable,
+            not_renewable: issued.facts.is_final,
             default_instance_ids: super::credentials::holder_defaults(call, &caller)?,
             state_index,
         })
+    }
+}
+
+fn is_final(request: &v1::IssueCallerCertificateRequest) -> Result<bool, Invalid> {
+    match (request.renewable, request.not_renewable) {
+        (true, true) => {
+            Err(Invalid::Both { one: "renewable", other: "not_renewable", hint: "give one" })
+        }
+        (false, false) => Ok(is_final_by_default(request.lifetime_s)),
+        (_, is_final) => Ok(is_final),
     }
 }
 
@@ -131,7 +138,7 @@ impl Handle<op::RevokeRoles> for Access {
         }
         let Changed { binding, before, reached } = self.set(call, &change).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere_for_all_keys(call, reached).await?;
+            self.changes.everywhere(call, reached, extent_of(call, &grants)?).await?;
         Ok(v1::RevokeRolesResponse {
             binding: Some(convert::binding(&binding)),
             warnings: revocation_warnings(call, &grants, before.as_deref(), &binding)?,
@@ -179,6 +186,23 @@ fn revocation_warnings(
         }
     }
     Ok(warnings)
+}
+
+/// Returns the keys that grants give access to.
+fn extent_of(call: &AdmittedCall, grants: &[Grant]) -> Result<Extent, CallError> {
+    let mut extents = Vec::new();
+    for grant in grants {
+        extents.push(match grant.scope {
+            Scope::Cluster => Extent::Cluster,
+            Scope::Instance(instance) => Extent::Instance(instance),
+            Scope::Key(key) => call
+                .records()
+                .key(key)?
+                .map_or(Extent::Cluster, |key| Extent::Instance(key.instance)),
+        });
+    }
+    extents.dedup();
+    Ok(if let [only] = extents[..] { only } else { Extent::Cluster })
 }
 
 impl Handle<op::SetDefaultInstances> for Access {

@@ -30,6 +30,7 @@ use twinkeep_state::command::Command;
 
 use super::convert::durability;
 use super::crypto::Crypto;
+use super::removal;
 use super::secrets::RotationTarget;
 
 const CA_BYTES_MAX: usize = 16 << 10;
@@ -49,6 +50,7 @@ struct Put {
     name: ConnectionName,
     database: Database,
     expected_revision: Option<u64>,
+    replace: bool,
 }
 
 impl Handle<op::PutDatabaseConnection> for Connections {
@@ -62,6 +64,7 @@ impl Handle<op::PutDatabaseConnection> for Connections {
             name: field::parse("name", &request.name)?,
             database: settings(request)?,
             expected_revision: request.expected_revision,
+            replace: request.replace,
         };
         let token = self.changes.token(call, request)?;
         let (applied, reached) = match self.changes.replay(call, token.as_ref()).await? {
@@ -221,6 +224,7 @@ impl Put {
     /// Checks the assignment, the precondition and the use of the administrator secret.
     fn command(&self, call: &AdmittedCall, view: &dyn Read) -> Result<Command, CallError> {
         let (instance, name) = (self.instance, self.name.clone());
+        let expected = SecretCount::of(view, instance)?.revision;
         let all = DatabaseConnection::of_instance(view, instance)?;
         let old = all.iter().find(|one| one.name == name);
         match (self.expected_revision, old.map(|old| old.revision)) {
@@ -251,8 +255,8 @@ impl Put {
             call.on_secret(Some(instance.into()), secret)?
                 .also_require(Permission::GetSecretValue)?;
         }
-        let (database, expected) =
-            (Some(self.database.clone()), SecretCount::of(view, instance)?.revision);
+        removal::check(old.map(|old| &old.database), &self.database, self.replace)?;
+        let database = Some(self.database.clone());
         Ok(RotationChange::Connection { instance, name, database, expected }.into())
     }
 

@@ -15,7 +15,7 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::{Ports, Reached, check_connected};
-use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_pki::credential::tls_key_from_pem;
 use twinkeep_proto::v1;
@@ -77,7 +77,7 @@ impl ExternalInstances {
         let Applied::Instance(instance) = applied else { return Err(unexpected_outcome(applied)) };
         Ok((
             self.shown(&instance),
-            self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?,
+            self.changes.propagate(call, reached, addition.wait(), Extent::Instance(id)).await?,
             reached,
         ))
     }

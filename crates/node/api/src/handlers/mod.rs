@@ -28,6 +28,7 @@ mod network;
 mod objects;
 mod operations;
 mod policies;
+mod removal;
 mod secrets;
 mod sorted;
 

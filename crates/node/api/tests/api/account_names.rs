@@ -264,7 +264,9 @@ async fn deny_tests_the_path_and_the_kind() {
 async fn aws_name_gives_a_role_its_path() {
     let site = Tenants::start().await;
     let role = site.role("main", "sts/billing", "/apps/Billing").await;
-    assert!(site.put(&[allow("role/billing")]).await.contains("role/apps/Billing"));
+    let request =
+        json!({"target": {"keyId": site.key}, "document": document(&[allow("role/billing")])});
+    site.node.fails("main-admin", "PutPolicy", request, "INVALID_FIELD", "role/apps/Billing").await;
     assert!(!site.encrypts(&role).await);
     site.put(&[allow("role/apps/Billing")]).await;
     assert!(site.encrypts(&role).await);

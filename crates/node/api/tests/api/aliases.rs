@@ -68,6 +68,33 @@ async fn alias_follows_its_updates_and_is_gone_when_deleted() {
 }
 
 #[tokio::test]
+async fn former_key_of_an_alias_decrypts_on_request_and_only_in_its_instance() {
+    let node = TestNode::start().await;
+    let mut ciphertexts = Vec::new();
+    for (instance, gets_alias) in
+        [(MAIN, true), (MAIN, true), (MAIN, false), (OTHER, true), (OTHER, true)]
+    {
+        let key_id = node.key_in(instance, KeySpec::Aes256, KeyUsage::Unspecified).await.key_id;
+        if gets_alias && create(&node, "key-admin", "alias/db", &key_id).await != "OK" {
+            assert_eq!(update(&node, "key-admin", "alias/db", &key_id).await, "OK");
+        }
+        let request = v1::EncryptRequest { key_id, plaintext: "x".into(), ..Default::default() };
+        let response = node.crypto("key-user").encrypt(request).await.unwrap();
+        ciphertexts.push(response.into_inner().ciphertext);
+    }
+    for (accept_former_key, accepted) in [(true, 0..2), (false, 1..2)] {
+        for (index, ciphertext) in ciphertexts.iter().cloned().enumerate() {
+            let key_id = "main/alias/db".to_owned();
+            let request =
+                v1::DecryptRequest { key_id, ciphertext, accept_former_key, ..Default::default() };
+            let expected = if accepted.contains(&index) { "OK" } else { "INVALID_CIPHERTEXT" };
+            let response = node.crypto("key-user").decrypt(request).await;
+            assert_eq!(reason_of(&response), expected, "{accept_former_key} {index}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn one_tenant_can_neither_shadow_nor_discover_the_alias_of_another() {
     let node = TestNode::start().await;
     let mine = node.key(KeySpec::Aes256).await.key_id;

@@ -224,7 +224,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "RenewCertificate" RenewCertificateRequest {
             csr_pem: "-----BEGIN CERTIFICATE REQUEST-----",
         } => "serial/* credential/0909*";
-        "RevokeCertificate" RevokeCertificateRequest { serial: serial.clone() }
+        "RevokeCertificate" RevokeCertificateRequest { serial: serial.clone(), unrecorded: true }
             => format!("named-serial/{serial} serial/{serial}");
         "CreateToken" CreateTokenRequest { caller: "eve" }
             => "caller/eve token-id/tok-* expires-unix-ms/1*";
@@ -335,6 +335,10 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             => format!("{key} former-alias/alias/db");
         "SetDeletionProtection" SetDeletionProtectionRequest { key_id: key.clone(), enabled: true }
             => format!("{key} protection/on");
+        "SetKeyGracePeriod" SetKeyGracePeriodRequest { key_id: key.clone() }
+            => format!("{key} when-stale/inherited");
+        "SetInstanceGracePeriod" SetInstanceGracePeriodRequest { instance_id: main.clone() }
+            => format!("{main} when-stale/inherited");
         "SetMinKeyVersions" SetMinKeyVersionsRequest {
             key_id: key.clone(),
             min_decryption_version: Some(2_u32),

@@ -1,5 +1,7 @@
 //! The translation of AWS key policies, and the decisions that follow from it.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::RngSeed;
@@ -14,10 +16,13 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_proto::v1::KeySpec;
 
+use crate::account_names::Tenants;
 use crate::aws::policy_with;
 use crate::node::{Json, MAIN, OTHER, caller, on_instance};
 
 const ACCOUNT: Account = Account::of(MAIN);
+/// The Terraform provider looks for these words.
+pub(crate) const MISSING: &str = "is not a role of this account";
 
 pub(crate) fn iam(resource: &str) -> String {
     format!("arn:aws:iam::{ACCOUNT}:{resource}")
@@ -71,23 +76,40 @@ fn deny_if(condition: Value) -> Value {
 }
 
 #[test]
-fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
+fn part_without_a_translation_is_refused_unless_it_affects_no_call() {
     let foreign = format!("arn:aws:iam::{}:user/bob", Account::of(OTHER));
     let unless = |arn: String| json!({"ArnNotLike": {"aws:PrincipalArn": arn}});
-    for (element, value) in [
-        ("Principal", json!({"AWS": foreign})),
-        ("Principal", json!({"AWS": iam("user/bob@example.com")})),
-        ("Principal", json!({"AWS": format!("arn:aws:sts::{ACCOUNT}:assumed-role/bob/one")})),
+    let without_effect = [
         ("Principal", json!({"Service": "s3.amazonaws.com"})),
         ("Principal", json!({"Federated": iam("user/bob")})),
-        ("NotPrincipal", json!({"AWS": foreign})),
-        ("NotAction", json!("kms:De?rypt")),
         ("Action", json!("kms:Put*")),
         ("Action", json!("kms:Decrpyt")),
-        ("Action", json!("kms:ReEncryptTo")),
+        ("Action", json!("kms:ListGrants")),
         ("Action", json!("kms:ExportDataKey")),
         ("Resource", json!(format!("arn:aws:kms:us-east-1:{ACCOUNT}:key/*"))),
+    ];
+    for (element, value) in without_effect {
+        let with = |effect: &str| parse(&policy_with(&json!({"Effect": effect, element: value})));
+        let (policy, warnings) = with("Allow").unwrap();
+        assert_eq!(policy.grantees().count(), 0, "{value}");
+        for text in [&warnings[0], &with("Deny").unwrap_err()] {
+            assert!(text.starts_with(&format!("Statement[1].{element}")), "{text}");
+        }
+    }
+    for (element, value) in [
+        ("Principal", json!({"AWS": foreign})),
+        ("Principal", json!({"AWS": [iam("user/bob"), "111122223333"]})),
+        ("Principal", json!({"AWS": iam("user/bob@example.com")})),
+        ("Principal", json!({"AWS": format!("arn:aws:sts::{ACCOUNT}:assumed-role/bob/one")})),
+        ("NotPrincipal", json!({"AWS": foreign})),
+        ("NotAction", json!("kms:De?rypt")),
+        ("Action", json!("kms:De?rypt")),
+        ("Action", json!("kms:ReEncryptTo")),
+        ("Resource", json!("arn:aws:kms:??-west-1:*")),
         ("NotResource", json!("a")),
+        ("Condition", json!({"StringEquals": {"kms:EncryptionAlgorithm": "SYMMETRIC_DEFAULT"}})),
+        ("Condition", json!({"DateLessThan": {"aws:CurrentTime": "2040-01-01T00:00:00Z"}})),
+        ("Condition", json!({"StringEquals": {"kms:RequestAlias": "alias/a"}})),
         ("Condition", json!({"BoolIfExists": {"aws:MultiFactorAuthPresent": false}})),
         (
             "Condition",
@@ -101,12 +123,86 @@ fn part_without_a_translation_allows_nothing_and_cannot_be_denied() {
         ("Condition", unless(iam("role/ops/a*"))),
         ("Condition", unless(foreign.clone())),
     ] {
-        let with = |effect: &str| parse(&policy_with(&json!({"Effect": effect, element: value})));
-        let (policy, warnings) = with("Allow").unwrap();
-        assert_eq!(policy.grantees().count(), 0, "{value}");
-        for text in [&warnings[0], &with("Deny").unwrap_err()] {
+        for effect in ["Allow", "Deny"] {
+            let text = parse(&policy_with(&json!({"Effect": effect, element: value}))).unwrap_err();
             assert!(text.starts_with(&format!("Statement[1].{element}")), "{text}");
         }
+    }
+    let through_s3 = json!({
+        "StringEquals": {"kms:ViaService": "s3.amazonaws.com", "kms:RequestAlias": "alias/a"},
+    });
+    parse(&policy_with(&json!({"Principal": "*", "Condition": through_s3}))).unwrap();
+}
+
+/// The statements of AWS's console and of `terraform-aws-modules/kms`, with the role of each.
+fn generated_statements() -> Vec<(&'static str, Value)> {
+    let of = |principal: Value, actions: &str| {
+        let actions: Vec<_> = actions.split(' ').map(|name| format!("kms:{name}")).collect();
+        json!({"Effect": "Allow", "Principal": principal, "Action": actions, "Resource": "*"})
+    };
+    let manage = "Create* Describe* Enable* List* Put* Update* Revoke* Disable* Get* Delete* \
+                  TagResource UntagResource ScheduleKeyDeletion CancelKeyDeletion";
+    let mut all = Vec::new();
+    for (role, actions) in [
+        ("owner", "*"),
+        ("console-admin", &format!("{manage} RotateKeyOnDemand")),
+        ("module-admin", &format!("{manage} ReplicateKey ImportKeyMaterial")),
+        ("user", "Encrypt Decrypt ReEncrypt* GenerateDataKey* DescribeKey"),
+        ("hmac", "DescribeKey GenerateMac VerifyMac"),
+        ("rsa", "Encrypt Decrypt ReEncrypt* DescribeKey GetPublicKey"),
+        ("signer", "DescribeKey GetPublicKey Sign Verify"),
+        ("ecdh", "DescribeKey GetPublicKey DeriveSharedSecret"),
+    ] {
+        all.push((role, of(json!({"AWS": iam(&format!("role/apps/{role}"))}), actions)));
+    }
+    let for_resources = json!({"Bool": {"kms:GrantIsForAWSResource": "true"}});
+    let mut grants =
+        of(json!({"AWS": iam("role/apps/user")}), "CreateGrant ListGrants RevokeGrant");
+    grants["Condition"] = for_resources.clone();
+    let dnssec = json!({"Service": "dnssec-route53.amazonaws.com"});
+    let mut for_dnssec = of(dnssec.clone(), "CreateGrant");
+    for_dnssec["Condition"] = for_resources;
+    for_dnssec["Condition"]["ArnLike"] = json!({"aws:SourceArn": "arn:aws:route53:::hostedzone/*"});
+    let others = [grants, of(dnssec, "DescribeKey GetPublicKey Sign"), for_dnssec];
+    all.extend(others.map(|statement| ("user", statement)));
+    all
+}
+
+#[tokio::test]
+async fn policies_of_the_console_and_the_terraform_module_apply_once_their_roles_exist() {
+    let site = Tenants::start().await;
+    let put = |document: &Value| {
+        let target = json!({"keyId": site.key});
+        json!({"target": target, "document": document.to_string(), "replace": true})
+    };
+    let mut document = aws_policy::default_document(ACCOUNT);
+    site.node.ok("main-admin", "PutPolicy", put(&document)).await;
+    let (roles, statements): (BTreeSet<_>, Vec<_>) = generated_statements().into_iter().unzip();
+    document["Statement"].as_array_mut().unwrap().extend(statements);
+    let mut tokens = Vec::new();
+    for role in &roles {
+        site.node.fails("main-admin", "PutPolicy", put(&document), "INVALID_FIELD", MISSING).await;
+        tokens.push(site.role("main", &format!("sts/{role}"), "").await);
+    }
+    site.node.ok("main-admin", "PutPolicy", put(&document)).await;
+    for (role, token) in roles.iter().zip(&tokens) {
+        assert_eq!(site.encrypts(token).await, ["owner", "user", "rsa"].contains(role), "{role}");
+        site.node.ok(token, "DescribeKey", json!({"keyId": site.key})).await;
+    }
+}
+
+#[tokio::test]
+async fn unknown_role_gains_nothing_from_the_caller_of_its_name() {
+    let setup = Setup::start().await;
+    let admin = iam("role/ops/Admin");
+    for members in [
+        json!({"Principal": {"AWS": admin}}),
+        json!({"Principal": "*", "Condition": {"ArnEquals": {"aws:PrincipalArn": admin}}}),
+        deny_if(json!({"ArnNotEquals": {"aws:PrincipalArn": admin}})),
+    ] {
+        let request = setup.request(&members);
+        setup.node.fails("admin", "PutPolicy", request, "INVALID_FIELD", MISSING).await;
+        assert!(!setup.encrypts("admin", &[]).await);
     }
 }
 
@@ -141,12 +237,9 @@ fn action_that_needs_describe_key_is_reported() {
 async fn not_action_and_resource_aliases_allow_what_aws_allows() {
     let setup = Setup::start().await;
     let (node, dev) = (&setup.node, json!({"AWS": iam("user/dev")}));
-    for (excluded, encrypts, describes) in [
-        ("kms:Decrypt", true, true),
-        ("kms:*crypt", false, true),
-        ("kms:ListResourceTags", true, false),
-        ("kms:En?rypt", false, false),
-    ] {
+    for (excluded, encrypts, describes) in
+        [("kms:Decrypt", true, true), ("kms:*crypt", false, true)]
+    {
         setup.put(json!({"Principal": dev, "NotAction": excluded})).await;
         assert_eq!(setup.encrypts("dev", &[]).await, encrypts, "{excluded}");
         let described = node.reason("dev", "DescribeKey", json!({"keyId": setup.key})).await;
@@ -156,7 +249,6 @@ async fn not_action_and_resource_aliases_allow_what_aws_allows() {
     for (operator, alias, encrypts) in [
         ("ForAnyValue:StringLike", "alias/pay-*", true),
         ("ForAnyValue:StringEquals", "alias/pay-eu", true),
-        ("ForAnyValue:StringEquals", "alias/pay-*", false),
         ("ForAnyValue:StringLike", "alias/hr-*", false),
     ] {
         let condition = json!({operator: {"kms:ResourceAliases": alias}});
@@ -267,15 +359,13 @@ fn syntax_and_limits_are_checked_in_an_allow_too() {
 #[tokio::test]
 async fn principals_and_their_conditions_select_callers() {
     let setup = Setup::start().await;
-    let (bob, dev, root) = (iam("role/ops/Bob"), iam("role/a/b/DEV"), iam("root"));
+    let (bob, dev, root) = (iam("user/ops/Bob"), iam("user/a/b/DEV"), iam("root"));
     let allow_if = |condition: Value| json!({"Principal": {"AWS": dev}, "Condition": condition});
     let anyone_like =
         |arn: &str| json!({"Principal": "*", "Condition": {"ArnLike": {"aws:PrincipalArn": arn}}});
     for (members, expected) in [
-        (json!({"Principal": {"AWS": [dev, "111122223333"], "Service": "a"}}), "ann bob ci-1 dev"),
-        (json!({"Principal": "*"}), "ann bob ci-1"),
+        (json!({"Principal": {"AWS": [dev], "Service": "a"}}), "ann bob ci-1 dev"),
         (anyone_like(&dev), "ann bob ci-1 dev"),
-        (anyone_like(&iam("role/d*")), "ann bob ci-1"),
         (allow_if(json!({"ArnNotEquals": {"aws:PrincipalArn": dev}})), "ann bob ci-1"),
         (allow_if(json!({"Bool": {"aws:SecureTransport": true}})), "ann bob ci-1 dev"),
         (
@@ -427,7 +517,8 @@ proptest! {
     #[test]
     fn pattern_never_allows_an_action_that_aws_lacks(pattern in r"kms:(Gen|E|S|D)?\*(Key|n)?") {
         use Permission::{ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection};
-        let (policy, _) = parse(&policy_with(&json!({"Action": pattern}))).unwrap();
+        let actions = json!([pattern, "kms:DescribeKey", "kms:*Rotation", "kms:ReEncrypt*"]);
+        let (policy, _) = parse(&policy_with(&json!({"Action": actions}))).unwrap();
         for own in [ExportDataKey, GenerateAndExportDataKey, SetDeletionProtection] {
             prop_assert!(policy.compiled().all(|(_, allowed)| !allowed.contains(own)));
         }

@@ -137,7 +137,9 @@ async fn policy_that_names_another_tenants_caller_leaves_no_key_behind() {
     let create =
         async || session.kms(&node, "us-east-1", "CreateKey", json!({"Policy": policy})).await;
     let before = session.list(&node).await;
-    has(&create().await, "create that role first");
+    has(&create().await, "login-role put sts/orders");
+    let of_user = json!({"Policy": policy.replace("role/Orders", "user/orders")});
+    has(&session.kms(&node, "us-east-1", "CreateKey", of_user).await, "create that role first");
     assert_eq!(session.list(&node).await, before);
 
     let name = json!({"instanceId": "main", "mount": "sts", "name": "orders"});

@@ -168,6 +168,57 @@ async fn certificate_that_was_issued_as_final_cannot_be_renewed() {
 }
 
 #[tokio::test]
+async fn short_certificate_is_final_by_default_even_without_its_record() {
+    let node = Json::start().await;
+    let csr = |name: u32| format!("-----BEGIN CERTIFICATE REQUEST-----key-user#{name}");
+    for (name, lifetime_s, renewable, expected) in [
+        (1, 604_800, false, "PERMISSION_DENIED"),
+        (2, 604_800, true, "OK"),
+        (3, 604_801, false, "OK"),
+    ] {
+        let mut issue = json!({"caller": "key-user", "csrPem": csr(name), "renewable": renewable});
+        issue["lifetimeS"] = lifetime_s.into();
+        node.ok("admin", "IssueCallerCertificate", issue).await;
+        let (holder, renewal) = (format!("key-user#{name}"), json!({"csrPem": csr(name + 10)}));
+        assert_eq!(node.reason(&holder, "RenewCertificate", renewal).await, expected);
+    }
+    let renewal = json!({"csrPem": csr(20)});
+    node.fails("key-user#final", "RenewCertificate", renewal, "PERMISSION_DENIED", "renewable")
+        .await;
+}
+
+#[tokio::test]
+async fn extended_jwt_of_a_pod_and_its_token_expire_at_warnafter() {
+    let (node, signer) = start(json!({})).await;
+    let until = |at_s: u64| proof(&signer, json!({"kubernetes.io": {"warnafter": at_s}}));
+    assert_eq!(node.reason("", "Login", until(START_MS / 1000 - 1)).await, "CREDENTIAL_EXPIRED");
+    let response = node.ok("", "Login", until(START_MS / 1000 + 150)).await;
+    let token = format!("Bearer {}", response["token"].as_str().unwrap());
+    assert_eq!(renew(&node, &token, 1000).await, "EXTENDED 150!");
+}
+
+#[tokio::test]
+async fn certificate_with_another_callers_token_is_refused() {
+    let (node, signer) = start(json!({})).await;
+    let stored = async |name: &str| {
+        let created = node.ok("admin", "CreateToken", json!({"caller": name})).await;
+        format!("Bearer {}", created["token"].as_str().unwrap())
+    };
+    for (header, expected) in [
+        (stored("admin").await, Some("admin")),
+        ("Bearer of-a-proxy".to_owned(), Some("admin")),
+        (stored("key-user").await, None),
+        (login(&node, &signer).await, None),
+        (signer.bearer(json!({})), None),
+    ] {
+        let both = format!("admin with {header}");
+        let response = node.call(&both, "GetCallerIdentity", json!({})).await;
+        assert_eq!(response["caller"].as_str(), expected, "{response}");
+        assert!(expected.is_some() || response["reason"] == "INVALID_CREDENTIAL", "{response}");
+    }
+}
+
+#[tokio::test]
 async fn kv1_mount_keeps_its_lease() {
     let node = Json::start().await;
     node.bind("ann", &[on_instance(Role::Admin, MAIN)]);

@@ -152,6 +152,10 @@ async fn network_refuses_overlaps_and_the_deletion_of_what_is_in_use() {
             name: MAIN.to_string(),
             r#type: v1::InstanceType::Software,
         });
+        "INVALID_FIELD" instances.create_instance(CreateInstanceRequest {
+            name: "alias",
+            r#type: v1::InstanceType::Software,
+        });
         "OK" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b2" });
         "OK" instances.upgrade_instance(UpgradeInstanceRequest {
             instance_id: "main",

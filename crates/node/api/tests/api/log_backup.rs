@@ -122,8 +122,8 @@ impl Backup {
 }
 
 #[tokio::test]
-async fn continuous_is_kept_unless_given() {
-    let backup = Backup::with(json!({"continuous": true})).await;
+async fn continuous_is_the_default_and_is_kept_unless_given() {
+    let backup = Backup::with(json!({})).await;
     backup.node.ok("operator", SET, json!({"keep": 5})).await;
     backup.node.clock.advance(Duration::from_secs(90));
     let schedule = backup.schedule().await;
@@ -132,6 +132,7 @@ async fn continuous_is_kept_unless_given() {
     assert!(log["lagging"] == true && log["awaitsSnapshot"] == true, "{log}");
 
     backup.node.ok("operator", SET, json!({"continuous": false})).await;
+    backup.node.ok("operator", SET, json!({"keep": 6})).await;
     assert!(backup.schedule().await["log"].is_null() && backup.record().is_none());
 }
 

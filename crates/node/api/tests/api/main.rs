@@ -75,6 +75,7 @@ mod promises;
 mod rate_limits;
 mod reasons;
 mod recheck;
+mod removals;
 mod restore;
 mod root_ceremony;
 mod rotation;

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::aws::policy_with;
 use crate::node::Json;
 
 const POLICY: &str = r#"{"Version": "1", "Statement": [
@@ -33,6 +34,28 @@ async fn patterns_are_expanded_and_nothing_is_saved() {
     );
     assert_eq!(found[1]["condition"], r#"{"StringLike":{"kms:tag/a.b":["x"]}}"#);
     assert_eq!(node.control.applied(), applied);
+}
+
+#[tokio::test]
+async fn policy_of_a_key_or_secret_is_checked_before_that_exists() {
+    let node = Json::start().await;
+    let native = |action: &str| {
+        json!({"Statement": [{"Effect": "Allow", "Principal": "app", "Action": action}]})
+            .to_string()
+    };
+    let unsupported = json!({"Condition": {"StringEquals": {"kms:RequestAlias": "alias/a"}}});
+    for (kind, document, is_valid) in [
+        ("forNewKey", native("kms:Decrypt"), true),
+        ("forNewKey", native("kms:Decrpyt"), false),
+        ("forNewKey", policy_with(&json!({})), true),
+        ("forNewKey", policy_with(&unsupported), false),
+        ("forNewSecret", native("kms:GetSecretValue"), true),
+        ("forNewSecret", native("kms:Decrypt"), false),
+    ] {
+        let found =
+            node.ok("admin", "ValidatePolicy", json!({kind: true, "document": document})).await;
+        assert_eq!(found["problem"] == "", is_valid, "{document}: {found}");
+    }
 }
 
 #[tokio::test]

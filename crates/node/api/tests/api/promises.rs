@@ -30,8 +30,9 @@ fn assert_204_warns((status, response): (u16, Value), words: &str) {
     assert_warns(&json!({"warnings": response[WARNING]}), words);
 }
 
+/// The node was cut off a moment ago.
 fn cut_off_a_node(node: &Json) {
-    node.control.set_laggards(vec![Laggard { node: NodeId::FIRST, lease_left_ms: 2_000 }]);
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, 2_000)]);
 }
 
 /// Returns a Vault client that owns `main`. `secret/db` has version 1, and a destroyed version 2.
@@ -103,8 +104,8 @@ async fn revoking_a_role_warns_of_the_grants_that_leave_it_in_that_scope() {
 async fn revoking_an_unknown_serial_number_warns() {
     let node = Json::start().await;
     for _ in 0..2 {
-        let response =
-            node.ok("admin", "RevokeCertificate", json!({"serial": "4f".repeat(16)})).await;
+        let revoke = json!({"serial": "4f".repeat(16), "unrecorded": true});
+        let response = node.ok("admin", "RevokeCertificate", revoke).await;
         assert_warns(&response, "no certificate with this serial number");
     }
 }
@@ -171,8 +172,8 @@ async fn vault_undelete_warns_of_what_stays_unreadable() {
     assert_eq!(undelete("db", json!([1])).await, (204, Value::Null));
 }
 
-#[tokio::test]
-async fn vault_deletions_warn_of_an_unreachable_node() {
+#[tokio::test(start_paused = true)]
+async fn vault_deletions_and_their_repeats_fail_until_they_are_in_force() {
     let node = Json::start().await;
     let ann = vault(&node).await;
     ann.send("PUT", "transit/keys/k", json!({})).await;
@@ -187,15 +188,17 @@ async fn vault_deletions_warn_of_an_unreachable_node() {
         ("DELETE", "transit/keys/k"),
         ("DELETE", "sys/mounts/team"),
     ] {
-        assert_204_warns(ann.send(method, path, json!({"versions": [1]})).await, "unreachable");
+        for _ in 0..2 {
+            let (status, response) = ann.send(method, path, json!({"versions": [1]})).await;
+            let says_why = response.to_string().contains("in force yet");
+            assert!(status == 503 && says_why, "{path}: {status} {response}");
+        }
     }
-    let (status, revoked) = ann.send("PUT", "auth/token/revoke-self", json!({})).await;
-    assert_eq!(status, 200);
-    assert_warns(&revoked, "unreachable");
+    assert_eq!(ann.send("PUT", "auth/token/revoke-self", json!({})).await.0, 503);
 }
 
 #[tokio::test]
-async fn vault_write_without_content_warns_of_ignored_settings() {
+async fn vault_write_refuses_settings_that_would_have_no_effect() {
     let node = Json::start().await;
     let ann = vault(&node).await;
     let kv = |config: Value| json!({"type": "kv-v2", "local": false, "config": config});
@@ -204,8 +207,13 @@ async fn vault_write_without_content_warns_of_ignored_settings() {
         ("secret/config", json!({"cas_require": true}), "[cas_require]"),
         ("sys/mounts/a", kv(json!({"default_lease_ttl": "1h"})), "[default_lease_ttl]"),
         ("sys/mounts/b", kv(json!({"max_lease_ttl": "1h"})), "[max_lease_ttl]"),
+        ("sys/mounts/secret/tune", json!({"options": {"max_versions": "3"}}), "[max_versions]"),
+        ("secret/metadata/db", json!({"max_versions": 3, "metadata_cas": 0}), "metadata_cas"),
+        ("secret/data/db", json!({"data": {}, "cas": 1}), "[cas]"),
+        ("transit/encrypt/k", json!({"associated_data": "eA==", "batch_input": [{}]}), "each item"),
     ] {
-        assert_204_warns(ann.send("PUT", path, body).await, words);
+        let (status, response) = ann.send("PUT", path, body).await;
+        assert!(status == 400 && response.to_string().contains(words), "{path}: {response}");
     }
     // Clients send every setting, with its default.
     let defaults = json!({"max_lease_ttl": "0s", "force_no_cache": false, "options": null});
@@ -222,7 +230,7 @@ async fn vault_duration_under_a_second_is_not_unlimited() {
 }
 
 #[tokio::test]
-async fn vault_warns_of_destroying_an_unknown_secret_id() {
+async fn vault_refuses_to_destroy_an_unknown_secret_id() {
     let node = Json::start().await;
     let ann = vault(&node).await;
     let name = json!({"instanceId": "main", "mount": "approle", "name": "web"});
@@ -232,11 +240,11 @@ async fn vault_warns_of_destroying_an_unknown_secret_id() {
     let (path, body) =
         ("auth/approle/role/web/secret-id/destroy", json!({"secret_id": created["secretId"]}));
     assert_eq!(ann.send("PUT", path, body.clone()).await.0, 204);
-    assert_204_warns(ann.send("PUT", path, body).await, "no such secret id");
+    assert_eq!(ann.send("PUT", path, body).await.0, 404);
 }
 
-#[tokio::test]
-async fn aws_revocations_report_an_unreachable_node() {
+#[tokio::test(start_paused = true)]
+async fn aws_revocations_fail_during_a_long_grace_period() {
     let site = Site::start("app").await;
     site.node.bind("app", &[Role::Admin, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
     let created = aws(&site, "CreateKey", json!({"Origin": "EXTERNAL"})).await;
@@ -245,6 +253,10 @@ async fn aws_revocations_report_an_unreachable_node() {
     let mut policy = key.clone();
     policy["Policy"] = aws(&site, "GetKeyPolicy", key.clone()).await["Policy"].take();
     assert_eq!(aws(&site, "DisableKey", key.clone()).await, json!({}));
+    // A first policy only adds access, so the next one must be a replacement.
+    assert_eq!(aws(&site, "PutKeyPolicy", policy.clone()).await, json!({}));
+    let hour = json!({"instanceId": "main", "whenStale": {"graceS": 3600}});
+    site.node.ok("admin", "SetInstanceGracePeriod", hour).await;
     cut_off_a_node(&site.node);
     for (action, body) in [
         ("DisableKey", &key),
@@ -253,7 +265,7 @@ async fn aws_revocations_report_an_unreachable_node() {
         ("DeleteImportedKeyMaterial", &empty),
     ] {
         let response = aws(&site, action, body.clone()).await;
-        assert_eq!(response["EffectiveEverywhere"], false, "{action}: {response}");
+        assert!(response.to_string().contains("the change is stored"), "{action}: {response}");
     }
 }
 

@@ -66,6 +66,26 @@ async fn schedule(node: &Json, key: &str) -> Value {
     node.ok("key-admin", "ScheduleKeyDeletion", json!({"keyId": key, "pendingWindowDays": 7})).await
 }
 
+/// Schedules a deletion despite the key's secrets, as release 0.5.0 or a race with a write does.
+fn hold(node: &Json, key: &str, days: u32) -> KeyRecord {
+    let load = || KeyRecord::load(&*node.control.view(), &key.parse().unwrap()).unwrap().unwrap();
+    let KeyRecord { id, revision, .. } = load();
+    let edit = LifecycleEdit::ScheduleDeletion(days);
+    node.control.apply(None, LifecycleChange::Edit { key: id, edit, expected: revision }.into());
+    load()
+}
+
+#[tokio::test]
+async fn deletion_is_refused_unless_the_secrets_of_the_key_end_first() {
+    let (node, old, _) = start().await;
+    let after = |days: u32| json!({"keyId": old, "pendingWindowDays": days});
+    node.fails("key-admin", "ScheduleKeyDeletion", after(30), "IN_USE", "1 in all: db").await;
+    assert_eq!(value(&node, "v1").await, base64("one"));
+    node.ok("app", "DeleteSecret", json!({"name": "db", "recoveryWindowDays": 8})).await;
+    node.fails("key-admin", "ScheduleKeyDeletion", after(7), "IN_USE", "--ignore-secrets").await;
+    node.ok("key-admin", "ScheduleKeyDeletion", after(8)).await;
+}
+
 #[tokio::test]
 async fn re_encryption_keeps_every_version_of_the_largest_secret() {
     let (node, old, new) = start().await;
@@ -150,7 +170,7 @@ async fn re_encryption_changes_nothing_unless_both_keys_are_enabled() {
     let (node, old, new) = start().await;
     let before = describe(&node).await;
     for key in [&old, &new] {
-        schedule(&node, key).await;
+        hold(&node, key, 7);
         let remedy = "cancel its deletion";
         node.fails("app", "ReEncryptSecret", under(&new), "KEY_PENDING_DELETION", remedy).await;
         node.ok("key-admin", "CancelKeyDeletion", json!({"keyId": key})).await;
@@ -210,9 +230,7 @@ async fn default_key_is_not_destroyed_while_a_secret_uses_it() {
     let (node, _, unused) = start().await;
     let plain = node.ok("app", "CreateSecret", json!({"name": "plain", "value": "eA=="})).await;
     let key = plain["secret"]["keyId"].as_str().unwrap();
-    let scheduled = schedule(&node, key).await;
-    assert_eq!(scheduled["secrets"], json!({"count": "1", "names": ["plain"]}));
-    assert_eq!(scheduled["key"]["deletionHeld"], true);
+    assert!(hold(&node, key, 7).lifecycle.deletion_held);
     assert_eq!(schedule(&node, &unused).await["key"]["deletionHeld"], false);
     assert_eq!(keys_due(&node).await, json!([]));
     pass_days(&node, 8);
@@ -232,7 +250,8 @@ async fn hold_ends_with_the_last_version_or_restorable_secret_under_the_key() {
     create(&node, "restorable", &old).await;
     node.ok("app", "DeleteSecret", json!({"name": "restorable"})).await;
     node.ok("app", "UpdateSecret", under(&new)).await;
-    assert_eq!(schedule(&node, &old).await["secrets"]["names"], json!(["db", "restorable"]));
+    hold(&node, &old, 7);
+    assert_eq!(secrets_of(&node, "auditor", &old).await["names"], json!(["db", "restorable"]));
     pass_days(&node, 8);
     for _ in 0..9 {
         put(&node, "later").await;
@@ -259,7 +278,7 @@ async fn ignore_secrets_ends_a_hold_after_a_full_waiting_period() {
     node.ok("key-admin", "SetDeletionProtection", protect(false)).await;
     node.ok("key-admin", "ScheduleKeyDeletion", force(&new)).await;
     assert!(format!("{:?}", node.recorded().pop().unwrap().resources).contains("ignore-secrets"));
-    schedule(&node, &old).await;
+    hold(&node, &old, 7);
     pass_days(&node, 8);
     assert!(destroy(&node, &new));
 
@@ -271,10 +290,9 @@ async fn ignore_secrets_ends_a_hold_after_a_full_waiting_period() {
 
     let late = node.key(KeySpec::Aes256).await.key_id;
     create(&node, "late", &late).await;
-    let body = json!({"keyId": late, "pendingWindowDays": 30});
-    let held = node.ok("key-admin", "ScheduleKeyDeletion", body).await;
+    let held_ms = hold(&node, &late, 30).lifecycle.deletion_ms.unwrap();
     let forced = node.ok("key-admin", "ScheduleKeyDeletion", force(&late)).await;
-    assert_eq!(forced["key"]["deletionUnixMs"], held["key"]["deletionUnixMs"]);
+    assert_eq!(forced["key"]["deletionUnixMs"], held_ms.to_string());
     assert_eq!(forced["key"]["deletionHeld"], false);
 }
 

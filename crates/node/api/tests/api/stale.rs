@@ -9,10 +9,11 @@ use twinkeep_core::id::NodeId;
 use twinkeep_core::key::KeyEvent;
 use twinkeep_pipeline::ports::{Freshness, Laggard};
 use twinkeep_proto::v1::{self, when_stale};
+use twinkeep_state::command::Command;
 
-use crate::node::{START_MS, TestNode};
+use crate::node::{START_MS, TestNode, reason_of};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const DEFAULT: Duration = Duration::from_secs(30);
 
 fn stale(age: Duration) -> Freshness {
     Freshness::Stale { age: Some(age) }
@@ -42,23 +43,42 @@ async fn encrypt(node: &TestNode, key_id: &str) -> Result<v1::EncryptResponse, t
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_node_uses_a_key_for_an_hour_and_reports_its_state_age() {
+async fn stale_node_uses_a_key_for_30_seconds_and_reports_its_state_age() {
     let node = TestNode::start().await;
     let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
     assert_eq!(encrypt(&node, &key_id).await.unwrap().state_age_ms, 0);
     node.control.set_freshness(stale(Duration::from_millis(6_500)));
     assert_eq!(encrypt(&node, &key_id).await.unwrap().state_age_ms, 6_500);
-    node.control.set_freshness(stale(HOUR));
+    node.control.set_freshness(stale(DEFAULT));
     let refused = encrypt(&node, &key_id).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
     assert_eq!(
         refused.message(),
-        "this node has not heard from a leader for 3600 s, and its state is too stale to use this \
+        "this node has not heard from a leader for 30 s, and its state is too stale to use this \
          key; call another node"
     );
     node.control.set_freshness(Freshness::Stale { age: None });
     let refused = encrypt(&node, &key_id).await.unwrap_err();
     assert!(refused.message().contains("since it started"), "{}", refused.message());
+}
+
+#[tokio::test(start_paused = true)]
+async fn override_keeps_all_but_fail_closed_keys_usable() {
+    let node = TestNode::start().await;
+    let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
+    let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
+    let describe = || async {
+        let request = v1::DescribeKeyRequest { key_id: key_id.clone(), ..Default::default() };
+        reason_of(&node.keys("key-admin").describe_key(request).await)
+    };
+    node.control.set_freshness(stale(DEFAULT));
+    assert_eq!(describe().await, "STALE_STATE");
+    *node.control.keep_serving.lock() = DEFAULT;
+    assert_eq!(encrypt(&node, &key_id).await.unwrap().state_age_ms, 30_000);
+    assert_eq!(describe().await, "OK");
+    assert_eq!(reason_of(&encrypt(&node, &closed).await), "STALE_STATE");
+    let status = node.clusters("admin").get_status(v1::GetStatusRequest::default()).await;
+    assert_eq!(status.unwrap().into_inner().observations.unwrap().keep_serving_s, 30);
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,33 +173,92 @@ async fn disable(node: &TestNode, key_id: &str) -> v1::DisableKeyResponse {
 }
 
 fn laggard(lease_left_ms: i64) -> Vec<Laggard> {
-    vec![Laggard { node: NodeId::FIRST, lease_left_ms }]
+    vec![Laggard::silent(NodeId::FIRST, lease_left_ms)]
+}
+
+async fn set_grace(node: &TestNode, key_id: &str, seconds: u32) -> v1::SetKeyGracePeriodResponse {
+    let request = v1::SetKeyGracePeriodRequest {
+        key_id: key_id.to_owned(),
+        when_stale: Some(v1::WhenStale { choice: Some(when_stale::Choice::GraceS(seconds)) }),
+        ..Default::default()
+    };
+    node.keys("key-admin").set_key_grace_period(request).await.unwrap().into_inner()
 }
 
 #[tokio::test(start_paused = true)]
-async fn disable_says_where_the_key_may_still_be_used_and_until_when() {
+async fn disable_waits_out_the_default_period_or_fails_as_stored() {
     let node = TestNode::start().await;
-    let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
-    let short = key_with(&node, when_stale::Choice::GraceS(60)).await.key_id;
-    let response = disable(&node, &closed).await;
-    assert!(response.effective_everywhere && response.pending_in.is_empty());
+    let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
+    node.control.set_laggards(laggard(0));
+    let request = v1::DisableKeyRequest { key_id: key_id.clone(), ..Default::default() };
+    for _ in 0..2 {
+        let mut request = tonic::Request::new(request.clone());
+        request.set_timeout(Duration::from_secs(10));
+        let failed = node.keys("key-admin").disable_key(request).await;
+        assert_eq!(reason_of(&failed), "NOT_IN_FORCE");
+        assert!(failed.unwrap_err().message().starts_with("the change is stored"));
+    }
 
-    // A node that nobody hears: over is its lease for the one key, and not the grace of the other.
-    node.control.set_laggards(laggard(-1));
-    let response = disable(&node, &closed).await;
-    assert!(response.effective_everywhere && response.pending_in.is_empty());
-    let response = disable(&node, &short).await;
-    assert!(!response.effective_everywhere);
-    let until_unix_ms = START_MS + 60_000 - 1;
-    assert_eq!(response.pending_in, [v1::PendingZone { zone: "zone-a".to_owned(), until_unix_ms }]);
+    node.control.set_laggards(laggard(-20_000));
+    let began = tokio::time::Instant::now();
+    assert!(disable(&node, &key_id).await.effective_everywhere);
+    assert_eq!(began.elapsed().as_secs(), 5);
 
-    // The caller had no time to wait for the lease.
-    node.control.set_laggards(laggard(2_000));
-    let response = disable(&node, &closed).await;
-    let until_unix_ms = START_MS + 2_000;
-    assert_eq!(response.pending_in, [v1::PendingZone { zone: "zone-a".to_owned(), until_unix_ms }]);
+    let stopped = Laggard { has_stopped: true, ..Laggard::silent(NodeId::FIRST, 0) };
+    node.control.set_laggards(vec![stopped]);
+    assert!(disable(&node, &key_id).await.effective_everywhere);
+    assert_eq!(began.elapsed().as_secs(), 5);
+}
 
-    // Gone for longer than any grace.
-    node.control.set_laggards(laggard(-60_000));
+#[tokio::test(start_paused = true)]
+async fn only_a_longer_period_is_pending_and_only_in_its_scope() {
+    let node = TestNode::start().await;
+    let default = node.key(v1::KeySpec::Aes256).await.key_id;
+    let long = key_with(&node, when_stale::Choice::GraceS(105)).await.key_id;
+    node.control.set_laggards(laggard(-30_000));
+    assert!(disable(&node, &default).await.effective_everywhere);
+    let zone = v1::PendingZone { zone: "zone-a".to_owned(), until_unix_ms: START_MS + 71_000 };
+    assert_eq!(disable(&node, &long).await.pending_in, [zone]);
+
+    for (instance, is_effective) in [(crate::node::MAIN, false), (crate::node::OTHER, true)] {
+        let request = v1::ReleaseInstanceRequest {
+            instance_id: instance.to_string(),
+            pending_window_days: 7,
+            ..Default::default()
+        };
+        let response = node.instances("admin").release_instance(request).await.unwrap();
+        assert_eq!(response.into_inner().effective_everywhere, is_effective);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shortened_period_counts_once_the_node_has_applied_it() {
+    let node = TestNode::start().await;
+    let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
+    node.control.set_laggards(laggard(-30_000));
+    assert_eq!(set_grace(&node, &key_id, 3600).await.pending_in, []);
+    let shortened = set_grace(&node, &key_id, 10).await;
+    assert_eq!(shortened.pending_in.len(), 1);
+    assert!(!disable(&node, &key_id).await.effective_everywhere);
+
+    let synced_index = shortened.state_index;
+    node.control.set_laggards(vec![Laggard { synced_index, ..laggard(-30_000)[0] }]);
+    assert!(disable(&node, &key_id).await.effective_everywhere);
+
+    // The next leader does not know what the node has applied.
+    node.control.set_laggards(laggard(-30_000));
+    node.control.apply(None, Command::ForgetGrace { upto: synced_index });
+    assert!(disable(&node, &key_id).await.effective_everywhere);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_lacks_the_raise_has_the_former_default() {
+    let node = TestNode::start().await;
+    node.control.store_as_version(26);
+    let default = node.key(v1::KeySpec::Aes256).await.key_id;
+    let short = key_with(&node, when_stale::Choice::GraceS(20)).await.key_id;
+    node.control.migrate();
+    node.control.set_laggards(laggard(-30_000));
+    assert!(!disable(&node, &default).await.effective_everywhere);
     assert!(disable(&node, &short).await.effective_everywhere);
 }

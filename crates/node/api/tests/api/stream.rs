@@ -481,7 +481,7 @@ async fn open_stream_follows_a_deny_a_revocation_and_the_end_of_its_token() {
     assert_eq!(codes().await, [Code::PermissionDenied; 3]);
     node.ok("admin", "DeletePolicy", json!({"target": {"keyId": key}})).await;
     let serial = node.ok("app", "GetCallerIdentity", json!({})).await["credentialId"].clone();
-    node.ok("admin", "RevokeCertificate", json!({"serial": serial})).await;
+    node.ok("admin", "RevokeCertificate", json!({"serial": serial, "unrecorded": true})).await;
     node.ok("admin", "RevokeToken", json!({"tokenId": tokens[0]["credential"]["id"]})).await;
     assert_eq!(codes().await, [Code::Unauthenticated, Code::Unauthenticated, Code::Ok]);
     node.clock.advance(Duration::from_secs(60));

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::InstanceId;
+use twinkeep_gateway::vault::Verb;
 use twinkeep_pipeline::Peer;
 use twinkeep_pipeline::ports::Freshness;
 
@@ -199,16 +200,104 @@ async fn a_mount_is_a_prefix_of_aliases() {
     assert_eq!(ann.send("PUT", "sys/mounts/old", json!({"type": "pki"})).await.0, 400);
     assert_eq!(ann.status("DELETE", "sys/mounts/secret").await, 400);
 
-    assert_eq!(ann.status("DELETE", "sys/mounts/team/pay").await, 204);
-    assert_eq!(ann.status("GET", "team/pay/keys/db.v1").await, 404);
+    assert_eq!(ann.status("DELETE", "sys/mounts/team/pay").await, 400);
     let ciphertext = sealed["ciphertext"].as_str().unwrap().strip_prefix("vault:v1:");
     let native = json!({"keyId": "alias/team/pay/db.v1", "ciphertext": ciphertext});
     assert_eq!(node.ok("ann", "Decrypt", native).await["plaintext"], "aGk=");
+    node.ok("ann", "DeleteAlias", json!({"alias": "alias/team/pay/db.v1"})).await;
+    assert_eq!(ann.status("DELETE", "sys/mounts/team/pay").await, 204);
+    assert_eq!(ann.status("GET", "team/pay/keys/db.v1").await, 404);
 
     let mount = |n| json!({"path": format!("m{n}"), "engine": "MOUNT_ENGINE_KV"});
     let add = |mounts: Vec<Value>| json!({"instanceId": "main", "addMounts": mounts});
     node.ok("ann", "UpdateInstance", add((0..64).map(mount).collect())).await;
     node.fails("ann", "UpdateInstance", add(vec![mount(64)]), "INVALID_FIELD", "at most 64").await;
+}
+
+#[tokio::test]
+async fn a_new_mount_never_returns_old_secrets() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    node.template("ann", "main", "secret-admin", &[]).await;
+    ann.data("PUT", "sys/mounts/team", json!({"type": "kv-v2"})).await;
+    ann.data("PUT", "team/data/db", json!({"data": {"a": 1}})).await;
+    ann.data("DELETE", "team/data/db", json!({})).await;
+    let (status, response) = ann.send("DELETE", "sys/mounts/team", json!({})).await;
+    assert!(status == 400 && response.to_string().contains("still has secrets"), "{response}");
+    let unmount = json!({"instanceId": "main", "removeMounts": ["team"]});
+    node.fails("ann", "UpdateInstance", unmount, "IN_USE", "still has secrets").await;
+    ann.data("DELETE", "team/metadata/db", json!({})).await;
+    ann.data("DELETE", "sys/mounts/team", json!({})).await;
+
+    node.ok("ann", "CreateSecret", json!({"name": "@team/left", "value": "eA=="})).await;
+    assert_eq!(ann.send("PUT", "sys/mounts/team", json!({"type": "kv-v2"})).await.0, 400);
+    let mounts = json!([{"path": "team", "engine": "MOUNT_ENGINE_KV"}]);
+    node.ok("ann", "UpdateInstance", json!({"instanceId": "main", "addMounts": mounts})).await;
+    ann.data("GET", "team/data/left", json!({})).await;
+}
+
+#[tokio::test]
+async fn a_path_that_cannot_name_a_secret_is_refused_for_every_method() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    node.template("ann", "main", "secret-admin", &[]).await;
+    ann.data("PUT", "sys/mounts/kv", json!({"type": "kv"})).await;
+    let body = |name: &str| match name {
+        "data" | "" => json!({"data": {"a": 1}}),
+        "metadata" => json!({"max_versions": 3}),
+        _ => json!({"versions": [1]}),
+    };
+    let sections = twinkeep_gateway::vault::SECTIONS;
+    for section in sections.iter().filter(|one| ["secret", "kv"].contains(&one.prefix)) {
+        for route in section.routes.iter().filter(|route| route.path.ends_with("*path")) {
+            let method = match route.verb {
+                Verb::Read => "GET",
+                Verb::List => "LIST",
+                Verb::Write => "PUT",
+                Verb::Patch => "PATCH",
+                Verb::Delete => "DELETE",
+            };
+            let start = route.path.trim_end_matches("*path");
+            for name in ["app//db", "/app/db", "app/./db", "app/../db"] {
+                let path = format!("{}/{start}{name}", section.prefix);
+                let sent = ann.send(method, &path, body(start.trim_end_matches('/'))).await;
+                assert!(sent.0 == 400 && sent.1.to_string().contains("segment"), "{path} {sent:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn lists_are_paged_as_in_openbao() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    node.template("ann", "main", "secret-admin", &[]).await;
+    for name in ["a", "b", "c", "d"] {
+        ann.data("PUT", &format!("secret/data/{name}"), json!({"data": {}})).await;
+        ann.data("PUT", &format!("transit/keys/{name}"), json!({})).await;
+    }
+    for folder in ["secret/metadata", "transit/keys"] {
+        for (query, keys) in [("after=a&limit=2", ["b", "c"]), ("after=bb&limit=-1", ["c", "d"])] {
+            let page = ann.data("LIST", &format!("{folder}?{query}"), json!({})).await;
+            assert_eq!(page["keys"], json!(keys));
+        }
+        assert_eq!(ann.status("LIST", &format!("{folder}?after=d")).await, 404);
+        assert_eq!(ann.status("LIST", &format!("{folder}?exclude_deleted=true")).await, 400);
+        assert_eq!(ann.status("GET", &format!("{folder}/a?scan=true")).await, 400);
+    }
+}
+
+#[tokio::test]
+async fn an_instance_with_a_protected_key_is_not_released() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    ann.data("PUT", "transit/keys/cards", json!({})).await;
+    let release = json!({"instanceId": "main", "pendingWindowDays": 7});
+    node.fails("admin", "ReleaseInstance", release.clone(), "DELETION_PROTECTED", "alias/cards")
+        .await;
+    ann.data("PUT", "transit/encrypt/cards", plaintext()).await;
+    ann.data("PUT", "transit/keys/cards/config", json!({"deletion_allowed": true})).await;
+    node.ok("admin", "ReleaseInstance", release).await;
 }
 
 #[tokio::test]
@@ -291,7 +380,7 @@ async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;
     ann.data("PUT", "transit/keys/k", json!({})).await;
-    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(30)) });
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(20)) });
     ann.data("PUT", "transit/encrypt/k", plaintext()).await;
     for (method, path) in [
         ("GET", "transit/keys/new"),

@@ -1,4 +1,4 @@
-//! AWS's and Alibaba's clients verify without naming a key version.
+//! Verification without naming a key version.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
@@ -36,7 +36,12 @@ async fn signatures_and_macs_verify_after_rotations_until_their_version_is_retir
     assert_eq!(verdicts().await, [true; 4]);
     let native = json!({"keyId": "alias/k", "message": "eA==", "signature": signature});
     let native = app.node.ok("app", "Verify", native).await;
-    assert_ne!(native["valid"], true);
+    assert_eq!(native["valid"], true);
+    let tagged = json!({"keyId": "alias/k", "message": "eA==", "mac": tag});
+    assert_eq!(app.node.ok("app", "VerifyMac", tagged).await["valid"], true);
+    let named =
+        json!({"keyId": "alias/k", "message": "eA==", "signature": signature, "keyVersion": 3});
+    assert_ne!(app.node.ok("app", "Verify", named).await["valid"], true);
 
     // The record names the version that matched.
     let mut request = Vec::new();

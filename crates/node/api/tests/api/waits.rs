@@ -21,7 +21,8 @@ async fn start() -> Json {
     node.bind("app", &[on_instance(Role::KeyAdmin, MAIN), on_instance(Role::KeyUser, MAIN)]);
     node.template("app", "main", "secret-admin", &[]).await;
     node.ok("app", "CreateSecret", secret("db", json!({"value": "eA==", "versionId": "v1"}))).await;
-    node.control.set_laggards(vec![Laggard { node: NodeId::FIRST, lease_left_ms: 2_000 }]);
+    // It was lost two days ago, so no revocation waits for it.
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, -2 * 86_400_000)]);
     node
 }
 
@@ -37,18 +38,15 @@ async fn create_key(node: &Json, instance: &str, when_stale: Value) -> Value {
     node.ok("key-admin", "CreateKey", request).await["key"]["keyId"].clone()
 }
 
-/// Makes a call, checks that it names the lagging node, and returns how many barriers it ran.
+/// Makes a call, and returns how many barriers it ran. Without one, it must name the lagging node.
 async fn barriers(node: &Json, who: &str, rpc: &str, body: Value) -> u64 {
     let before = node.control.barriers.load(Ordering::Relaxed);
     let response = node.ok(who, rpc, body).await;
-    if !["DeleteSecret", "DeletePolicy"].contains(&rpc) {
-        assert_eq!(response["pendingNodeIds"], json!(["1"]), "{rpc}");
-    }
-    if !["CreateToken", "CreateAccessKey"].contains(&rpc) {
-        assert_ne!(response["effectiveEverywhere"], true, "{rpc}");
-        assert_eq!(response["pendingIn"][0]["zone"], "zone-a", "{rpc}");
-    }
-    node.control.barriers.load(Ordering::Relaxed) - before
+    let barriers = node.control.barriers.load(Ordering::Relaxed) - before;
+    assert_eq!(response["pendingNodeIds"] == json!(["1"]), barriers == 0, "{rpc}");
+    assert_eq!(response["effectiveEverywhere"] == true, barriers > 0, "{rpc}");
+    assert!(response["pendingIn"][0].is_null(), "{rpc}");
+    barriers
 }
 
 async fn tag_barriers(node: &Json, key: &Value) -> u64 {

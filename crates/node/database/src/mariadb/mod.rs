@@ -5,6 +5,8 @@ mod checks;
 mod parse;
 mod wire;
 
+use std::collections::BTreeSet;
+
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, digest};
 
 use self::parse::account;
@@ -58,10 +60,15 @@ impl Session {
     }
 
     /// Account statements are not transactional, so the account has a temporary name until it has
-    /// every privilege.
+    /// every privilege. An existing account with other privileges is replaced in the same way.
     pub(crate) async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
-        if !self.hosts(new.account, "TRUE").await?.is_empty() {
-            return Ok(());
+        let mut outdated = self.hosts(new.account, "TRUE").await?;
+        if !outdated.is_empty() {
+            if self.grants(new.account).await? == self.grants(like).await? {
+                return Ok(());
+            }
+            // Its successor would not be locked.
+            outdated = self.existing_hosts(new.account).await?;
         }
         self.check_server().await?;
         let mut renames = Vec::new();
@@ -76,7 +83,23 @@ impl Session {
             }
             renames.push(format!("{draft} TO {}", account(new.account, &host)));
         }
+        for host in outdated {
+            self.connection.query(&format!("DROP USER {}", account(new.account, &host))).await?;
+        }
         self.connection.query(&format!("RENAME USER {}", renames.join(", "))).await.map(drop)
+    }
+
+    /// Returns the grants of a user name's accounts, without that name and its password.
+    async fn grants(&mut self, user: &str) -> Result<BTreeSet<String>, Error> {
+        let mut all = BTreeSet::new();
+        for host in self.hosts(user, "TRUE").await? {
+            let (own, unnamed) = (account(user, &host), account("", &host));
+            let lines = self.connection.query(&format!("SHOW GRANTS FOR {own}")).await?;
+            let grants = lines.iter().filter_map(|line| parse::regrant(line, &own, &unnamed));
+            // A copy may lack this option.
+            all.extend(grants.map(|one| one.trim_end_matches(" WITH ADMIN OPTION").to_owned()));
+        }
+        Ok(all)
     }
 
     async fn copy_grants(&mut self, from: &str, to: &str) -> Result<(), Error> {

@@ -66,6 +66,9 @@ async fn mariadb() -> Result<()> {
         Ok(lines.lines().map(|line| line.replace(user, "")).collect())
     };
     assert_eq!(grants("copy")?, grants("app")?);
+    db.sql("REVOKE SELECT ON other.* FROM app; GRANT INSERT (n) ON items TO app@'10.%'")?;
+    copy().await?;
+    assert_eq!(grants("copy")?, grants("app")?);
     db.sql(
         "REVOKE UPDATE ON mysql.* FROM keeper; DROP USER app@'10.%';
          GRANT SELECT (User, Host) ON mysql.global_priv TO PUBLIC",

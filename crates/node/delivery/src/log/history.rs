@@ -169,16 +169,13 @@ impl<'a> History<'a> {
                 }
             };
             self.want(requires.into_iter().chain([Reference::Snapshot(snapshot)]), &name.path());
-            if sha256.is_none() || self.catalog.size(snapshot.name) != Some(snapshot.bytes) {
+            let Some(sha256) = sha256.filter(|_| report.hashed != Some(snapshot.name)) else {
                 continue;
-            }
-            match snapshots::sha256(self.bucket, snapshot).await {
-                Ok(found) if Some(found) == sha256 => report.hashed_snapshots += 1,
-                Ok(_) => report.add(format!(
-                    "{}: it was changed: its SHA-256 differs from its receipt",
-                    snapshot.name.path()
-                )),
-                Err(error) => self.excuse(Reference::Receipt(name), error).await?,
+            };
+            if self.catalog.size(snapshot.name) == Some(snapshot.bytes)
+                && let Err(error) = report.require_hash(self.bucket, snapshot, sha256).await
+            {
+                self.excuse(Reference::Receipt(name), error).await?;
             }
         }
         Ok(())

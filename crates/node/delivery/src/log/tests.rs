@@ -321,7 +321,8 @@ async fn verification_needs_a_snapshot_one_log_and_a_recent_time() {
 
     directory.add(&objects);
     let report = directory.verify(false, || NOW_MS + 300_000).await;
-    assert!(report.intact, "{report:?}");
+    assert!(report.findings.is_empty(), "{report:?}");
+    assert!(!report.intact && report.unchecked[0].contains("no signed hash"), "{report:?}");
     assert_eq!((report.objects, report.last_index, report.complete_until_unix_ms), (2, 20, NOW_MS));
     fails_with("301 s ago", || NOW_MS + 301_000).await;
     fails_with("check the clocks", || NOW_MS - 301_000).await;
@@ -333,18 +334,18 @@ async fn verification_needs_a_snapshot_one_log_and_a_recent_time() {
     fails_with("without a snapshot", || NOW_MS).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn earlier_break_is_a_gap_only_where_a_new_chain_begins() {
     let (old, new) = (linked(Cause::Enabled, 5, &[10, 20, 30]), linked(Cause::Gap, 50, &[60]));
     let directory = Directory::with(&[&old[..], &new[..]].concat());
     directory.add_snapshot(7);
     directory.add_snapshot(50);
     let report = directory.verify(true, || NOW_MS).await;
-    assert!(report.intact && report.last_index == 60, "{report:?}");
+    assert!(report.findings.is_empty() && report.last_index == 60, "{report:?}");
     assert!(report.gaps[0].contains("entries 31 to 50") && report.gaps[0].contains("(gap)"));
 
     directory.remove(&old[2]);
-    assert!(directory.verify(false, || NOW_MS).await.intact);
+    assert!(directory.verify(false, || NOW_MS).await.findings.is_empty());
     let report = directory.verify(true, || NOW_MS).await;
     assert!(!report.intact && report.findings[0].contains("entries 11 to 20"), "{report:?}");
 }

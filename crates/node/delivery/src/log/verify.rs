@@ -12,11 +12,13 @@ use super::name::Folder;
 use super::read::{Listing, folders};
 use crate::bucket::{Bucket, BucketError};
 use crate::receipts::{Catalog, Receipt, Reference};
-use crate::snapshots::{Name, Stored};
+use crate::snapshots::{self, Name, Stored};
 use crate::verify::time;
 
 /// How long the leader is given to ship the log up to a new snapshot.
 const UPLOAD_WAIT: Duration = Duration::from_secs(5);
+/// How long the leader is given to write the receipt of a new snapshot.
+const RECEIPT_WAIT: Duration = Duration::from_secs(2);
 /// Most checks of the newest snapshot, while the leader replaces it.
 const ATTEMPTS_MAX: usize = 4;
 
@@ -42,7 +44,7 @@ pub struct Checks<'a> {
 /// The result.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// Whether there are no findings.
+    /// Whether there are no findings, and the newest snapshot matches its signed hash.
     pub intact: bool,
     /// The name of the newest snapshot.
     pub snapshot: Option<String>,
@@ -64,6 +66,9 @@ pub struct Report {
     pub tail: Vec<String>,
     /// What else the result does not cover.
     pub unchecked: Vec<String>,
+    /// The newest snapshot that has a receipt, if it matches the hash in it.
+    #[serde(skip)]
+    pub hashed: Option<Name>,
 }
 
 /// Verifies a cluster's newest snapshot and the log that continues it, or the whole backup.
@@ -106,7 +111,10 @@ pub async fn verify(bucket: &Bucket, checks: Checks<'_>) -> Result<Report, Bucke
         }
     }
     report.findings.truncate(FINDINGS_MAX);
-    report.intact = report.findings.is_empty();
+    report.intact = report.findings.is_empty() && report.is_newest_hashed();
+    if !report.is_newest_hashed() && report.findings.is_empty() {
+        report.unchecked.push("the newest snapshot, which has no signed hash".to_owned());
+    }
     Ok(report)
 }
 
@@ -120,10 +128,17 @@ async fn settled(
     let (mut attempts, mut has_waited) = (1, false);
     loop {
         let mut report = Report::default();
-        let result = report.check_newest(bucket, checks, &catalog).await;
-        if attempts < ATTEMPTS_MAX && (result.is_err() || !report.findings.is_empty()) {
+        let mut result = report.check_newest(bucket, checks, &catalog).await;
+        if let Ok((Some(folder), _)) = result {
+            result = report.check_hash(bucket, checks, &catalog, folder).await.and(result);
+        }
+        let is_failed = result.is_err() || !report.findings.is_empty();
+        if attempts < ATTEMPTS_MAX && (is_failed || !report.is_newest_hashed()) {
             attempts += 1;
-            if matches!(result, Ok((_, true))) && !std::mem::replace(&mut has_waited, true) {
+            if !is_failed {
+                // A receipt is written after its snapshot.
+                tokio::time::sleep(RECEIPT_WAIT).await;
+            } else if matches!(result, Ok((_, true))) && !std::mem::replace(&mut has_waited, true) {
                 // With the same listing: the next snapshot would have to be waited for again.
                 tokio::time::sleep(UPLOAD_WAIT).await;
                 continue;
@@ -190,6 +205,50 @@ impl Report {
         }
     }
 
+    /// Downloads a snapshot, and returns whether it has the hash that its receipt states.
+    pub(super) async fn require_hash(
+        &mut self,
+        bucket: &Bucket,
+        snapshot: Stored,
+        sha256: [u8; 32],
+    ) -> Result<bool, BucketError> {
+        let is_same = snapshots::sha256(bucket, snapshot).await? == sha256;
+        if is_same {
+            self.hashed_snapshots += 1;
+        } else {
+            let path = snapshot.name.path();
+            self.add(format!("{path}: it was changed: its SHA-256 differs from its receipt"));
+        }
+        Ok(is_same)
+    }
+
+    fn is_newest_hashed(&self) -> bool {
+        self.hashed.is_some_and(|name| Some(name.to_string()) == self.snapshot)
+    }
+
+    /// Hashes the last snapshot that has a receipt. Of its receipts, only the uploader's has a
+    /// hash.
+    async fn check_hash(
+        &mut self,
+        bucket: &Bucket,
+        checks: Checks<'_>,
+        catalog: &Catalog,
+        folder: Folder,
+    ) -> Result<(), BucketError> {
+        let Some(last) = catalog.receipts_of(folder).next_back() else { return Ok(()) };
+        for name in Vec::from_iter(catalog.receipts_for(last.snapshot)) {
+            if let Ok(Receipt { snapshot, sha256: Some(sha256), .. }) =
+                Receipt::read(bucket, name, catalog.receipts[&name], checks.keys).await?
+                && catalog.size(snapshot.name) == Some(snapshot.bytes)
+            {
+                let is_same = self.require_hash(bucket, snapshot, sha256).await?;
+                self.hashed = is_same.then_some(snapshot.name);
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the folder of the newest snapshot's log, and whether nothing follows the snapshot
     /// yet.
     async fn check_newest(
@@ -226,9 +285,6 @@ impl Report {
             ));
         }
         let Some(folder) = folder else { return Ok((None, false)) };
-        if catalog.receipts_for(newest.name).next().is_none() {
-            self.unchecked.push("the size of the newest snapshot, which has no receipt".to_owned());
-        }
         if let Some(name) = catalog.receipts_of(folder).next_back() {
             match Receipt::read(bucket, name, catalog.receipts[&name], checks.keys).await? {
                 Ok(receipt) => {

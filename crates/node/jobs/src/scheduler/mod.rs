@@ -6,6 +6,7 @@
 
 mod approvals;
 mod expiry;
+mod grace;
 mod instances;
 mod log_backup;
 mod other_writers;

@@ -81,6 +81,16 @@ pub enum CallError {
     /// The caller's change is based on an earlier state of a login role.
     #[error("expected_etag: the login role has changed since it was read; read it again")]
     OutdatedEtag,
+    /// The write would remove something, and the request does not ask for that.
+    #[error("this would remove {0}; to confirm that, set replace (--replace)")]
+    Removes(String),
+    /// The serial number to revoke may be mistyped.
+    #[error(
+        "no certificate with the serial number {0} is on record; check the number, give the \
+         certificate itself, or set unrecorded (--unrecorded) for one from `twinkeep init` or one \
+         that a restore has lost"
+    )]
+    UnrecordedCertificate(twinkeep_core::credential::Serial),
     /// The change would remove the caller's own ability to manage access.
     #[error("this would lock you out: {0}")]
     OwnLockout(&'static str),
@@ -268,6 +278,15 @@ pub enum CallError {
         /// The instance or the seal, for people.
         owner: String,
     },
+    /// Keys or secrets depend on the object that the call would delete. The text has the remedy.
+    #[error("{0}")]
+    InUse(String),
+    /// A release would destroy these keys.
+    #[error(
+        "the release would destroy keys that have deletion protection: {0}; turn it off for each \
+         key first, with `twinkeep key unprotect`"
+    )]
+    ProtectedKeys(String),
     /// A database refused a step, or was not reached.
     #[error("{0} failed: {1}")]
     Database(&'static str, Box<twinkeep_database::Error>),
@@ -366,7 +385,7 @@ pub enum CallError {
     /// A verification without a version reached its limit before the key's oldest version.
     #[error(
         "key {key} has too many versions to try them all, and none from {oldest_tried} on \
-         matches; verify with an API that names the version, or raise the key's \
+         matches; name the version (--key-version), or raise the key's \
          min_decryption_version to {oldest_tried} if its older versions are no longer needed"
     )]
     VersionsUntried {
@@ -426,6 +445,12 @@ pub enum CallError {
     /// The ciphertext does not open, for whatever cause.
     #[error("the ciphertext cannot be decrypted with this key and encryption context")]
     InvalidCiphertext,
+    /// The ciphertext is of another key than the current and former keys of the request's alias.
+    #[error(
+        "the ciphertext is of key {0}, which is not known to have or have had the alias; if you \
+         trust that key, give its id, or list it in allowed_keys of DataKeys"
+    )]
+    NotFormerKey(KeyId),
     /// State that the call depends on changed while the call ran.
     #[error("the key or the caller's roles changed during the call; retry the call")]
     ConcurrentChange,
@@ -439,6 +464,15 @@ pub enum CallError {
         /// Time since the state was last known to be new; `None` on a node that never knew.
         age: Option<Duration>,
     },
+    /// A revocation is committed, but the deadline came before it was in force everywhere.
+    #[error(
+        "the change is stored, but not in force yet: {0}; repeat the call, which succeeds once no \
+         node can use the earlier state"
+    )]
+    NotInForce(String),
+    /// A removal finds nothing to remove, but an earlier attempt may not be in force everywhere.
+    #[error("nothing is left to remove, but an earlier removal may not be in force yet: {0}")]
+    RemovalNotInForce(String),
     /// The node's disk may be an old copy, with keys and roles that have since been revoked.
     #[error(
         "since this node started, no peer has confirmed that its disk was not rolled back; call \

@@ -96,6 +96,7 @@ pub const fn code_of(reason: R) -> Code {
         | R::RotationState
         | R::RotationFailed
         | R::ApprovalRequired
+        | R::ReplaceRequired
         | R::CaRotationState
         | R::CeremonyState
         | R::OldCertificatesInUse
@@ -109,6 +110,7 @@ pub const fn code_of(reason: R) -> Code {
         }
         R::NoLeader
         | R::OutcomeUnknown
+        | R::NotInForce
         | R::Sealed
         | R::StaleState
         | R::MigrationRequired
@@ -141,9 +143,11 @@ impl Coded for CallError {
             | Self::InstanceEndpoint => R::PermissionDenied,
             Self::Invalid(_) => R::InvalidField,
             Self::OutdatedEtag => R::RevisionMismatch,
+            Self::Removes(_) => R::ReplaceRequired,
+            Self::UnrecordedCertificate(_) => R::NotFound,
             Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
-            Self::InvalidCiphertext => R::InvalidCiphertext,
+            Self::InvalidCiphertext | Self::NotFormerKey(_) => R::InvalidCiphertext,
             Self::KeyVersionLost { .. } => R::KeyVersionLost,
             Self::NodeNotLost(_) => R::NodeNotLost,
             Self::OverLimit(_) => R::RequestTooLarge,
@@ -156,7 +160,10 @@ impl Coded for CallError {
             Self::AuditBacklogFull(_) => R::AuditBacklogFull,
             Self::AuditLogSlow | Self::StateBehind => R::NodeSlow,
             Self::NotAssigned(_) => R::NotAssigned,
-            Self::HsmUserInUse { .. } | Self::DatabaseAccountShared(..) => R::InUse,
+            Self::HsmUserInUse { .. } | Self::DatabaseAccountShared(..) | Self::InUse(_) => {
+                R::InUse
+            }
+            Self::ProtectedKeys(_) => R::DeletionProtected,
             Self::Database(..) => R::DatabaseRejected,
             Self::LocksOutAdministrator(..) => R::RotationState,
             Self::NotACredential(..) | Self::RotationNeedsZone(_) | Self::RotationFailed(_) => {
@@ -187,6 +194,7 @@ impl Coded for CallError {
             Self::ConcurrentChange => R::ConcurrentChange,
             Self::NotDurableYet { .. } | Self::VersionNotSeen { .. } => R::KeyVersionNotReady,
             Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,
+            Self::NotInForce(_) | Self::RemovalNotInForce(_) => R::NotInForce,
             Self::MigrationRequired => R::MigrationRequired,
             Self::Refused(refusal) => refusal.reason(),
             Self::Control(error) => error.reason(),

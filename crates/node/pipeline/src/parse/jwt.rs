@@ -257,7 +257,7 @@ impl<'a> Unverified<'a> {
     /// Returns the last time at which it claims to be valid.
     pub(crate) fn last_valid_ms(&self) -> Option<UnixMs> {
         let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(self.text).ok()?;
-        ((claims["exp"].as_f64()? * 1000.0) as u64).checked_sub(1)
+        expiry_ms(&claims)?.checked_sub(1)
     }
 
     /// Tells whether it claims to have expired, or not to be valid yet.
@@ -334,6 +334,11 @@ impl Signed<'_> {
         self.claims["sub"].as_str().unwrap_or_default().chars().take(SUBJECT_CHARS_MAX).collect()
     }
 
+    /// Tells whether it is a pod's token that Kubernetes would refuse once the pod is deleted.
+    pub(crate) fn is_extended(&self) -> bool {
+        warn_after_s(&self.claims).is_some()
+    }
+
     /// Checks the times and the audience, and returns the expiry.
     fn check(&self, audiences: &[String], now_ms: UnixMs) -> Result<UnixMs, Unauthenticated> {
         let (claims, expires_ms) = (&self.claims, check_times(&self.claims, now_ms)?);
@@ -383,12 +388,23 @@ impl std::fmt::Debug for Unverified<'_> {
     }
 }
 
+/// Returns when a token expires. Kubernetes extends the `exp` of a pod's token to a year, and keeps
+/// the expiry that was asked for in `warnafter`.
+fn expiry_ms(claims: &Value) -> Option<UnixMs> {
+    let seconds = claims["exp"].as_f64()?.min(warn_after_s(claims).unwrap_or(f64::MAX));
+    Some((seconds * 1000.0) as u64)
+}
+
+fn warn_after_s(claims: &Value) -> Option<f64> {
+    claims["kubernetes.io"]["warnafter"].as_f64()
+}
+
 /// Returns the expiry of claims that are valid now.
 fn check_times(claims: &Value, now_ms: UnixMs) -> Result<UnixMs, Unauthenticated> {
     let time_ms =
         |name| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as u64);
     let expires_ms =
-        time_ms("exp").ok_or(invalid("the JWT has no `exp` claim; tokens must expire"))?;
+        expiry_ms(claims).ok_or(invalid("the JWT has no `exp` claim; tokens must expire"))?;
     let is_early = |name| {
         claims.get(name).is_some()
             && time_ms(name).is_none_or(|at_ms| at_ms > now_ms.saturating_add(CLOCK_SKEW_MS))

@@ -77,8 +77,12 @@ pub trait ControlPlane: Send + Sync {
     /// Returns how stale this node's state may be. Called after each use of a key.
     fn freshness(&self) -> Freshness;
 
-    /// Waits until every node that may use keys has applied an entry or can no longer use keys on
-    /// older state. Returns the nodes that are not known to have applied it. Returns before the
+    /// Returns for how long an operator lets this node use keys beyond their grace period; zero
+    /// without such an override.
+    fn keep_serving_left(&self) -> Duration;
+
+    /// Waits until every node that may use keys has applied an entry or has lost its freshness
+    /// lease. Returns the nodes that are not known to have applied it. Returns before the
     /// deadline, with the information available then.
     ///
     /// # Errors
@@ -180,6 +184,18 @@ pub struct Laggard {
     pub node: NodeId,
     /// Time until its freshness lease is surely over, in milliseconds; below zero: time since then.
     pub lease_left_ms: i64,
+    /// The last entry that it is known to have applied and synced.
+    pub synced_index: u64,
+    /// Whether it has returned its lease at a clean stop.
+    pub has_stopped: bool,
+}
+
+impl Laggard {
+    /// Returns a node of which only the end of its lease is known.
+    #[must_use]
+    pub const fn silent(node: NodeId, lease_left_ms: i64) -> Self {
+        Self { node, lease_left_ms, synced_index: 0, has_stopped: false }
+    }
 }
 
 /// The cluster's durability guarantee for changes.

@@ -12,6 +12,7 @@ use crate::error::IssueError;
 /// Signs certificates with the cluster's caller CA.
 pub trait CallerIssuer: Send + Sync {
     /// Signs the public key of a request for a caller. Names in the request are ignored.
+    /// `is_final` marks the certificate as not renewable.
     ///
     /// # Errors
     /// [`IssueError`].
@@ -21,6 +22,7 @@ pub trait CallerIssuer: Send + Sync {
         caller: &CallerName,
         csr_pem: &str,
         lifetime: Duration,
+        is_final: bool,
     ) -> Result<Issued, IssueError>;
 
     /// Creates a generation of the three CAs. Returns their roots and their wrapped private keys.

@@ -67,8 +67,6 @@ pub struct PendingRecord {
     /// Whether the call has been authorized for a resource, or has a permission that needs none.
     is_authorized: AtomicBool,
     pub(super) encrypt_mode: EncryptMode,
-    /// See [`RequestContext::with_earlier_versions`].
-    pub tries_earlier_versions: bool,
     /// See [`RequestContext::with_unused_context`].
     pub ignores_unused_context: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
@@ -151,7 +149,6 @@ impl PendingRecord {
             details,
             encrypt_mode,
             may_shed,
-            tries_earlier_versions,
             ignores_unused_context,
             request_audit,
             plan,
@@ -167,7 +164,6 @@ impl PendingRecord {
             surface: front_end.into(),
             deadline,
             encrypt_mode,
-            tries_earlier_versions,
             ignores_unused_context,
             request_audit,
             plan,
@@ -198,7 +194,6 @@ impl PendingRecord {
             waited: self.waited,
             deadline: self.deadline,
             encrypt_mode: self.encrypt_mode,
-            tries_earlier_versions: self.tries_earlier_versions,
             ignores_unused_context: self.ignores_unused_context,
             request_audit: None,
             plan: None,
@@ -287,6 +282,11 @@ impl PendingRecord {
             source: self.peer.remote,
             surface: self.surface,
         }
+    }
+
+    /// Tells whether the call came over HTTPS, where clients go by the status alone.
+    pub(super) fn is_https(&self) -> bool {
+        self.surface == Surface::Https
     }
 
     /// Returns the address that the call comes from.

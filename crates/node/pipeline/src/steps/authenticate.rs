@@ -26,6 +26,10 @@ use crate::state::records::{Cached, CallerCas, Records};
 
 const UNKNOWN_TOKEN: Unauthenticated =
     Unauthenticated::Signature("the bearer token is unknown or incomplete");
+const TWO_CALLERS: Unauthenticated = Unauthenticated::Signature(
+    "the request has a client certificate and a token that may belong to another caller; send only \
+     one of them",
+);
 
 /// A caller who has proven its name.
 #[derive(Clone)]
@@ -132,6 +136,9 @@ impl Authenticated {
         let (generation, trusted) = (facts.generation, caches.records.caller_cas()?);
         if !trusted.trusts(generation) {
             return Err(Unauthenticated::RetiredCa.into());
+        }
+        if let Some(token) = &peer.extra_token {
+            check_extra_token(&token.0, &name, caches)?;
         }
         if trusted.other == Some(generation) {
             caches.old_callers.note(generation, facts.serial, &name, now_ms);
@@ -250,6 +257,29 @@ impl Authenticated {
             Proof::Certificate(..) | Proof::AccessKey(_) => {}
         }
     }
+}
+
+/// Refuses a token beside a certificate, unless it is of the same caller or not meant for this
+/// cluster, like one that a proxy adds. A JWT's caller is known only after a verification that may
+/// wait, so any JWT of a trusted issuer is refused.
+fn check_extra_token(
+    bearer: &Presented,
+    caller: &CallerName,
+    caches: &Caches,
+) -> Result<(), CallError> {
+    let is_harmless = if let Some(id) = bearer.id {
+        let token = stored_token(bearer, CredentialId::Token(id), &caches.records)?;
+        token.is_some_and(|token| token.details.as_ref().is_some_and(|one| one.caller == *caller))
+    } else if bearer.is_short_lived() {
+        super::login::find(bearer, caches)?.is_some_and(|token| token.claims.caller == *caller)
+    } else if let (Ok(jwt), Some(all)) =
+        (Unverified::parse(&bearer.text), caches.records.jwt_issuers()?)
+    {
+        all.issuers.values().all(|(issuer, _)| issuer.issuer != jwt.issuer())
+    } else {
+        true
+    };
+    if is_harmless { Ok(()) } else { Err(TWO_CALLERS.into()) }
 }
 
 /// Returns the record of a token whose secret is right. It may be revoked or have expired.

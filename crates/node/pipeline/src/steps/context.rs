@@ -60,7 +60,6 @@ pub struct RequestContext {
     pub(super) details: Vec<(&'static str, String)>,
     pub(super) encrypt_mode: EncryptMode,
     pub(super) may_shed: bool,
-    pub(super) tries_earlier_versions: bool,
     pub(super) ignores_unused_context: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) plan: Option<Arc<Plan>>,
@@ -84,7 +83,6 @@ impl RequestContext {
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
             may_shed: false,
-            tries_earlier_versions: false,
             ignores_unused_context: false,
             request_audit: None,
             plan: None,
@@ -101,12 +99,6 @@ impl RequestContext {
     #[must_use]
     pub fn with_encrypt_mode(self, encrypt_mode: EncryptMode) -> Self {
         Self { encrypt_mode, ..self }
-    }
-
-    /// Says whether Verify and VerifyMac also try earlier key versions if the request names none.
-    #[must_use]
-    pub fn with_earlier_versions(self, tries_earlier_versions: bool) -> Self {
-        Self { tries_earlier_versions, ..self }
     }
 
     /// Says whether a key that is not derived ignores a derivation context instead of refusing it.

@@ -22,6 +22,7 @@ use super::audit::{FollowerRecord, PendingRecord, Unsynced};
 use super::authenticate::Authenticated;
 use super::batch::{self, BatchState};
 use super::call::AdmittedCall;
+use super::change::Changes;
 use super::context::RequestContext;
 use super::deadline;
 use super::group::{Follower, Followers};
@@ -30,6 +31,7 @@ use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
 use super::permits::{CallerPermits, Permit};
 use super::principal::{Peer, Principal};
+use super::propagation::may_repeat_removal;
 use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
 use super::session::Session;
@@ -95,6 +97,7 @@ pub struct Gate {
     pub(super) control: Arc<dyn ControlPlane>,
     pub(super) caches: Arc<Caches>,
     audit: Arc<Log>,
+    changes: Changes,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) call_permits: CallerPermits,
     /// Of streams of calls.
@@ -120,6 +123,7 @@ impl Gate {
             control: Arc::clone(&ports.control),
             caches,
             audit: Arc::clone(&ports.audit),
+            changes: Changes::new(ports),
             clock: Arc::clone(&ports.clock),
             call_permits: CallerPermits::new(CALLER_CALLS_MAX, || CallError::Busy),
             stream_permits: CallerPermits::new(CALLER_STREAMS_MAX, || CallError::TooManyStreams),
@@ -570,6 +574,9 @@ impl Gate {
             }
             let result = handler.handle(call, message).await;
             if let Some(result) = call.conclude(attempt, result) {
+                if result.as_ref().is_err_and(|error| may_repeat_removal(call, error)) {
+                    Box::pin(self.changes.await_earlier_removal(call)).await?;
+                }
                 return result;
             }
             attempt += 1;

@@ -253,9 +253,7 @@ impl Gate {
             }
             (Method::Jwt(wanted), Some(jwt)) => {
                 drop(key);
-                let (via, until_ms) =
-                    self.check_jwt(wanted, jwt, record).await?.ok_or_else(unknown)?;
-                (via, wanted.expires_with_jwt.then_some(until_ms))
+                self.check_jwt(wanted, jwt, record).await?.ok_or_else(unknown)?
             }
             _ => return Err(unknown()),
         };
@@ -281,7 +279,7 @@ impl Gate {
         role: &JwtRole,
         jwt: &Unverified<'_>,
         record: &PendingRecord,
-    ) -> Result<Option<(Via, UnixMs)>, CallError> {
+    ) -> Result<Option<(Via, Option<UnixMs>)>, CallError> {
         let records = &self.caches.records;
         // First, so that an issuer that is replaced meanwhile gives a token that is already
         // revoked.
@@ -300,7 +298,10 @@ impl Gate {
             fields.detail("jwt-subject", signed.subject());
         });
         match signed.check_role(role, self.clock.unix_ms()) {
-            Ok(until_ms) => Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms))),
+            Ok(until_ms) => {
+                let until_ms = (role.expires_with_jwt || signed.is_extended()).then_some(until_ms);
+                Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms)))
+            }
             Err(cause) => refused(cause),
         }
     }

@@ -247,6 +247,24 @@ impl AdmittedCall {
     /// Finds the key of an alias. A key that will be denied is returned too, so that the audit
     /// record names it.
     pub(super) fn resolve(&self, alias: &AliasRef) -> Result<KeyId, CallError> {
+        let (instance, key) = self.target(alias)?;
+        self.audit_record.annotate(|fields| fields.resolved_key(instance, key));
+        Ok(key)
+    }
+
+    /// Tells whether a key had an alias earlier, in the instance where the alias is now. If so, the
+    /// audit record names that key.
+    pub fn had_alias(&self, key: KeyId, alias: &AliasRef) -> Result<bool, CallError> {
+        let Some(record) = self.records().key(key)? else { return Ok(false) };
+        let had = record.lifecycle.former_aliases.contains(&alias.name)
+            && self.target(alias)?.0 == record.instance;
+        if had {
+            self.audit_record.annotate(|fields| fields.resolved_key(record.instance, key));
+        }
+        Ok(had)
+    }
+
+    fn target(&self, alias: &AliasRef) -> Result<(InstanceId, KeyId), CallError> {
         let scope = match alias.instance {
             Some(_) => NameScope::of_endpoint(&self.audit_record.peer),
             None => self.name_scope()?,
@@ -281,7 +299,7 @@ impl AdmittedCall {
                 return Err(CallError::AmbiguousAlias(alias.name.clone()));
             }
         }
-        let Some((instance, key)) = first else {
+        let Some(found) = first else {
             self.audit_record.annotate(|fields| fields.instance = fields.instance.or(scope.only()));
             return Err(self.missing(
                 "a key with the alias",
@@ -289,8 +307,7 @@ impl AdmittedCall {
                 Permission::ListKeys,
             ));
         };
-        self.audit_record.annotate(|fields| fields.resolved_key(instance, key));
-        Ok(key)
+        Ok(found)
     }
 }
 

@@ -71,6 +71,8 @@ pub struct Peer {
     pub remote: Option<SocketAddr>,
     /// Its credential.
     pub principal: Principal,
+    /// A token that came with a client certificate.
+    pub extra_token: Option<Bearer>,
     /// The instance that the TLS handshake named (SNI).
     pub instance: Option<InstanceId>,
     /// Set if the connection was opened over the port's limit.
@@ -89,14 +91,15 @@ impl From<&ConnectInfo> for Peer {
             spare: info.spare().cloned(),
             last_token: LastToken::for_connection(),
             vault_request: None,
+            extra_token: None,
             principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
         }
     }
 }
 
 impl Peer {
-    /// Returns the sender of a request with this `authorization` header. A client certificate takes
-    /// precedence, so a header that a proxy adds changes nothing for its holder.
+    /// Returns the sender of a request with this `authorization` header. Beside a client
+    /// certificate, the header authenticates nobody, but it must not name another caller.
     #[must_use]
     pub fn with_authorization(
         self,
@@ -109,6 +112,9 @@ impl Peer {
                     .map_or_else(Principal::Rejected, Principal::Bearer),
                 ..self
             },
+            (Principal::Certificate(_), Some(header)) => {
+                Self { extra_token: Bearer::parse(header, None, &self.last_token).ok(), ..self }
+            }
             _ => self,
         }
     }
@@ -201,6 +207,7 @@ mod tests {
             identity,
             spki_sha256: [7; 32],
             generation: 0,
+            is_final: false,
             not_before_unix: 100,
             not_after_unix: 200,
             serial: twinkeep_core::credential::Serial([1; 16]),

@@ -1,25 +1,37 @@
-//! What a committed change waits for before it is acknowledged (ADR 56).
+//! What a committed change waits for before it is acknowledged (ADR 121).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use tokio::time::sleep_until;
+use twinkeep_core::access::Permission;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::freshness::{LEASE_MAX, WhenStale};
+use twinkeep_core::freshness::WhenStale;
+pub use twinkeep_core::grace::Extent;
+use twinkeep_core::grace::{self, Periods};
 use twinkeep_core::id::{InstanceId, NodeId};
+use twinkeep_core::name::ZoneName;
 use twinkeep_core::policy::labels_decide_access;
-use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _};
+use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::topology::{NodeRole, Standing};
-use twinkeep_proto::v1::PendingZone;
+use twinkeep_proto::v1::{ErrorReason, PendingZone};
 use twinkeep_state::apply;
 
-use super::AdmittedCall;
 use super::change::{Changes, Effect};
+use super::{AdmittedCall, deadline};
+use crate::error::reason::Coded as _;
 use crate::error::{CallError, ControlError};
 use crate::ports::{Laggard, Reached};
 
 /// The longest grace period of any key.
-pub const GRACE_MAX: Duration = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX as u64);
+const GRACE_MAX: Duration = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX as u64);
+/// How often a revocation asks whether the nodes that it waits for have returned.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest that the leader may take to answer that.
+const POLL_MAX: Duration = Duration::from_secs(2);
+/// A revocation gives up this long before its deadline, so that its caller can still repeat it.
+const REPEAT_TIME: Duration = Duration::from_millis(500);
 
 /// What a change waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,80 +64,174 @@ impl Addition {
 pub struct Propagation {
     /// Whether every node has applied the change or stopped serving.
     pub effective_everywhere: bool,
-    /// The zones that may not have applied it.
+    /// The zones where a revocation is not in force. Empty for a change that revokes nothing.
     pub pending_in: Vec<PendingZone>,
     /// The nodes that may not have applied it.
     pub pending_node_ids: Vec<u64>,
 }
 
 impl Changes {
-    /// Waits for the other nodes, and reports where and until when one may use the earlier state.
-    /// `grace` is how long a node may keep serving after its freshness lease.
+    /// Waits for the other nodes. A revocation of access to the keys in `extent` returns once it is
+    /// in force, or as pending if a grace period of more than the default is running.
+    ///
+    /// # Errors
+    /// [`CallError::NotInForce`] if the deadline comes first.
     pub async fn propagate(
         &self,
         call: &AdmittedCall,
         reached: Reached,
         wait: Wait,
-        grace: Duration,
+        extent: Extent,
     ) -> Result<Propagation, CallError> {
-        // After this, the node knows every member that could use the earlier state.
+        // After this, the node knows every member and period under which the earlier state is used.
         self.caught_up(call, reached).await?;
-        self.propagate_applied(reached.index, call.deadline(), wait, grace).await
-    }
-
-    /// As [`Self::propagate`], for an entry that this node has applied.
-    pub async fn propagate_applied(
-        &self,
-        index: u64,
-        deadline: Instant,
-        wait: Wait,
-        grace: Duration,
-    ) -> Result<Propagation, CallError> {
-        let lease = ClusterRecord::load(&*self.control().view(), &())?
-            .map_or(LEASE_MAX, |cluster| cluster.freshness_lease());
-        let lease_ms = millis(lease + lease / 100);
-        let laggards = match wait {
-            Wait::Visible => {
-                let pending = self.control().visible(index, deadline).await;
-                // Their leases may have begun just now.
-                let lease_left_ms = lease_ms.cast_signed();
-                let laggard = |node: NodeId| Laggard { node, lease_left_ms };
-                Some(pending.into_iter().map(laggard).collect::<Vec<_>>())
-            }
-            Wait::Barrier => {
-                match self.control().everywhere(index, deadline).await {
-                    Ok(laggards) => Some(laggards),
-                    // The change is committed, but it is unknown which nodes have applied it.
-                    Err(ControlError::Unknown) => None,
-                    Err(error) => return Err(error.into()),
-                }
-            }
-        };
-        let view = self.control().view();
-        let now_ms = self.clock.unix_ms();
-        let pending_nodes = PendingNodes {
-            nodes: NodeRecord::all(&*view)?,
-            now_ms,
-            behind_ms: now_ms.saturating_sub(apply::now_ms(&*view)?),
-            lease_ms,
-            grace_ms: millis(grace),
-        };
-        let pending_node_ids = pending_nodes.ids(laggards.as_deref());
-        let pending_in = pending_nodes.zones(laggards);
+        if wait == Wait::Barrier {
+            let may_pend = !call.audit_record().is_https();
+            return self.enforce(reached.index, extent, call.deadline(), may_pend).await;
+        }
+        let pending = self.control().visible(reached.index, call.deadline()).await;
         Ok(Propagation {
-            effective_everywhere: pending_in.is_empty(),
-            pending_in,
-            pending_node_ids,
+            effective_everywhere: pending.is_empty(),
+            pending_in: Vec::new(),
+            pending_node_ids: pending.into_iter().map(NodeId::get).collect(),
         })
     }
 
-    /// Waits briefly for a change that concerns no key, and returns the nodes that may lack it.
+    /// Reports where a change is pending, without waiting out grace periods. This is for the switch
+    /// of the root key, after which the caller may have no credential to repeat the call with.
+    pub async fn everywhere_or_pending(
+        &self,
+        call: &AdmittedCall,
+        reached: Reached,
+    ) -> Result<Effect, CallError> {
+        self.caught_up(call, reached).await?;
+        let lagging = self.lagging(reached.index, Extent::Cluster, call.deadline()).await?;
+        let Some(mut lagging) = lagging else {
+            return Ok(Effect { effective_everywhere: false, pending_in: Vec::new() });
+        };
+        let now = deadline::now();
+        lagging.retain(|one| one.until > now);
+        let Propagation { effective_everywhere, pending_in, .. } =
+            pending(&lagging, now, self.clock.unix_ms());
+        Ok(Effect { effective_everywhere, pending_in })
+    }
+
+    /// Tells whether an entry that this node has applied is in force before the deadline.
+    pub async fn is_in_force(
+        &self,
+        index: u64,
+        extent: Extent,
+        deadline: Instant,
+    ) -> Result<bool, CallError> {
+        match self.enforce(index, extent, deadline, true).await {
+            Err(CallError::NotInForce(_)) => Ok(false),
+            other => Ok(other?.effective_everywhere),
+        }
+    }
+
+    /// Waits until everything that is committed is in force. See [`may_repeat_removal`].
+    pub(super) async fn await_earlier_removal(&self, call: &AdmittedCall) -> Result<(), CallError> {
+        self.control().catch_up(call.deadline()).await?;
+        let index = self.control().applied_index();
+        match self.enforce(index, Extent::Cluster, call.deadline(), false).await {
+            Err(CallError::NotInForce(why)) => Err(CallError::RemovalNotInForce(why)),
+            other => other.map(drop),
+        }
+    }
+
+    /// Waits until each data node has applied an entry, or can use no key of the extent without it.
+    async fn enforce(
+        &self,
+        index: u64,
+        extent: Extent,
+        deadline: Instant,
+        may_pend: bool,
+    ) -> Result<Propagation, CallError> {
+        let Some(mut lagging) = self.lagging(index, extent, deadline).await? else {
+            let why = "no leader has reported which nodes have applied it";
+            return Err(CallError::NotInForce(why.to_owned()));
+        };
+        let give_up = deadline.checked_sub(REPEAT_TIME).unwrap_or(deadline);
+        loop {
+            let now = deadline::now();
+            lagging.retain(|one| one.until > now);
+            let Some(last) = lagging.iter().max_by_key(|one| one.until) else { break };
+            let is_long = |one: &Lagging| one.is_long && one.until > give_up;
+            if may_pend && lagging.iter().any(is_long) {
+                break;
+            }
+            if now >= give_up {
+                return Err(CallError::NotInForce(format!(
+                    "node {} in zone {} is unreachable, and may use its old state for up to {} s",
+                    last.node,
+                    last.zone,
+                    millis(last.until - now).div_ceil(1000)
+                )));
+            }
+            let end = last.until.min(give_up);
+            sleep_until(end.min(now + POLL_INTERVAL).into()).await;
+            if deadline::now() < end
+                && let Some(latest) = self.lagging(index, extent, end.min(now + POLL_MAX)).await?
+            {
+                // Each report is a valid bound, so the earliest one holds.
+                lagging.retain_mut(|one| {
+                    let again = latest.iter().find(|again| again.node == one.node);
+                    again.inspect(|again| one.until = one.until.min(again.until)).is_some()
+                });
+            }
+        }
+        Ok(pending(&lagging, deadline::now(), self.clock.unix_ms()))
+    }
+
+    /// Returns the nodes that may still use the state before an entry; `None` without a leader.
+    async fn lagging(
+        &self,
+        index: u64,
+        extent: Extent,
+        deadline: Instant,
+    ) -> Result<Option<Vec<Lagging>>, CallError> {
+        let laggards = match self.control().everywhere(index, deadline).await {
+            Ok(laggards) => laggards,
+            Err(ControlError::Unknown) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let (now, cluster, view) = (deadline::now(), self.cluster()?, self.control().view());
+        let bounds = Bounds {
+            lease: cluster.freshness_lease(),
+            replicated_ms: apply::now_ms(&*view)?,
+            stop_ends_grace: grace::is_tracked(cluster.version),
+        };
+        let mut nodes = NodeRecord::all(&*view)?;
+        let laggard = |node: &NodeRecord| laggards.iter().find(|one| one.node == node.id);
+        nodes.retain(|node| !bounds.left(node, laggard(node), GRACE_MAX).is_zero());
+        if nodes.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let periods = Periods::of(&*view, extent)?;
+        let lagging = nodes.iter().filter_map(|node| {
+            let period = periods.after(laggard(node).map_or(0, |one| one.synced_index));
+            let is_long = period > WhenStale::DEFAULT.grace();
+            // The operators of a recovery or a restore have declared these nodes lost. No wait
+            // would stop them if they had a quorum of their own.
+            let is_lost =
+                node.standing == Standing::Removed && node.incarnation != cluster.incarnation;
+            (is_long || !is_lost).then(|| Lagging {
+                node: node.id,
+                zone: node.placement.zone.clone(),
+                until: now + bounds.left(node, laggard(node), period),
+                is_long,
+            })
+        });
+        Ok(Some(lagging.collect()))
+    }
+
+    /// Waits briefly for a change that revokes nothing, and returns the nodes that may lack it.
     pub async fn visible(
         &self,
         call: &AdmittedCall,
         reached: Reached,
     ) -> Result<Vec<u64>, CallError> {
-        Ok(self.propagate(call, reached, Wait::Visible, Duration::ZERO).await?.pending_node_ids)
+        Ok(self.propagate(call, reached, Wait::Visible, Extent::Cluster).await?.pending_node_ids)
     }
 
     /// Runs the revocation barrier: [`Self::propagate`] with [`Wait::Barrier`].
@@ -133,20 +239,35 @@ impl Changes {
         &self,
         call: &AdmittedCall,
         reached: Reached,
-        grace: Duration,
+        extent: Extent,
     ) -> Result<Effect, CallError> {
         let Propagation { effective_everywhere, pending_in, .. } =
-            self.propagate(call, reached, Wait::Barrier, grace).await?;
+            self.propagate(call, reached, Wait::Barrier, extent).await?;
         Ok(Effect { effective_everywhere, pending_in })
     }
 
-    /// As [`Self::everywhere`], for a change that concerns keys with any grace period.
+    /// Waits after the period of a key or an instance was set. Only a shorter one is a revocation.
+    pub async fn grace_changed(
+        &self,
+        call: &AdmittedCall,
+        reached: Reached,
+        extent: Extent,
+    ) -> Result<Effect, CallError> {
+        self.caught_up(call, reached).await?;
+        let is_shorter = grace::is_shortened(&*self.control().view(), extent)?;
+        let wait = if is_shorter { Wait::Barrier } else { Wait::Visible };
+        let Propagation { effective_everywhere, pending_in, .. } =
+            self.propagate(call, reached, wait, extent).await?;
+        Ok(Effect { effective_everywhere, pending_in })
+    }
+
+    /// As [`Self::everywhere`], for a change that may concern any key of the cluster.
     pub async fn everywhere_for_all_keys(
         &self,
         call: &AdmittedCall,
         reached: Reached,
     ) -> Result<Effect, CallError> {
-        self.everywhere(call, reached, GRACE_MAX).await
+        self.everywhere(call, reached, Extent::Cluster).await
     }
 
     /// Returns what a change of tags or aliases in an instance waits for.
@@ -164,62 +285,102 @@ impl Changes {
     }
 }
 
-/// The inputs that determine where the earlier state may still be used.
-struct PendingNodes {
-    nodes: Vec<NodeRecord>,
-    now_ms: UnixMs,
-    /// How far the replicated clock is behind; it stops while zones disagree about the time. A
-    /// removal is dated by this clock or by the removing node's, which may be behind too.
-    behind_ms: u64,
-    /// The longest that a lease may last which began now.
-    lease_ms: u64,
-    /// How long a node may go on after its lease.
-    grace_ms: u64,
+/// Tells whether a removal was refused because its object is gone already. Clients count that as
+/// success, and the call may repeat one that failed with [`CallError::NotInForce`].
+pub(super) fn may_repeat_removal(call: &AdmittedCall, error: &CallError) -> bool {
+    use {ErrorReason as R, Permission as P};
+    matches!(
+        call.permission(),
+        P::ScheduleKeyDeletion
+            | P::DeleteKeyMaterial
+            | P::DeleteAlias
+            | P::DeleteSecret
+            | P::DeleteSecretVersions
+            | P::DestroySecretVersions
+            | P::DeletePolicy
+            | P::DeleteJwtIssuer
+            | P::DeleteLoginRole
+            | P::RevokeSecretId
+            | P::RevokeToken
+            | P::RevokeAccessKey
+            | P::DeleteAccessPoint
+            | P::DeleteAccessPointPolicy
+            | P::DeleteNetworkRule
+            | P::DeleteClientKey
+            | P::DeleteVswitch
+            | P::ReleaseInstance
+    ) && matches!(
+        error.reason(),
+        R::NotFound
+            | R::KeyPendingDeletion
+            | R::KeyPendingImport
+            | R::SecretPendingDeletion
+            | R::InstanceReleased
+    )
 }
 
-impl PendingNodes {
-    /// Returns, ordered by name, the zones with nodes that may not have applied the change, each
-    /// with the latest time at which such a node stops serving. Without a report from the leader,
-    /// all nodes count as lagging.
-    fn zones(&self, laggards: Option<Vec<Laggard>>) -> Vec<PendingZone> {
-        let mut until: BTreeMap<String, UnixMs> = BTreeMap::new();
-        for node in self.nodes.iter().filter(|node| node.role == NodeRole::Data) {
-            let Some(until_ms) = self.until(node, laggards.as_deref()) else { continue };
-            if until_ms > self.now_ms {
-                let latest = until.entry(node.placement.zone.to_string()).or_default();
-                *latest = until_ms.max(*latest);
-            }
-        }
-        let zone = |(zone, until_unix_ms)| PendingZone { zone, until_unix_ms };
-        until.into_iter().map(zone).collect()
-    }
+/// A data node that may use the state before a revocation.
+struct Lagging {
+    node: NodeId,
+    zone: ZoneName,
+    /// When it certainly stops.
+    until: Instant,
+    /// Whether its period is longer than the default, which a revocation waits out.
+    is_long: bool,
+}
 
-    /// Returns the ids of the nodes that [`Self::zones`] counts.
-    fn ids(&self, laggards: Option<&[Laggard]>) -> Vec<u64> {
-        let is_pending = |node: &&NodeRecord| {
-            node.role == NodeRole::Data
-                && self.until(node, laggards).is_some_and(|until_ms| until_ms > self.now_ms)
-        };
-        self.nodes.iter().filter(is_pending).map(|node| node.id.get()).collect()
+/// Reports the nodes, and their zones by name, each with the time at which its last node stops.
+fn pending(lagging: &[Lagging], now: Instant, now_ms: UnixMs) -> Propagation {
+    let mut until: BTreeMap<String, UnixMs> = BTreeMap::new();
+    for one in lagging {
+        let until_ms = now_ms.saturating_add(millis(one.until.saturating_duration_since(now)));
+        let latest = until.entry(one.zone.to_string()).or_default();
+        *latest = until_ms.max(*latest);
     }
+    let zone = |(zone, until_unix_ms)| PendingZone { zone, until_unix_ms };
+    Propagation {
+        effective_everywhere: lagging.is_empty(),
+        pending_in: until.into_iter().map(zone).collect(),
+        pending_node_ids: lagging.iter().map(|one| one.node.get()).collect(),
+    }
+}
 
-    /// Returns until when a node may serve from its old state; `None` if it has applied the change.
-    fn until(&self, node: &NodeRecord, laggards: Option<&[Laggard]>) -> Option<UnixMs> {
-        let lease_over = match laggards {
-            None => Some(self.now_ms.saturating_add(self.lease_ms)),
-            Some(laggards) => laggards
-                .iter()
-                .find(|laggard| laggard.node == node.id)
-                .map(|laggard| self.now_ms.saturating_add_signed(laggard.lease_left_ms)),
-        };
-        if node.standing != Standing::Removed {
-            return Some(lease_over?.saturating_add(self.grace_ms));
+/// What bounds the time for which a node serves from an old state.
+#[derive(Clone, Copy)]
+struct Bounds {
+    lease: Duration,
+    /// The replicated clock, which dates removals. It may be behind, and then only prolongs a wait.
+    replicated_ms: UnixMs,
+    /// Whether every node gives up its grace periods at a clean stop.
+    stop_ends_grace: bool,
+}
+
+impl Bounds {
+    /// Returns for how long a node may still use a key with this period on its old state. `laggard`
+    /// is the leader's report, which omits nodes that have applied the change.
+    fn left(self, node: &NodeRecord, laggard: Option<&Laggard>, period: Duration) -> Duration {
+        // A forced recovery does not date the removal of the survivors, which it has stopped.
+        if node.role != NodeRole::Data
+            || (node.standing == Standing::Removed && node.removed_ms.is_none())
+        {
+            return Duration::ZERO;
         }
-        // A removed node no longer reports whether it knows of its removal. Its last lease began
-        // before the removal.
-        let waits = [self.behind_ms, self.lease_ms, self.grace_ms];
-        let grace_over = waits.into_iter().fold(node.removed_ms?, u64::saturating_add);
-        Some(lease_over.unwrap_or(0).max(grace_over))
+        // Lease and period both count from the node's last lease request, on a clock that may be
+        // 1% slow.
+        let with_drift = |time: Duration| millis(time + time / 100).cast_signed();
+        let beyond_lease = with_drift(period.saturating_sub(self.lease));
+        let by_lease = laggard.map(|laggard| match laggard.has_stopped && self.stop_ends_grace {
+            true => 0,
+            false => laggard.lease_left_ms.saturating_add(beyond_lease),
+        });
+        // A leader that has just started does not know how long ago a node was removed, and one of
+        // the previous release omits removed nodes.
+        let by_removal = node.removed_ms.map(|removed_ms| {
+            let ago = self.replicated_ms.saturating_sub(removed_ms).cast_signed();
+            (with_drift(self.lease) + beyond_lease).saturating_sub(ago)
+        });
+        let left_ms = by_lease.into_iter().chain(by_removal).min().unwrap_or(0);
+        Duration::from_millis(left_ms.try_into().unwrap_or(0))
     }
 }
 
@@ -234,60 +395,53 @@ mod tests {
     use super::*;
 
     const NOW_MS: UnixMs = 1_800_000_000_000;
+    const BOUNDS: Bounds =
+        Bounds { lease: Duration::from_secs(5), replicated_ms: NOW_MS, stop_ends_grace: true };
 
-    fn node(id: u64, zone: &str, removed_ms: Option<UnixMs>) -> NodeRecord {
-        let mut node = NodeRecord { removed_ms, ..node_record(id) };
-        node.placement.zone = zone.parse().unwrap();
-        if removed_ms.is_some() {
-            node.standing = Standing::Removed;
-        }
-        node
+    fn left_ms(bounds: Bounds, removed_ms: Option<UnixMs>, laggard: Option<Laggard>) -> u64 {
+        let node = NodeRecord { removed_ms, ..node_record(1) };
+        millis(bounds.left(&node, laggard.as_ref(), WhenStale::DEFAULT.grace()))
     }
 
-    fn pending_nodes(nodes: Vec<NodeRecord>, grace_ms: u64) -> PendingNodes {
-        PendingNodes { nodes, now_ms: NOW_MS, behind_ms: 0, lease_ms: 5_050, grace_ms }
+    fn silent(lease_left_ms: i64) -> Option<Laggard> {
+        Some(Laggard::silent(NodeId::FIRST, lease_left_ms))
     }
 
-    fn laggard(id: u64, lease_left_ms: i64) -> Laggard {
-        Laggard { node: NodeId::new(id).unwrap(), lease_left_ms }
+    #[test]
+    fn period_counts_from_the_last_lease_request() {
+        assert_eq!(left_ms(BOUNDS, None, None), 0);
+        assert_eq!(left_ms(BOUNDS, None, silent(5_050)), 30_300);
+        assert_eq!(left_ms(BOUNDS, None, silent(-25_000)), 250);
+        assert_eq!(left_ms(BOUNDS, None, silent(-60_000)), 0);
+        let fail_closed = BOUNDS.left(&node_record(1), silent(20).as_ref(), Duration::ZERO);
+        assert_eq!(millis(fail_closed), 20);
     }
 
-    fn pending(zone: &str, after_ms: u64) -> PendingZone {
-        PendingZone { zone: zone.to_owned(), until_unix_ms: NOW_MS + after_ms }
+    #[test]
+    fn clean_stop_ends_the_period_once_every_node_gives_it_up() {
+        let stopped = silent(0).map(|laggard| Laggard { has_stopped: true, ..laggard });
+        assert_eq!(left_ms(BOUNDS, None, stopped), 0);
+        assert_eq!(left_ms(Bounds { stop_ends_grace: false, ..BOUNDS }, None, stopped), 25_250);
+    }
+
+    #[test]
+    fn removed_node_counts_from_its_removal_or_its_earlier_last_lease() {
+        let removed = Some(NOW_MS - 10_000);
+        assert_eq!(left_ms(BOUNDS, removed, None), 20_300);
+        assert_eq!(left_ms(BOUNDS, removed, silent(5_050)), 20_300);
+        assert_eq!(left_ms(BOUNDS, removed, silent(-60_000)), 0);
     }
 
     #[test]
     fn zone_is_pending_until_the_last_of_its_nodes_stops() {
-        let nodes = vec![node(1, "a", None), node(2, "b", None), node(3, "b", None)];
-        let pending_nodes = pending_nodes(nodes, 60_000);
-        assert_eq!(pending_nodes.zones(Some(Vec::new())), []);
-        let late = Some(vec![laggard(2, 3_000), laggard(3, -10)]);
-        assert_eq!(pending_nodes.zones(late), [pending("b", 63_000)]);
-        let gone = Some(vec![laggard(2, -60_000)]);
-        assert_eq!(pending_nodes.zones(gone), []);
-    }
-
-    #[test]
-    fn all_zones_are_pending_without_a_leader() {
-        let nodes = vec![node(1, "a", None), node(2, "b", None)];
-        let zones = pending_nodes(nodes, 1_000).zones(None);
-        assert_eq!(zones, [pending("a", 6_050), pending("b", 6_050)]);
-    }
-
-    #[test]
-    fn removed_node_is_pending_until_its_lease_and_grace_expire() {
-        let nodes = vec![node(1, "a", None), node(2, "b", Some(NOW_MS - 10_000))];
-        let known = Some(Vec::new());
-        assert_eq!(
-            pending_nodes(nodes.clone(), 60_000).zones(known.clone()),
-            [pending("b", 55_050)]
-        );
-        assert_eq!(pending_nodes(nodes.clone(), 4_950).zones(known), []);
-        // If the replicated clock stopped for an hour, the node may have been removed just now.
-        let behind = PendingNodes { behind_ms: 3_600_000, ..pending_nodes(nodes.clone(), 4_950) };
-        assert_eq!(behind.zones(Some(Vec::new())), [pending("b", 3_600_000)]);
-        // Without a grace its lease alone counts.
-        let late = Some(vec![laggard(2, 20)]);
-        assert_eq!(pending_nodes(nodes, 0).zones(late), [pending("b", 20)]);
+        let now = deadline::now();
+        let lagging = [3, 7].map(|seconds| Lagging {
+            node: NodeId::new(seconds).unwrap(),
+            zone: "b".parse().unwrap(),
+            until: now + Duration::from_secs(seconds),
+            is_long: true,
+        });
+        let zone = PendingZone { zone: "b".to_owned(), until_unix_ms: NOW_MS + 7_000 };
+        assert_eq!(pending(&lagging, now, NOW_MS).pending_in, [zone]);
     }
 }

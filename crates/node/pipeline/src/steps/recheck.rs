@@ -7,10 +7,13 @@
 //!
 //! Opening a key registers it for this check, so a handler cannot skip it.
 
+use std::time::Duration;
+
 use twinkeep_core::access::Permission;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::grace;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
 use twinkeep_crypto::{Call, KeyHandle};
@@ -21,6 +24,9 @@ use crate::limits::RECHECK_ATTEMPTS_MAX;
 use crate::ports::{Backend, Backends, Freshness};
 use crate::state::open_keys::{OpenKeys, Opened};
 use crate::state::records::Cached;
+
+/// What a call reports as the age of a state if that is unknown.
+const AGE_UNKNOWN: Duration = Duration::from_millis(u32::MAX as u64);
 
 /// The state of one key as a call found it.
 pub(super) struct KeyDependency {
@@ -115,7 +121,26 @@ impl AdmittedCall {
                 return Err(CallError::ConcurrentChange);
             }
         }
+        if dependencies.is_empty()
+            && !self.operation.method.is_write
+            && self.operation.permission.class().has_resource()
+        {
+            self.check_may_describe()?;
+        }
         Ok(response)
+    }
+
+    /// A stale node describes keys and secrets only while it may use some key, because revocations
+    /// wait no longer than that.
+    fn check_may_describe(&self) -> Result<(), CallError> {
+        let control = self.records().control();
+        let Freshness::Stale { age } = control.freshness() else { return Ok(()) };
+        let is_in_grace =
+            age.map(|age| grace::any_is_running(&*control.view(), age)).transpose()?;
+        if is_in_grace == Some(true) || !control.keep_serving_left().is_zero() {
+            return Ok(());
+        }
+        Err(CallError::StaleState { age })
     }
 
     /// Rechecks the result of an attempt, counted from 1. Returns `None` if the handler must run
@@ -176,14 +201,15 @@ impl KeyDependency {
     /// age.
     fn check_freshness(&self, call: &AdmittedCall, freshness: Freshness) -> Result<(), CallError> {
         let Freshness::Stale { age } = freshness else { return Ok(()) };
-        let when_stale = when_stale(&self.key, &self.instance);
-        match age.filter(|age| *age < when_stale.grace()) {
-            Some(age) => {
-                call.audit_record().stale(age);
-                Ok(())
-            }
-            None => Err(CallError::StaleState { age }),
+        let default = grace::default_at(call.records().cluster_version()?);
+        let grace = chosen(&self.key, &self.instance).unwrap_or(default).grace();
+        let is_kept =
+            || !grace.is_zero() && !call.records().control().keep_serving_left().is_zero();
+        if age.is_some_and(|age| age < grace) || is_kept() {
+            call.audit_record().stale(age.unwrap_or(AGE_UNKNOWN));
+            return Ok(());
         }
+        Err(CallError::StaleState { age })
     }
 
     fn same_key(&self, call: &AdmittedCall) -> Result<bool, CallError> {
@@ -207,9 +233,13 @@ impl KeyDependency {
     }
 }
 
-/// Returns whether a key is used on a node whose state may be old.
-pub fn when_stale(key: &KeyRecord, instance: &InstanceRecord) -> WhenStale {
-    key.when_stale.or(instance.when_stale).unwrap_or(WhenStale::DEFAULT)
+fn chosen(key: &KeyRecord, instance: &InstanceRecord) -> Option<WhenStale> {
+    key.when_stale.or(instance.when_stale)
+}
+
+/// Tells whether a node without a freshness lease refuses a key.
+pub fn fails_closed(key: &KeyRecord, instance: &InstanceRecord) -> bool {
+    chosen(key, instance).is_some_and(|chosen| chosen.grace().is_zero())
 }
 
 /// Fails unless a key's state allows its use.

@@ -136,6 +136,11 @@ impl AdmittedCall {
         self.caller.holds(Permission::ListSecrets)
     }
 
+    /// Tells whether the call serves a request to the Vault API.
+    pub fn is_vault_request(&self) -> bool {
+        self.audit_record.peer.vault_request.is_some()
+    }
+
     /// Tells whether the caller may learn the name of a secret in an instance that the call has
     /// reached.
     pub fn may_list(&self, secret: &Secret) -> bool {

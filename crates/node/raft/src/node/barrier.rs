@@ -1,10 +1,10 @@
 //! The revocation barrier.
 //!
-//! A revocation (a key disabled, a role revoked) is *effective everywhere* when every node that may
-//! use keys has applied it or has certainly lost its freshness lease. The leader determines this:
-//! it asks each node, and for a node that does not respond, it waits out the longest lease that the
+//! The leader determines which nodes may lack a revocation (a key disabled, a role revoked). It
+//! asks each node, and for a node that does not respond, it waits out the longest lease that the
 //! node can hold. It does not wait for a node that has returned its lease. Concurrent barriers
-//! share their requests and syncs ([`crate::confirmations`]).
+//! share their requests and syncs ([`crate::confirmations`]). The caller then waits out the grace
+//! periods of those nodes (ADR 121).
 //!
 //! A lease from a later read index request is harmless. Its index is determined after the
 //! revocation was committed, and the node must apply that index first. So the requests that this
@@ -20,6 +20,7 @@ use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
 use crate::blocking::blocking;
+use crate::freshness::latest_expiry;
 use crate::transport::Purpose;
 
 /// Pause before the leader is asked again. Adds to the write pause during a leadership transfer.
@@ -32,6 +33,10 @@ pub struct Laggard {
     pub node: NodeId,
     /// Time until its freshness lease has certainly expired, in milliseconds; negative once it has.
     pub lease_left_ms: i64,
+    /// The last entry that it is known to have applied and synced.
+    pub synced_index: u64,
+    /// Whether it has returned its lease at a clean stop.
+    pub has_stopped: bool,
 }
 
 /// No leader reported in time which nodes have applied a change.
@@ -104,27 +109,30 @@ impl Shared {
         self.sync_applied(index).await.ok()?;
         let length = self.replication.freshness_lease();
         let records = self.roster.records();
-        let serving = records.values().filter(|record| {
-            // A node that was removed long ago has no lease. The removal time in its record is by
-            // the replicated clock, which may be far behind, so use the local time.
-            let gone = self.roster.removed_for(record.id.get());
-            record.role == NodeRole::Data && gone.is_none_or(|time| time < 2 * length)
-        });
+        let serving = records.values().filter(|record| record.role == NodeRole::Data);
         let others = serving.map(|record| record.id.get()).filter(|id| *id != self.me.node.get());
         let asked = others.map(|node| {
             let expiry = self.granted.expiry(node, length, led_since);
+            // A removed node requested its last lease before this process learned of the removal.
+            let removed = self.roster.removed_at(node);
+            let expiry =
+                removed.map_or(expiry, |at| expiry.min(latest_expiry(Some(at), length, at)));
             async move {
-                let is_removed = self.roster.is_removed(node);
-                let lease_left_ms = tokio::select! {
+                let has_stopped = tokio::select! {
                     biased;
-                    () = self.synced_by.until_confirmed(node, index), if !is_removed => return None,
-                    // Still reported: after a restart, it may serve keys in their grace period.
-                    () = self.links.returned_leases.until_returned(term, node) => {
-                        signed_ms(expiry, Instant::now()).min(0)
+                    () = self.synced_by.until_confirmed(node, index), if removed.is_none() => {
+                        return None;
                     }
-                    () = sleep_until(expiry.min(deadline)) => signed_ms(expiry, Instant::now()),
+                    () = self.links.returned_leases.until_returned(term, node) => true,
+                    () = sleep_until(expiry.min(deadline)) => false,
                 };
-                Some(pb::Laggard { node_id: node, lease_left_ms })
+                let left_ms = signed_ms(expiry, Instant::now());
+                Some(pb::Laggard {
+                    node_id: node,
+                    lease_left_ms: if has_stopped { left_ms.min(0) } else { left_ms },
+                    synced_index: self.synced_by.confirmed(node),
+                    has_stopped,
+                })
             }
         });
         Some(join_all(asked).await.into_iter().flatten().collect())
@@ -150,6 +158,8 @@ fn laggard(laggard: pb::Laggard) -> Result<Laggard, BarrierError> {
     Ok(Laggard {
         node: NodeId::new(laggard.node_id).map_err(|_| BarrierError)?,
         lease_left_ms: laggard.lease_left_ms,
+        synced_index: laggard.synced_index,
+        has_stopped: laggard.has_stopped,
     })
 }
 

@@ -39,6 +39,7 @@ pub use propose::{ProposeError, Proposed};
 pub use read::ReadError;
 pub(crate) use read::{Reader, Round};
 pub use reconcile::{InitializeError, MembershipPending};
+pub use renewal::QuorumNotLost;
 pub use status::{Member, PeerStatus, RaftRole, Status};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -75,7 +75,7 @@ impl Node {
         let holder = Holder::new(boot_id, disk.note(Note::SyncLease).as_deref());
         let awake = Awake::new(clock.elapsed(), Instant::now());
         let stamp = disk.note(Note::Freshness);
-        let fresh = freshness::Lease::new(boot_id, stamp.as_deref(), &*clock);
+        let fresh = freshness::Lease::new(boot_id, stamp.as_deref());
         let node = me.node.get();
         let mut disk_state = log.disk_state()?;
         // An installed snapshot is acknowledged before the log is purged up to it. If the node

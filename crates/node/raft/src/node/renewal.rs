@@ -1,14 +1,19 @@
-//! Renews this node's freshness lease, and returns it at a clean stop.
+//! Renews this node's freshness lease, and returns it at a clean stop. Also has the operator's
+//! override for a lost quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
+use twinkeep_storage::Note;
 
-use super::{Reader, Round, Shared};
-use crate::freshness::{Freshness, Moment, ROUNDS};
+use super::{Node, Reader, Round, Shared};
+use crate::freshness::{Freshness, Moment, ROUNDS, Stamp};
 use crate::observe::observe;
 use crate::returned_leases::Receipt;
 use crate::transport::Purpose;
@@ -18,7 +23,89 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Pause before a failed return is retried, which usually means that leadership is moving.
 const RETURN_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
+/// How long a voter has to respond before an operator may declare it lost.
+const LOST_AFTER: Duration = Duration::from_secs(2);
+
+/// Why a node must not keep serving without a lease.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuorumNotLost {
+    /// The node has a lease.
+    #[error("this node has heard from a leader within its freshness lease, and serves all keys")]
+    Fresh,
+    /// These voters respond, counting this node.
+    #[error("a majority of the voters responds (nodes {0:?}), so the quorum is not lost")]
+    Majority(Vec<u64>),
+    /// A voter that seems lost is running.
+    #[error(
+        "node {witness} still hears from node {leader}, which leads; this node is only cut off, so \
+         send callers to the other nodes"
+    )]
+    Leader {
+        /// The voter that responded.
+        witness: u64,
+        /// Its leader, which did not.
+        leader: u64,
+    },
+}
+
+impl Node {
+    /// Asks every voter, and returns those that do not respond.
+    ///
+    /// # Errors
+    /// [`QuorumNotLost`] if revocations may succeed without this node.
+    pub async fn lost_voters(&self) -> Result<Vec<u64>, QuorumNotLost> {
+        self.shared.lost_voters().await
+    }
+
+    /// Lets this node use keys beyond their grace period for `time`, or until it reaches a leader.
+    /// The operator asserts that the [`Self::lost_voters`] are down.
+    pub fn keep_serving(&self, time: Duration) {
+        self.shared.fresh.keep_serving(time, &*self.shared.clock);
+    }
+
+    /// Returns how long [`Self::keep_serving`] still applies; zero if it does not.
+    #[must_use]
+    pub fn keep_serving_left(&self) -> Duration {
+        self.shared.fresh.keep_serving_left(&*self.shared.clock)
+    }
+}
+
 impl Shared {
+    async fn lost_voters(&self) -> Result<Vec<u64>, QuorumNotLost> {
+        let (me, records) = (self.me.node.get(), self.roster.records());
+        let voters = records.keys().copied().filter(|node| self.roster.is_voter(*node));
+        let asked = voters.map(|node| async move {
+            let leader = if node == me { Some(0) } else { self.leader_of(node).await };
+            (node, leader)
+        });
+        let responses = join_all(asked).await;
+        let (running, lost): (Vec<_>, Vec<_>) =
+            responses.iter().map(|(node, _)| *node).partition(|node| {
+                responses.iter().any(|(voter, leader)| voter == node && leader.is_some())
+            });
+        let length = self.replication.freshness_lease();
+        if self.fresh.freshness(length, &*self.clock) == Freshness::Fresh {
+            return Err(QuorumNotLost::Fresh);
+        }
+        if running.len() > lost.len() {
+            return Err(QuorumNotLost::Majority(running));
+        }
+        for (witness, leader) in responses {
+            // A leader that has lost its quorum keeps its role.
+            if let Some(leader) = leader.filter(|node| *node != 0 && !running.contains(node)) {
+                return Err(QuorumNotLost::Leader { witness, leader });
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Returns the leader that a peer hears from, or 0; `None` if the peer does not respond.
+    async fn leader_of(&self, node: u64) -> Option<u64> {
+        let (mut client, header) = self.peer(node).client(Purpose::Votes).ok()?;
+        let request = pb::HelloRequest { header: Some(header), ..Default::default() };
+        Some(timeout(LOST_AFTER, client.hello(request)).await.ok()?.ok()?.into_inner().leader)
+    }
+
     /// Renews this node's freshness lease for as long as Raft runs, or until the lease is returned.
     pub(super) async fn renew_freshness_lease(self: Arc<Self>) {
         // A lease request makes revocations wait for this node, so it first catches up without one.
@@ -30,6 +117,10 @@ impl Shared {
             let asked = Instant::now();
             let sent = Moment::now(&*self.clock);
             if !self.catch_up(reader, asked + length).await {
+                // Each lease request restarts the wait for this node's grace periods.
+                if self.fresh.freshness(length, &*self.clock) != Freshness::Fresh {
+                    reader = Reader::Other;
+                }
                 sleep(RETRY_PAUSE).await;
             } else if reader == Reader::Lease {
                 self.fresh.extend(sent);
@@ -53,6 +144,13 @@ impl Shared {
         let Ok(index) = self.read_index(reader, round, patience.min(deadline)).await else {
             return false;
         };
+        // A quorum exists, so revocations can succeed again.
+        if !self.fresh.keep_serving_left(&*self.clock).is_zero() {
+            self.fresh.keep_serving(Duration::ZERO, &*self.clock);
+            tracing::info!(
+                "this node has reached a leader; the override to keep serving has ended"
+            );
+        }
         if matches!(self.fresh.freshness(length / 2, &*self.clock), Freshness::Fresh) {
             // Half of the lease is left, so wait for the entries to arrive normally. Requesting
             // them would cost a learner an extra message and sync.
@@ -70,12 +168,12 @@ impl Shared {
         reader: Reader,
         round: Round,
     ) -> Option<u64> {
-        // Record this before the round starts: whatever index it yields, the sender's lease runs
-        // from an earlier moment.
-        self.granted.note(node);
         if reader == Reader::Other {
             return self.read_index_here(round).await;
         }
+        // Record this before the round starts: whatever index it yields, the sender's lease runs
+        // from an earlier moment.
+        self.granted.note(node);
         let term = self.led_term()?;
         if !self.links.returned_leases.note_request(term, node) {
             return None;
@@ -85,10 +183,14 @@ impl Shared {
         (self.led_term() == Some(term)).then_some(index)
     }
 
-    /// Ends this node's lease permanently, and returns whether the leader has recorded that.
+    /// Ends this node's lease and grace periods, and returns whether the leader has recorded that.
     pub(super) async fn return_lease(&self) -> bool {
         self.fresh.give_up();
         let attempts = async {
+            // The next start must find no stamp, since revocations stop waiting for this node.
+            if !self.erase_stamp().await {
+                return false;
+            }
             // A leader that found no successor has no one to tell.
             while !self.leads() {
                 if matches!(self.try_return().await, Ok(true)) {
@@ -99,6 +201,21 @@ impl Shared {
             false
         };
         timeout(self.config.timing.failover, attempts).await == Ok(true)
+    }
+
+    /// Returns whether the erasure is on disk.
+    async fn erase_stamp(&self) -> bool {
+        // A full queue would block this thread.
+        while !self.disk.has_room() {
+            sleep(RETURN_RETRY_PAUSE).await;
+        }
+        let (done, synced) = oneshot::channel();
+        let queued = {
+            let _turn = self.fresh.persisting.lock();
+            let notes = vec![(Note::Freshness, Bytes::from_static(Stamp::ERASED))];
+            self.disk.save_notes_then(notes, Box::new(move |result| drop(done.send(result))))
+        };
+        queued.is_ok() && matches!(synced.await, Ok(Ok(())))
     }
 
     /// Asks the leader for a ticket, and returns the lease with it.

@@ -302,6 +302,8 @@ impl Shared {
                 tracing::error!(error, "the state cannot be synced; its age is not persisted");
                 continue;
             }
+            let _turn = self.fresh.persisting.lock();
+            let stamp = stamp.filter(|_| !self.fresh.is_given_up());
             let acknowledged = self.boot.ledger.take_unpersisted();
             let notes = [
                 (Note::SyncLease, self.leases.holder.held().map(|lease| lease.encode().into())),

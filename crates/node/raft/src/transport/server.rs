@@ -73,7 +73,9 @@ impl PeerServer {
         let report = self.shared.report.lock().clone();
         let health = Some(wire::health_out(&self.shared.health_report()));
         let padding = &probe::PADDING[..request.padding.len().min(probe::PADDING.len())];
+        let leader = self.shared.leader().unwrap_or(0);
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
+            leader,
             report,
             health,
             padding: bytes::Bytes::from_static(padding),

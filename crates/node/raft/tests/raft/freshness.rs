@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_raft::{Freshness, Laggard};
+use twinkeep_raft::{Freshness, Laggard, QuorumNotLost};
 use twinkeep_testkit::records::LEASE_MS;
 
 use crate::support::{Cluster, config, id, soon};
@@ -64,7 +64,7 @@ async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
         matches!(freshness, Freshness::Stale { age: Some(age) } if age >= LEASE),
         "{freshness:?}"
     );
-    let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
+    let [Laggard { node, lease_left_ms, .. }] = laggards[..] else { panic!("{laggards:?}") };
     assert_eq!(node, id(lost));
     assert!(lease_left_ms <= 0, "{lease_left_ms} ms are left");
     assert!(waited <= LEASE + LEASE / 2, "{waited:?}");
@@ -95,7 +95,7 @@ async fn the_barrier_also_waits_for_a_partitioned_learner() {
         matches!(freshness, Freshness::Stale { age: Some(age) } if age >= LEASE),
         "{freshness:?}"
     );
-    let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
+    let [Laggard { node, lease_left_ms, .. }] = laggards[..] else { panic!("{laggards:?}") };
     assert_eq!(node, id(6));
     assert!(lease_left_ms <= 0, "{lease_left_ms} ms are left");
 }
@@ -110,7 +110,7 @@ async fn a_barrier_with_a_short_deadline_reports_the_remaining_lease() {
         let index = cluster.tick(through).await;
         let deadline = Instant::now() + Duration::from_millis(250);
         let laggards = cluster.node(through).revocation_barrier(index, deadline).await.unwrap();
-        let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
+        let [Laggard { node, lease_left_ms, .. }] = laggards[..] else { panic!("{laggards:?}") };
         assert_eq!(node, id(lost));
         assert!((1..=1_011).contains(&lease_left_ms), "{lease_left_ms} ms are left");
         cluster.partitions.heal();
@@ -130,7 +130,7 @@ async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
     let elected = Instant::now();
     let index = cluster.tick(new).await;
     let laggards = cluster.node(new).revocation_barrier(index, soon()).await.unwrap();
-    let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
+    let [Laggard { node, lease_left_ms, .. }] = laggards[..] else { panic!("{laggards:?}") };
     assert_eq!(node, id(old));
     assert!(lease_left_ms <= 0);
     let waited = elected.elapsed();
@@ -164,7 +164,7 @@ async fn returned_lease_is_not_waited_for_even_after_a_leadership_transfer() {
     let laggards = cluster.node(new).revocation_barrier(index, Instant::now() + LEASE / 2).await;
     let laggards = laggards.unwrap();
     let reported = laggards.iter().find(|laggard| laggard.node == id(stopped));
-    assert!(reported.is_some_and(|laggard| laggard.lease_left_ms <= 0), "{laggards:?}");
+    assert!(reported.is_some_and(|laggard| laggard.has_stopped), "{laggards:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,6 +181,45 @@ async fn node_that_restarts_after_returning_its_lease_is_waited_for_again() {
     let index = cluster.tick(others[0]).await;
     cluster.node(others[0]).revocation_barrier(index, soon()).await.unwrap();
     assert_ne!(cluster.node(restarted).freshness(), Freshness::Fresh);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_stopped_cleanly_has_no_grace_after_its_restart() {
+    let mut cluster = Cluster::five(config()).await;
+    until_fresh(&cluster, &[1, 2, 3, 4]).await;
+    let (stopped, others) = follower(&cluster).await;
+    sleep(3 * LEASE).await;
+    assert!(cluster.node(stopped).return_lease().await);
+    // The task that persists the stamp runs again meanwhile.
+    sleep(3 * LEASE).await;
+    cluster.kill(stopped);
+    cluster.partitions.between(&[stopped], &others);
+    cluster.start(stopped).await;
+    assert_eq!(cluster.node(stopped).freshness(), Freshness::Stale { age: None });
+}
+
+#[tokio::test(start_paused = true)]
+async fn override_needs_a_lost_quorum_and_ends_with_a_leader() {
+    let cluster = Cluster::five(config()).await;
+    until_fresh(&cluster, &[1, 2, 3, 4]).await;
+    let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
+    let (cut_off, others) = follower(&cluster).await;
+    let node = cluster.node(cut_off);
+    assert_eq!(node.lost_voters().await, Err(QuorumNotLost::Fresh));
+
+    let data: Vec<_> = others.iter().copied().filter(|other| *other != 5).collect();
+    cluster.partitions.between(&[cut_off], &data);
+    sleep(2 * LEASE).await;
+    assert_eq!(node.lost_voters().await, Err(QuorumNotLost::Leader { witness: 5, leader }));
+
+    cluster.partitions.between(&[cut_off], &[5]);
+    assert_eq!(node.lost_voters().await.unwrap().len(), 4);
+    node.keep_serving(100 * LEASE);
+    sleep(10 * LEASE).await;
+    assert!(node.keep_serving_left() > 80 * LEASE);
+    cluster.partitions.heal();
+    until_fresh(&cluster, &[cut_off]).await;
+    assert_eq!(node.keep_serving_left(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]

@@ -450,7 +450,7 @@ fn known_holders(state: &impl Read, epoch: Epoch) -> Result<Option<Group>, Fault
 
 /// Reads a share or a passphrase from a private file.
 pub(crate) fn read_unseal_secret(path: &Path) -> anyhow::Result<UnsealSecret> {
-    let text = read_secret(path)?;
+    let text = twinkeep_keyring::recovery_file::open(read_secret(path)?, None)?;
     Ok(match twinkeep_orders::as_share(&text) {
         Some(share) => UnsealSecret::Share(Zeroizing::new(share.to_owned())),
         None => UnsealSecret::Passphrase(Zeroizing::new(text.trim_end_matches('\n').to_owned())),

@@ -32,6 +32,11 @@ impl Default for HttpsConfig {
 }
 
 impl HttpsConfig {
+    /// Returns the files of the operator's certificate and of its key.
+    pub(crate) fn files(&self) -> Option<(PathBuf, PathBuf)> {
+        self.certificate_file.clone().zip(self.key_file.clone())
+    }
+
     pub(super) fn problem(&self, config: &Config) -> Option<String> {
         let problem = match &self.address {
             _ if self.certificate_file.is_some() != self.key_file.is_some() => {

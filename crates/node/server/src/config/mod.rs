@@ -435,6 +435,25 @@ impl Config {
         Ok(Self { path: Some(path.to_owned()), ..config })
     }
 
+    /// Returns the settings that `new` changes, and that SIGHUP does not apply.
+    pub(crate) fn needing_restart(&self, new: &Self) -> Vec<String> {
+        let mut new = Self { outbound: self.outbound.clone(), ..new.clone() };
+        if let (Some((chain, key)), Some(_)) = (self.https.files(), new.https.files()) {
+            (new.https.certificate_file, new.https.key_file) = (Some(chain), Some(key));
+        }
+        let [old, new] = [self, &new].map(|one| serde_json::to_value(one).unwrap_or_default());
+        let mut changed = Vec::new();
+        for (section, settings) in old.as_object().into_iter().flatten() {
+            let both = [settings, &new[section]].into_iter().filter_map(|one| one.as_object());
+            let keys = both.flat_map(|one| one.keys());
+            let keys = keys.filter(|key| settings[*key] != new[section][*key]);
+            changed.extend(keys.map(|key| format!("{section}.{key}")));
+        }
+        changed.sort_unstable();
+        changed.dedup();
+        changed
+    }
+
     /// Runs the cross-field checks, and reports all problems together.
     fn check(&self) -> anyhow::Result<()> {
         let mut problems = Vec::new();

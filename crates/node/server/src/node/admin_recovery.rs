@@ -85,7 +85,8 @@ async fn make_admin(
     epoch: Epoch,
 ) -> Result<RecoverAdminResponse, Status> {
     let caller = &file.order().caller;
-    let issued = assembly.issuer.issue(&assembly.state.latest(), caller, file.csr_pem(), LIFETIME);
+    let issued =
+        assembly.issuer.issue(&assembly.state.latest(), caller, file.csr_pem(), LIFETIME, false);
     let issued = issued
         .map_err(|error| Status::failed_precondition(format!("{:#}", anyhow::Error::new(error))))?;
     // After issuing: a switch since the check may have brought other operators and another CA.

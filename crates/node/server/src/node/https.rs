@@ -1,9 +1,11 @@
 //! Starts the HTTPS listener.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
+use twinkeep_core::clock::Utc;
 use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_net::proxy::BehindProxies;
 use twinkeep_net::transport::network;
@@ -22,17 +24,13 @@ pub(super) fn supplied_certificate(
     config: &Config,
     jobs: &Supervisor,
 ) -> anyhow::Result<Option<Arc<SuppliedCertificate>>> {
-    let Some((chain, key)) =
-        config.https.certificate_file.clone().zip(config.https.key_file.clone())
-    else {
-        return Ok(None);
-    };
-    let supplied = SuppliedCertificate::from_files(chain, key)
+    let Some(files) = config.https.files() else { return Ok(None) };
+    let supplied = SuppliedCertificate::from_files(files.0.clone(), files.1.clone())
         .context("https.certificate-file and https.key-file cannot be used")?;
     let supplied = Arc::new(supplied);
-    let reloaded = Arc::clone(&supplied);
+    let (reloaded, path) = (Arc::clone(&supplied), config.path.clone());
     jobs.spawn("https-certificate-reload", Schedule::OnEvent, move || {
-        reload_on_hangup(Arc::clone(&reloaded))
+        reload_on_hangup(Arc::clone(&reloaded), path.clone(), files.clone())
     });
     Ok(Some(supplied))
 }
@@ -69,13 +67,29 @@ pub(super) async fn listen(
     Ok(lanes(listener, tls, limits, config.api.threads()))
 }
 
-async fn reload_on_hangup(supplied: Arc<SuppliedCertificate>) {
+/// Reads the files that the configuration names now, or the last ones if it names none or is
+/// invalid.
+async fn reload_on_hangup(
+    supplied: Arc<SuppliedCertificate>,
+    config: Option<PathBuf>,
+    mut files: (PathBuf, PathBuf),
+) {
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
     while hangup.recv().await.is_some() {
-        match supplied.reload().map_err(anyhow::Error::from) {
-            Ok(()) => tracing::info!("the HTTPS certificate was reloaded"),
+        let config = config.as_deref().and_then(|path| Config::load(path).ok());
+        files = config.and_then(|config| config.https.files()).unwrap_or(files);
+        let loaded = supplied.load(&files.0, &files.1).map_err(anyhow::Error::from);
+        let serial = supplied.serial();
+        let expires = supplied.not_after_unix().map(|at| Utc(at.saturating_mul(1000)).to_string());
+        match loaded {
+            Ok(()) => {
+                let file = files.0.display();
+                tracing::info!(%file, serial, expires, "the HTTPS certificate was reloaded");
+            }
             Err(error) => tracing::error!(
                 error = format!("{error:#}"),
+                serial,
+                expires,
                 "the old HTTPS certificate stays in use"
             ),
         }

@@ -32,8 +32,9 @@ use twinkeep_pki::{PublicKey, Validity, pem};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
     DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
-    InitResponse, MigrateClusterRequest, MigrateClusterResponse, RecoverAdminRequest,
-    RecoverAdminResponse, UnsealRequest, UnsealResponse, init_request,
+    InitResponse, KeepServingRequest, KeepServingResponse, MigrateClusterRequest,
+    MigrateClusterResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest,
+    UnsealResponse, init_request,
 };
 use twinkeep_raft::Contact;
 use twinkeep_state::apply::Trust;
@@ -156,6 +157,13 @@ impl LocalService for InitHandler {
         &self,
         _: Request<GoAloneRequest>,
     ) -> Result<Response<GoAloneResponse>, Status> {
+        Err(no_cluster())
+    }
+
+    async fn keep_serving(
+        &self,
+        _: Request<KeepServingRequest>,
+    ) -> Result<Response<KeepServingResponse>, Status> {
         Err(no_cluster())
     }
 

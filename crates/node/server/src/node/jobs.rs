@@ -77,7 +77,7 @@ pub(super) async fn report_health(
             Condition::Sealed
         } else if assembly.needs_migration() {
             Condition::Unmigrated
-        } else if !assembly.node().is_disk_confirmed() {
+        } else if !assembly.node().is_disk_confirmed() || awaits_first_lease(assembly.node()) {
             Condition::Unconfirmed
         } else {
             Condition::Serving
@@ -99,6 +99,11 @@ pub(super) async fn report_health(
     operations.set_serving(false);
     health::report(&reporter, Condition::Down).await;
     health::report_fresh(&reporter, false).await;
+}
+
+/// Tells whether a node uses no key at all, as after a clean stop or a reboot.
+fn awaits_first_lease(node: &twinkeep_raft::Node) -> bool {
+    node.freshness() == (Freshness::Stale { age: None }) && node.keep_serving_left().is_zero()
 }
 
 /// Reloads a certificate on SIGHUP.

@@ -13,13 +13,14 @@ use twinkeep_pipeline::ports::{UnsealProgress, UnsealSecret};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
     DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
-    InitResponse, MigrateClusterRequest, MigrateClusterResponse, RecoverAdminRequest,
-    RecoverAdminResponse, UnsealRequest, UnsealResponse, unseal_request,
+    InitResponse, KeepServingRequest, KeepServingResponse, MigrateClusterRequest,
+    MigrateClusterResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest,
+    UnsealResponse, unseal_request,
 };
 use zeroize::Zeroizing;
 
 use super::assembly::Assembly;
-use super::{admin_recovery, migration};
+use super::{admin_recovery, keep_serving, migration};
 use crate::admin::unseal::Unsealer;
 use crate::config::Role;
 use crate::identity::DataDir;
@@ -110,6 +111,13 @@ impl LocalService for LocalHandler {
             self.assembly.node().manual_override();
         }
         Ok(Response::new(GoAloneResponse { took_part }))
+    }
+
+    async fn keep_serving(
+        &self,
+        request: Request<KeepServingRequest>,
+    ) -> Result<Response<KeepServingResponse>, Status> {
+        self.audited(request, keep_serving::keep_serving).await
     }
 
     async fn describe_cluster(

@@ -23,6 +23,7 @@ mod instance_names;
 mod jobs;
 mod join;
 mod join_service;
+mod keep_serving;
 mod local_audit;
 mod local_service;
 mod migration;

@@ -1,6 +1,5 @@
 //! The node's allow-list for outbound connections.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,17 +11,26 @@ use crate::config::Config;
 /// Returns the allow-list, which is reloaded from the configuration file on SIGHUP.
 pub(super) fn guard(config: &Config, jobs: &Supervisor) -> anyhow::Result<Arc<Guard>> {
     let guard = Arc::new(Guard::new(config.outbound.list()?));
-    let (reloaded, path) = (Arc::clone(&guard), config.path.clone());
+    let (reloaded, started) = (Arc::clone(&guard), Arc::new(config.clone()));
     jobs.spawn("allow-list-reload", Schedule::OnEvent, move || {
-        reload_on_hangup(Arc::clone(&reloaded), path.clone())
+        reload_on_hangup(Arc::clone(&reloaded), Arc::clone(&started))
     });
     Ok(guard)
 }
 
-async fn reload_on_hangup(guard: Arc<Guard>, path: Option<PathBuf>) {
-    let (Some(path), Ok(mut hangup)) = (path, signal(SignalKind::hangup())) else { return };
+/// Also names the changed settings that SIGHUP does not apply.
+async fn reload_on_hangup(guard: Arc<Guard>, started: Arc<Config>) {
+    let (Some(path), Ok(mut hangup)) = (&started.path, signal(SignalKind::hangup())) else {
+        return;
+    };
     while hangup.recv().await.is_some() {
-        match Config::load(&path).and_then(|config| config.outbound.list()) {
+        let config = Config::load(path);
+        let settings = config.as_ref().map(|now| started.needing_restart(now)).unwrap_or_default();
+        if !settings.is_empty() {
+            let settings = settings.join(", ");
+            tracing::error!(settings, "SIGHUP does not apply these changes; restart the node");
+        }
+        match config.and_then(|config| config.outbound.list()) {
             Ok(list) => {
                 tracing::info!(
                     hosts = list.rules.len(),

@@ -152,7 +152,7 @@ pub(crate) async fn serve(
         sleep(REMOVAL_GRACE).await;
     } else if config.node.role == Role::Data && !node.return_lease().await {
         tracing::info!(
-            "no leader took the freshness lease back; revocations wait until it expires"
+            "no leader took the freshness lease back; revocations wait out the grace period"
         );
     }
     let files = deleted_files::before_exit(&assembly).await;

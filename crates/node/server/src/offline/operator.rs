@@ -9,6 +9,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::name::CallerName;
 use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
+use twinkeep_keyring::recovery_file;
 use twinkeep_orders::order::is_recovery;
 use twinkeep_orders::{AdminOrderFile, NodeList, OrderFile, RecoveryOrderFile, RootOrderFile};
 
@@ -56,7 +57,8 @@ fn generate(path: &Path) -> anyhow::Result<Identity> {
 
 /// Reads an operator's key file.
 pub(super) fn identity(path: &Path) -> anyhow::Result<Identity> {
-    let text = input::secret(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = recovery_file::read(path, None)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     let line = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
     line.and_then(Identity::parse)
         .with_context(|| format!("{} contains no operator key", path.display()))

@@ -113,6 +113,10 @@ impl ControlPlane for Control {
         }
     }
 
+    fn keep_serving_left(&self) -> std::time::Duration {
+        self.node.keep_serving_left()
+    }
+
     async fn everywhere(
         &self,
         index: u64,
@@ -123,6 +127,8 @@ impl ControlPlane for Control {
         let laggard = |laggard: twinkeep_raft::Laggard| Laggard {
             node: laggard.node,
             lease_left_ms: laggard.lease_left_ms,
+            synced_index: laggard.synced_index,
+            has_stopped: laggard.has_stopped,
         };
         Ok(laggards.into_iter().map(laggard).collect())
     }

@@ -108,10 +108,11 @@ impl CallerIssuer for Issuer {
         caller: &CallerName,
         csr_pem: &str,
         lifetime: Duration,
+        is_final: bool,
     ) -> Result<Issued, IssueError> {
         let key = requested_key(csr_pem)?;
         let authority = self.callers(state)?;
-        let validity = self.validity(lifetime).until(authority.not_after_unix());
+        let validity = self.validity(lifetime).until(authority.not_after_unix()).final_if(is_final);
         let certificate = authority.issue_caller(&key, caller.clone(), validity).map_err(failed)?;
         let endpoint_roots = trusted_roots::<Endpoints>(state, &cluster(state)?).map_err(failed)?;
         Ok(Issued {

@@ -52,8 +52,8 @@ impl History {
             34..36 => self.toggle(
                 Kind::Caller,
                 "role",
-                "admin access grant $name --role KEY_USER",
-                "admin access revoke $name --role KEY_USER",
+                "admin access grant $name --role KEY_USER --cluster-wide",
+                "admin access revoke $name --role KEY_USER --cluster-wide",
             ),
             36..38 => self.move_alias(),
             38 => self.rotate_root(),
@@ -98,7 +98,7 @@ impl History {
                 own
             }
             Kind::Caller => {
-                incident.run(&format!("admin access grant {own} --role AUDITOR"))?;
+                incident.run(&format!("admin access grant {own} --role AUDITOR --cluster-wide"))?;
                 own
             }
             Kind::Token => incident.create_token(&own)?,

@@ -1,16 +1,16 @@
 //! Files that hold one token, JWT, secret id or certificate.
 
-use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use rustix::process::geteuid;
 use twinkeep_files::input;
+use twinkeep_sysmem::draft::{self, Contents, Draft, Existing, folder_of};
 
 use crate::ui::exit::Usage;
-use crate::ui::output::{is_stream, named_file, replace_with, shown};
+use crate::ui::output::{is_stream, named_file, replace, shown};
 
 /// Reads a credential from a file, or for `-` from standard input. Without a path it is empty.
 pub(super) fn read_secret(path: Option<&Path>) -> anyhow::Result<String> {
@@ -28,45 +28,52 @@ pub(super) fn read_secret(path: Option<&Path>) -> anyhow::Result<String> {
 
 /// Tests a file's directory before the call, because a credential cannot be fetched again.
 pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
-    ensure!(!path.is_dir(), "cannot write {}: it is a directory", shown(path));
-    check_not_planted(path)?;
-    if !is_stream(path) {
-        tempfile::tempfile_in(folder(path))
-            .and_then(|new| keep_access(path, &new))
-            .with_context(|| format!("cannot write {}", shown(path)))?;
-    }
-    Ok(())
+    prepare(path, Contents::Secret).map(drop)
 }
 
 pub(super) fn write_secret(path: &Path, secret: &str) -> anyhow::Result<()> {
-    write(path, format!("{secret}\n").as_bytes())
+    write(path, format!("{secret}\n").as_bytes(), Contents::Secret)
 }
 
-/// Creates a file that only its owner can read, or replaces one so that its readers stay the same.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+/// Returns the file to replace for a certificate, which is often reached through a symbolic link,
+/// and tests its directory.
+pub(super) fn certificate_target(path: &Path) -> anyhow::Result<PathBuf> {
+    let target = draft::follow(path).with_context(|| format!("cannot read {}", shown(path)))?;
+    prepare(&target, Contents::Public).map(|_| target)
+}
+
+pub(super) fn write_certificate(path: &Path, chain: &str) -> anyhow::Result<()> {
+    write(path, chain.as_bytes(), Contents::Public)
+}
+
+/// Creates a file that only its owner can read, or replaces one so that its readers keep access.
+fn write(path: &Path, bytes: &[u8], contents: Contents) -> anyhow::Result<()> {
+    let Some(new) = prepare(path, contents)? else { return replace(path, bytes, 0o600) };
+    new.commit(bytes, Existing::Replace).with_context(|| format!("cannot write {}", shown(path)))
+}
+
+/// Returns the path's next file, or `None` for a device or pipe.
+fn prepare(path: &Path, contents: Contents) -> anyhow::Result<Option<Draft>> {
+    ensure!(!path.is_dir(), "cannot write {}: it is a directory", shown(path));
+    // Read before the check, so that a file that appears after the check is not imitated.
+    let (old, is_stream) = (path.metadata().ok(), is_stream(path));
     check_not_planted(path)?;
-    replace_with(path, bytes, 0o600, |new| keep_access(path, new))
-}
-
-/// Returns the file to replace for a certificate, which is often reached through a symbolic link.
-pub(super) fn link_target(path: &Path) -> anyhow::Result<PathBuf> {
-    let found = path.symlink_metadata().with_context(|| format!("cannot read {}", shown(path)))?;
-    if !found.is_symlink() {
-        return Ok(path.to_owned());
-    }
-    // That user could make root overwrite any file.
-    ensure!(
-        !geteuid().is_root() || found.uid() == 0,
-        "{} is another user's symbolic link; give the file's own path, or run as that user",
-        shown(path)
-    );
-    path.canonicalize().with_context(|| format!("cannot read {}", shown(path)))
+    let create = || -> io::Result<Draft> {
+        let new = Draft::create(path, 0o600)?;
+        if let Some(old) = old {
+            // The mode of an empty file, as from `touch`, was not chosen for a credential.
+            let mask = if old.len() == 0 { 0o700 } else { 0o777 };
+            new.keep_access(&old, old.mode() & mask, contents)?;
+        }
+        Ok(new)
+    };
+    (!is_stream).then(create).transpose().with_context(|| format!("cannot write {}", shown(path)))
 }
 
 /// Refuses a path that another user may have prepared, to get the credential or to damage a disk.
 fn check_not_planted(path: &Path) -> anyhow::Result<()> {
     // Anyone can create a file or a pipe in a directory such as /tmp, and wait for a credential.
-    let is_shared = folder(path).metadata().is_ok_and(|found| found.mode() & 0o002 != 0);
+    let is_shared = folder_of(path).metadata().is_ok_and(|found| found.mode() & 0o002 != 0);
     let is_foreign = path.symlink_metadata().is_ok_and(|found| found.uid() != geteuid().as_raw());
     ensure!(
         !(is_shared && is_foreign),
@@ -82,31 +89,10 @@ fn check_not_planted(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
-}
-
-/// Gives `new` the owner, group and mode of the file at `path`, if there is one.
-fn keep_access(path: &Path, new: &File) -> io::Result<()> {
-    let Some(old) = path.metadata().ok().filter(|old| old.is_file()) else { return Ok(()) };
-    let own = new.metadata()?;
-    // Checked again, because the file may have appeared since.
-    check_not_planted(path).map_err(io::Error::other)?;
-    if (old.uid(), old.gid()) != (own.uid(), own.gid()) {
-        fchown(new, Some(old.uid()), Some(old.gid())).map_err(|error| {
-            let remedy = "run the command as root, or delete the file first";
-            io::Error::other(format!("cannot keep its owner and group: {error}; {remedy}"))
-        })?;
-    }
-    // The mode of an empty file, as from `touch`, was not chosen for a credential.
-    let mask = if old.len() == 0 { 0o700 } else { 0o777 };
-    new.set_permissions(Permissions::from_mode(old.mode() & mask))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::os::unix::fs::{chown, lchown, symlink};
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{PermissionsExt as _, chown, lchown, symlink};
 
     use super::*;
 
@@ -143,12 +129,12 @@ mod tests {
         symlink(&file, &link).unwrap();
         symlink("/dev/null", &stream).unwrap();
         fs::set_permissions(folder.path(), Permissions::from_mode(0o1777)).unwrap();
-        assert_eq!(link_target(&link).unwrap(), file.canonicalize().unwrap());
+        assert_eq!(certificate_target(&link).unwrap(), file);
         write_secret(&stream, "token").unwrap();
 
         // Only root can give a link away.
         let is_given = [&link, &stream].iter().all(|path| lchown(path, Some(4201), None).is_ok());
-        assert_eq!(link_target(&link).is_err(), is_given);
+        assert_eq!(certificate_target(&link).is_err(), is_given);
         assert_eq!(check_writable(&stream).is_err(), is_given);
         assert_eq!(write_secret(&stream, "token").is_err(), is_given);
     }

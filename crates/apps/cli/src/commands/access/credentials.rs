@@ -39,6 +39,9 @@ pub(crate) enum Command {
         /// Leave the other certificates in its chain of renewals valid.
         #[arg(long)]
         only_this: bool,
+        /// Revoke the serial number even if no certificate with it is on record.
+        #[arg(long)]
+        unrecorded: bool,
     },
     /// Renew your own certificate. Without --out, its file is replaced and its key is kept.
     RenewCertificate {
@@ -112,7 +115,7 @@ impl Command {
             Self::ListTokens(filter) => {
                 show(format, &filter.list(client, v1::CredentialType::Token).await?)
             }
-            Self::RevokeCertificate { which, only_this } => {
+            Self::RevokeCertificate { which, only_this, unrecorded } => {
                 let request = match which.parse::<Serial>() {
                     Ok(serial) if !Path::new(&which).exists() => v1::RevokeCertificateRequest {
                         serial: serial.to_string(),
@@ -125,15 +128,8 @@ impl Command {
                         ..Default::default()
                     },
                 };
-                let response = client
-                    .revoke_certificate(v1::RevokeCertificateRequest { only_this, ..request })
-                    .await?;
-                if response.certificates.first().is_some_and(|named| named.caller.is_empty()) {
-                    eprintln!(
-                        "twinkeep: warning: no certificate with this serial number is on record; \
-                         unless it was issued before cluster version 13, check the number"
-                    );
-                }
+                let request = v1::RevokeCertificateRequest { only_this, unrecorded, ..request };
+                let response = client.revoke_certificate(request).await?;
                 show(format, outcome!(response, Listed::of(response.certificates)))
             }
             Self::RenewCertificate { out, ttl_s } => {
@@ -212,11 +208,7 @@ async fn renew(
     // Before the call, so that no certificate is issued that cannot be saved.
     let target = match &out {
         Some(folder) => private_folder(folder).map(|()| folder.clone())?,
-        None => {
-            let target = credential_file::link_target(&certificate)?;
-            check_writable(&target)?;
-            target
-        }
+        None => credential_file::certificate_target(&certificate)?,
     };
     let csr_pem = pem::certificate_request(&key.certificate_request()?);
     let response = client
@@ -247,7 +239,7 @@ async fn renew(
             vec![certificate, key_file]
         }
         None => {
-            credential_file::write(&target, chain.as_bytes())?;
+            credential_file::write_certificate(&target, &chain)?;
             vec![certificate]
         }
     };

@@ -7,17 +7,21 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_console::formats::jwt_rules::{Rule, parse_rules};
+use twinkeep_core::policy::Glob;
 use twinkeep_files::input;
 
 use super::credentials::read_certificates;
 use super::outcome::{Deleted, outcome};
+use crate::service::lookup;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, show, shown};
 use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Accept the JWTs of a Kubernetes cluster or an OIDC provider, or replace its settings.
+    /// Accept the JWTs of a Kubernetes cluster or an OIDC provider.
+    ///
+    /// For an existing issuer, --caller and --kubernetes add a rule after the stored ones.
     #[command(name = "put-jwt-issuer")]
     PutIssuer(Box<Put>),
     /// List the JWT issuers.
@@ -79,6 +83,9 @@ pub(crate) struct Put {
     /// redirect them. It gives no access.
     #[arg(long, value_name = "INSTANCE", value_parser = not_empty, conflicts_with = "rules_file")]
     default_instance: Option<String>,
+    /// Store only these rules and settings, and remove the issuer's others.
+    #[arg(long)]
+    replace: bool,
 }
 
 pub(super) fn claim(text: &str) -> Result<v1::JwtClaim, &'static str> {
@@ -102,11 +109,9 @@ impl Put {
             .iter()
             .any(|start| self.issuer.starts_with(start));
         if is_eks && self.jwks_file.is_some() {
-            eprintln!(
-                "twinkeep: warning: Amazon EKS rotates its signing key every 7 days, and its \
-                 tokens will then be refused; omit --jwks-file, so that nodes fetch the current \
-                 keys"
-            );
+            let text = "Amazon EKS rotates its signing key every 7 days, and its tokens would then \
+                        be refused; omit --jwks-file, so that nodes fetch the current keys";
+            return Err(Usage(text.to_owned()).into());
         }
         let rules = match (self.rules_file, self.caller) {
             _ if self.logins_only => Vec::new(),
@@ -143,14 +148,53 @@ impl Put {
     }
 }
 
+/// Puts the stored rules before an issuer's only rule. If that rule would have no effect there, or
+/// would loosen a stored one, it stays alone, and the cluster names what that removes. The cluster
+/// also refuses the request if another rule is added meanwhile.
+async fn keep_stored_rules(client: &Client, issuer: &mut v1::JwtIssuer) -> anyhow::Result<()> {
+    let all = client.list_jwt_issuers(v1::ListJwtIssuersRequest::default()).await?.issuers;
+    let stored = all.into_iter().find(|one| one.name == issuer.name);
+    let (Some(v1::JwtIssuer { mut rules, .. }), [new]) = (stored, &mut issuer.rules[..]) else {
+        return Ok(());
+    };
+    new.default_instance_id = lookup::instance_id(client, &new.default_instance_id).await?;
+    let is_same = |old: &v1::JwtRule| {
+        old.caller == new.caller && matches_all_of(old, new) && matches_all_of(new, old)
+    };
+    let conflicts = |old: &v1::JwtRule| {
+        matches_all_of(old, new) || old.caller == new.caller && matches_all_of(new, old)
+    };
+    match rules.iter().position(is_same) {
+        Some(at) => rules[at] = new.clone(),
+        None if rules.iter().any(conflicts) => return Ok(()),
+        None => rules.push(new.clone()),
+    }
+    issuer.rules = rules;
+    Ok(())
+}
+
+/// Tells whether `wide` matches every token that `narrow` matches.
+fn matches_all_of(wide: &v1::JwtRule, narrow: &v1::JwtRule) -> bool {
+    wide.claims.iter().all(|wide| {
+        let pattern = Glob::new(wide.pattern.clone());
+        narrow.claims.iter().any(|one| one.name == wide.name && pattern.matches(&one.pattern))
+    })
+}
+
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
             Self::PutIssuer(put) => {
-                let issuer = put.wire()?;
+                let replace = put.replace;
+                let adds_rule = !replace && (put.caller.is_some() || put.kubernetes);
+                let mut issuer = put.wire()?;
+                if adds_rule {
+                    keep_stored_rules(client, &mut issuer).await?;
+                }
                 let response = client
                     .put_jwt_issuer(v1::PutJwtIssuerRequest {
                         issuer: Some(issuer),
+                        replace,
                         ..Default::default()
                     })
                     .await?;

@@ -36,12 +36,8 @@ pub(crate) struct Login {
     /// The role's mount. Default: approle or jwt.
     #[arg(long, value_parser = not_empty)]
     mount: Option<String>,
-    /// The role's instance, by id or name.
-    #[arg(long, value_parser = not_empty)]
-    instance: Option<String>,
-    /// Ignore the context's default instance, because the role belongs to the cluster.
-    #[arg(long, conflicts_with = "instance")]
-    cluster_wide: bool,
+    #[command(flatten)]
+    scope: crate::invocation::Scope,
     /// Write the token to this file, with mode 0600, instead of storing it in the context.
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -72,7 +68,7 @@ impl Login {
             .into());
         }
         let request = v1::LoginRequest {
-            instance_id: self.instance.filter(|_| !self.cluster_wide).unwrap_or_default(),
+            instance_id: self.scope.instance().to_owned(),
             mount: self.mount.unwrap_or_default(),
             role_id: self.role_id.unwrap_or_default(),
             secret_id: read_secret(self.secret_id_file.as_deref())?,

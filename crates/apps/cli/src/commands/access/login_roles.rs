@@ -8,11 +8,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1::ErrorReason;
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::{Client, v1};
 
-use self::settings::{Setting, Settings, dropped, remove_claim};
+use self::settings::{Setting, Settings, remove_claim};
 use super::local_access::Before;
 use super::outcome::{Deleted, outcome};
+use crate::invocation::Scope;
 use crate::service::instance_names;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, duration, plain, show};
@@ -24,8 +25,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create a role, or replace all of its settings. It is an AppRole unless --issuer or
-    /// --source-caller is given. A warning names each restriction that the role loses.
+    /// Create a role, or set all of its settings. It is an AppRole unless --issuer or
+    /// --source-caller is given.
+    ///
+    /// The tokens of a role that is --cluster-wide have all of their caller's access.
     Put(Box<Put>),
     /// Change some settings of a role, and keep the others.
     ///
@@ -38,17 +41,6 @@ pub(crate) enum Command {
     List(Scope),
     /// Delete a role with its secret ids, and end its tokens.
     Delete(Which),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Scope {
-    /// The instance, by id or name; needed if you have access to several.
-    #[arg(long, value_parser = not_empty)]
-    instance: Option<String>,
-    /// The whole cluster instead of an instance. Such a role's tokens have all of their caller's
-    /// access.
-    #[arg(long, conflicts_with = "instance")]
-    cluster_wide: bool,
 }
 
 /// Identifies a role.
@@ -72,6 +64,9 @@ pub(crate) struct Put {
     caller: String,
     #[command(flatten)]
     settings: Settings,
+    /// Store the role even if it loses a restriction, or gets another caller, method or claim.
+    #[arg(long)]
+    replace: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -102,45 +97,31 @@ fn mount_and_name(text: &str) -> Result<(String, String), &'static str> {
     Ok((mount.to_owned(), name.to_owned()))
 }
 
-impl Scope {
-    fn wire(self) -> v1::LoginRoleName {
-        // `instance` may be the context's default.
-        let instance_id = self.instance.filter(|_| !self.cluster_wide).unwrap_or_default();
-        v1::LoginRoleName { instance_id, cluster_wide: self.cluster_wide, ..Default::default() }
-    }
+fn scope_name(scope: &Scope) -> v1::LoginRoleName {
+    let (instance_id, cluster_wide) = (scope.instance().to_owned(), scope.is_cluster_wide());
+    v1::LoginRoleName { instance_id, cluster_wide, ..Default::default() }
 }
 
 impl Which {
     pub(super) fn wire(self) -> v1::LoginRoleName {
-        v1::LoginRoleName { mount: self.role.0, name: self.role.1, ..self.scope.wire() }
+        v1::LoginRoleName { mount: self.role.0, name: self.role.1, ..scope_name(&self.scope) }
     }
 }
 
 impl Put {
-    async fn run(self, client: &Client) -> anyhow::Result<Stored> {
-        let name = self.which.wire();
-        let mut role = v1::LoginRole {
-            name: Some(name.clone()),
-            caller: self.caller,
-            ..self.settings.blank()
-        };
+    async fn run(self, client: &Client) -> anyhow::Result<v1::PutLoginRoleResponse> {
+        let (name, caller) = (Some(self.which.wire()), self.caller);
+        let mut role = v1::LoginRole { name, caller, ..self.settings.blank() };
         self.settings.apply(&mut role)?;
-        let request = async || {
-            let old = match find(client, &name).await {
-                Err(error) if error.reason() == Some(ErrorReason::NotFound) => None,
-                // A Deny of the list need not stop the change.
-                Err(Error::Denied(_)) => return Ok((None, put_request(role.clone(), None))),
-                found => found?,
-            };
-            let etag = Some(old.as_ref().map(|old| old.etag.clone()).unwrap_or_default());
-            Ok((old, put_request(role.clone(), etag)))
-        };
-        store(client, request).await
+        let (role, replace) = (Some(role), self.replace);
+        let request = v1::PutLoginRoleRequest { role, replace, ..Default::default() };
+        Ok(client.put_login_role(request).await?)
     }
 }
 
 impl Update {
-    async fn run(self, client: &Client) -> anyhow::Result<Stored> {
+    /// Changes the stored role, and starts again if another writer came first.
+    async fn run(self, client: &Client) -> anyhow::Result<v1::PutLoginRoleResponse> {
         if self.settings == Settings::default()
             && self.caller.is_none()
             && self.clear.is_empty()
@@ -148,53 +129,34 @@ impl Update {
         {
             return Err(Usage("give a setting to change, such as --ttl".to_owned()).into());
         }
-        let name = self.which.wire();
-        let request = async || {
-            let mut role = find(client, &name).await?.context("the response has no role")?;
+        let find =
+            v1::ListLoginRolesRequest { filter: Some(self.which.wire()), ..Default::default() };
+        let mut attempts = 0;
+        loop {
+            let found = client.list_login_roles(find.clone()).await?.roles.pop();
+            let mut role = found.context("the response has no role")?;
             self.clear.iter().for_each(|setting| setting.clear(&mut role));
             self.removed_claims.iter().try_for_each(|claim| remove_claim(&mut role, claim))?;
             self.settings.apply(&mut role)?;
             role.caller = self.caller.clone().unwrap_or(role.caller);
-            let etag = Some(std::mem::take(&mut role.etag));
-            Ok((
-                None,
-                v1::PutLoginRoleRequest { keep_needs_instance: true, ..put_request(role, etag) },
-            ))
-        };
-        store(client, request).await
-    }
-}
-
-fn put_request(role: v1::LoginRole, expected_etag: Option<String>) -> v1::PutLoginRoleRequest {
-    v1::PutLoginRoleRequest { role: Some(role), expected_etag, ..Default::default() }
-}
-
-async fn find(client: &Client, name: &v1::LoginRoleName) -> Result<Option<v1::LoginRole>, Error> {
-    let request = v1::ListLoginRolesRequest { filter: Some(name.clone()), ..Default::default() };
-    Ok(client.list_login_roles(request).await?.roles.pop())
-}
-
-/// The role that a change has replaced, if its dropped restrictions are reported, and the response.
-type Stored = (Option<v1::LoginRole>, v1::PutLoginRoleResponse);
-
-/// Sends a request that is built from the stored role, and builds it again if another writer came
-/// first.
-async fn store(
-    client: &Client,
-    request: impl AsyncFn() -> anyhow::Result<(Option<v1::LoginRole>, v1::PutLoginRoleRequest)>,
-) -> anyhow::Result<Stored> {
-    let mut attempts = 0;
-    loop {
-        let (old, request) = request().await?;
-        attempts += 1;
-        match client.put_login_role(request).await {
-            Err(error)
-                if error.reason() == Some(ErrorReason::RevisionMismatch)
-                    && attempts < ATTEMPTS_MAX =>
-            {
-                tokio::time::sleep(RETRY_PAUSE * attempts).await;
+            let request = v1::PutLoginRoleRequest {
+                expected_etag: Some(std::mem::take(&mut role.etag)),
+                role: Some(role),
+                keep_needs_instance: true,
+                // The flags name every setting that changes.
+                replace: true,
+                ..Default::default()
+            };
+            attempts += 1;
+            match client.put_login_role(request).await {
+                Err(error)
+                    if error.reason() == Some(ErrorReason::RevisionMismatch)
+                        && attempts < ATTEMPTS_MAX =>
+                {
+                    tokio::time::sleep(RETRY_PAUSE * attempts).await;
+                }
+                result => return Ok(result?),
             }
-            result => return Ok((old, result?)),
         }
     }
 }
@@ -203,37 +165,14 @@ async fn show_stored(
     client: &Client,
     format: Format,
     before: Option<Before>,
-    (old, response): Stored,
+    response: v1::PutLoginRoleResponse,
 ) -> anyhow::Result<()> {
     let role = response.role.unwrap_or_default();
-    let has_new_caller = old.as_ref().is_none_or(|old| old.caller != role.caller);
-    let dropped_restrictions = old.map(|old| dropped(&old, &role)).unwrap_or_default();
-    for restriction in &dropped_restrictions {
-        eprintln!("twinkeep: warning: dropped a restriction: {}", plain(restriction));
-    }
-    if !dropped_restrictions.is_empty() {
-        eprintln!(
-            "twinkeep: `access login-role update` sets it again, and keeps the other settings"
-        );
-    }
     instance_names::load(client, format).await;
-    if let Some(before) = before.filter(|_| has_new_caller) {
+    if let Some(before) = before {
         before.warn(client, &role).await;
     }
-    show(format, outcome!(response, Changed { role: View::of(role), dropped_restrictions }))
-}
-
-#[derive(Serialize)]
-struct Changed {
-    #[serde(flatten)]
-    role: View,
-    dropped_restrictions: Vec<String>,
-}
-
-impl Show for Changed {
-    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.role.table(out)
-    }
+    show(format, outcome!(response, View::of(role)))
 }
 
 impl Command {
@@ -256,7 +195,9 @@ impl Command {
                 instance_names::load(client, format).await;
                 show(format, &role)
             }
-            Self::List(scope) => show(format, &Listed { roles: list(client, scope.wire()).await? }),
+            Self::List(scope) => {
+                show(format, &Listed { roles: list(client, scope_name(&scope)).await? })
+            }
             Self::Delete(which) => {
                 let deleted = format!("{}/{}", which.role.0, which.role.1);
                 let request =

@@ -10,6 +10,7 @@ mod local_access;
 pub(crate) mod login;
 mod login_roles;
 mod outcome;
+mod own_allows;
 mod policies;
 mod secret_ids;
 pub(crate) mod vault_file;
@@ -18,10 +19,12 @@ mod who_can;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use serde::Serialize;
 use twinkeep_client::{Client, Error, v1};
+use twinkeep_core::credential::is_final_by_default;
 use twinkeep_files::input;
 use twinkeep_pki::{PrivateKey, pem};
 
@@ -29,11 +32,13 @@ pub(crate) use self::access_points::AccessPoint;
 pub(crate) use self::credentials::read_certificates;
 use self::defaults::Defaults;
 use crate::context::{CallerFiles, Context};
+use crate::invocation::Scope;
 use crate::service::{instance_names, lookup};
 use crate::system::private::{private_folder, write_private};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named;
 use crate::ui::output::{Show, columns, replace, show, time};
+use crate::ui::parse::not_empty;
 
 /// Manages callers' roles, policies and credentials.
 #[derive(Debug, clap::Subcommand)]
@@ -86,9 +91,13 @@ pub(crate) struct Issue {
     #[arg(long = "ttl", value_name = "DURATION")]
     #[arg(default_value = "30d", value_parser = credentials::certificate_ttl_s)]
     ttl_s: u64,
-    /// Make the expiry final. Otherwise the holder can renew the certificate again and again.
+    /// Make the expiry final. This is the default for a --ttl of up to 7 days.
     #[arg(long)]
     not_renewable: bool,
+    /// Let the holder renew the certificate again and again. This is the default for a --ttl of
+    /// more than 7 days.
+    #[arg(long, conflicts_with = "not_renewable")]
+    renewable: bool,
 }
 
 /// The role to grant, its caller and its scope.
@@ -100,7 +109,7 @@ pub(crate) struct Change {
     #[arg(long = "role", value_parser = v1::Role::parse, required = true)]
     roles: Vec<v1::Role>,
     #[command(flatten)]
-    scope: Scope,
+    scope: GrantScope,
 }
 
 /// The roles to revoke, their caller and their scope.
@@ -112,30 +121,21 @@ pub(crate) struct Revoke {
     #[arg(long = "role", value_parser = v1::Role::parse, required_unless_present = "all")]
     roles: Vec<v1::Role>,
     #[command(flatten)]
-    scope: Scope,
-    /// Revoke the roles in every scope; without --role, revoke every role. Requires a cluster-wide
-    /// admin.
-    #[arg(long, conflicts_with_all = ["instance", "key"])]
+    scope: GrantScope,
+    /// Revoke the roles in every scope. Without --role, revoke every role and every Allow in the
+    /// caller's policies, and fail while another policy allows it. Requires a cluster-wide admin.
+    #[arg(long, conflicts_with_all = ["instance", "cluster_wide", "key"])]
     all: bool,
 }
 
-/// The scope of roles; by default the whole cluster.
+/// The scope of roles.
 #[derive(Debug, clap::Args)]
-struct Scope {
-    /// Limit the roles to an instance, by id or name.
-    #[arg(long, value_parser = not_empty, conflicts_with = "key")]
-    instance: Option<String>,
-    /// Limit the roles to a key.
-    #[arg(long, value_parser = not_empty)]
+struct GrantScope {
+    #[command(flatten)]
+    scope: Scope,
+    /// Only this key.
+    #[arg(long, value_parser = not_empty, conflicts_with_all = ["instance", "cluster_wide"])]
     key: Option<String>,
-}
-
-/// An unset shell variable must not widen a grant to the whole cluster.
-fn not_empty(text: &str) -> Result<String, &'static str> {
-    match text.trim() {
-        "" => Err("the value is empty; give a name or id, or omit the option"),
-        text => Ok(text.to_owned()),
-    }
 }
 
 impl Access {
@@ -181,10 +181,9 @@ impl Access {
     }
 }
 
-impl Scope {
+impl GrantScope {
     async fn grants(&self, client: &Client, roles: &[v1::Role]) -> anyhow::Result<Vec<v1::Grant>> {
-        let instance_id =
-            lookup::instance_id(client, self.instance.as_deref().unwrap_or_default()).await?;
+        let instance_id = lookup::instance_id(client, self.scope.instance()).await?;
         let key_id = lookup::key_id(client, self.key.as_deref().unwrap_or_default()).await?;
         let grant = |role: &v1::Role| v1::Grant {
             role: (*role).into(),
@@ -200,13 +199,6 @@ impl Revoke {
         let (before, grants) = match self.all {
             true => {
                 let held = held(client, &self.caller).await?;
-                if held.revision == 0 {
-                    let text = format!(
-                        "{} has never had a role; check the name with `twinkeep access list`",
-                        self.caller
-                    );
-                    return Err(Error::Precondition(text.into()).into());
-                }
                 let mut grants: Vec<_> =
                     held.grants.iter().filter(|grant| self.names(grant.role)).cloned().collect();
                 if grants.is_empty() {
@@ -224,23 +216,41 @@ impl Revoke {
                 self.scope.grants(client, &self.roles).await?,
             ),
         };
+        if before.as_ref().is_some_and(|held| held.revision == 0) {
+            let text = format!(
+                "{} has never had a role; check the name with `twinkeep access list`",
+                self.caller
+            );
+            return Err(Error::Precondition(text.into()).into());
+        }
         let before = before.as_ref().map(Binding::of);
         let request = v1::RevokeRolesRequest {
             caller: self.caller.clone(),
             grants: grants.clone(),
             ..Default::default()
         };
-        let response = client.revoke_roles(request).await?;
+        let mut response = client.revoke_roles(request).await?;
+        let ends_all_access = self.all && self.roles.is_empty();
+        let mut policy_count = before.as_ref().and_then(|before| before.policy_count);
+        let mut lost_allows = false;
+        if ends_all_access {
+            if let Some(reach) = own_allows::remove(client, &self.caller).await? {
+                ((response.effective_everywhere, response.pending_in), lost_allows) = (reach, true);
+            }
+            policy_count = Binding::of(&held(client, &self.caller).await?).policy_count;
+        }
         instance_names::load(client, context.format()).await;
         let left = response.binding.iter().flat_map(|binding| &binding.grants);
         let left: Vec<_> = left.filter(|grant| self.names(grant.role)).map(Grant::of).collect();
-        let policy_count = before.as_ref().and_then(|before| before.policy_count);
+        if let Some(count) = policy_count.filter(|_| ends_all_access) {
+            own_allows::check_none_left(client, &self.caller, count).await?;
+        }
         let after =
             response.binding.as_ref().map(|after| Binding { policy_count, ..Binding::of(after) });
         let taken =
             before.as_ref().zip(after.as_ref()).and_then(|(before, after)| before.lost(after));
         let revoked = Some(Revoked {
-            taken,
+            taken: if lost_allows { Some(true) } else { taken },
             effect: Effect::of(response.effective_everywhere, response.pending_in),
         });
         let durability = Some(v1::Durability::name(response.durability));
@@ -248,7 +258,7 @@ impl Revoke {
             context.format(),
             &Bindings { bindings: after.into_iter().collect(), durability, revoked },
         )?;
-        if policy_count.is_some() {
+        if policy_count.is_some() && !ends_all_access {
             eprintln!(
                 "twinkeep: policies may still allow {} access; see `twinkeep access list-policies`",
                 self.caller
@@ -292,8 +302,8 @@ impl Revoke {
         };
         if let Some(grant) = asked.iter().map(Grant::of).find(is_wrong_scope) {
             let text = format!(
-                "{caller} does not have {}, but still has {kept}; name that scope with --key or \
-                 --instance, or pass --all",
+                "{caller} does not have {}, but still has {kept}; name that scope with --key, \
+                 --instance or --cluster-wide, or pass --all",
                 grant.describe()
             );
             return Err(Error::Precondition(text.into()).into());
@@ -343,7 +353,9 @@ impl Issue {
             caller: self.caller.clone(),
             csr_pem,
             lifetime_s: self.ttl_s,
-            not_renewable: self.not_renewable,
+            // A node of the previous release does not know the default.
+            not_renewable: self.not_renewable || !self.renewable && is_final_by_default(self.ttl_s),
+            renewable: self.renewable,
             ..Default::default()
         };
         let response = client.issue_caller_certificate(request).await;
@@ -370,7 +382,18 @@ impl Issue {
         }
         let defaults =
             Defaults::named(client, issuer.format(), response.default_instance_ids).await;
-        Ok(Issued { caller, certificate, private_key, root, not_after, defaults, context, options })
+        let renewable = !response.not_renewable;
+        Ok(Issued {
+            caller,
+            certificate,
+            private_key,
+            root,
+            not_after,
+            renewable,
+            defaults,
+            context,
+            options,
+        })
     }
 }
 
@@ -382,6 +405,7 @@ struct Issued {
     private_key: Option<PathBuf>,
     root: PathBuf,
     not_after: String,
+    renewable: bool,
     #[serde(flatten)]
     defaults: Defaults,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -398,6 +422,7 @@ impl Show for Issued {
         }
         writeln!(out, "root         {}", self.root.display())?;
         writeln!(out, "valid until  {}", self.not_after)?;
+        writeln!(out, "renewable    {}", if self.renewable { "yes" } else { "no" })?;
         self.defaults.table(out)?;
         if let Some(context) = &self.context {
             writeln!(out, "context      {} (use it with --config)", context.display())?;
@@ -416,14 +441,25 @@ impl Show for Issued {
             self.caller
         )?;
         writeln!(out, "  twinkeep{} access list", self.options)?;
-        writeln!(out, "  twinkeep{} access grant {} --role ROLE", self.options, self.caller)
+        let Self { options, caller, .. } = self;
+        writeln!(out, "  twinkeep{options} access grant {caller} --role ROLE --instance INSTANCE")
     }
 }
 
-/// Returns what a caller holds, as far as the node that is asked knows.
+/// Returns what a caller holds, as far as the node that is asked knows. It waits briefly for a
+/// first grant that another node has acknowledged.
 async fn held(client: &Client, caller: &str) -> anyhow::Result<v1::RoleBinding> {
-    let found = all(client).await?.into_iter().find(|binding| binding.caller == caller);
-    Ok(found.unwrap_or_else(|| v1::RoleBinding { caller: caller.to_owned(), ..Default::default() }))
+    let request = v1::ListRoleBindingsRequest { caller: caller.to_owned(), ..Default::default() };
+    let began = Instant::now();
+    loop {
+        if let Some(found) = client.list_role_bindings(request.clone()).await?.bindings.pop() {
+            return Ok(found);
+        }
+        if began.elapsed() >= lookup::REPLICATION_WAIT_MAX {
+            return Ok(v1::RoleBinding { caller: request.caller, ..Default::default() });
+        }
+        tokio::time::sleep(lookup::POLL_INTERVAL).await;
+    }
 }
 
 async fn all(client: &Client) -> anyhow::Result<Vec<v1::RoleBinding>> {
@@ -651,13 +687,14 @@ mod tests {
             private_key: None,
             root: "endpoint-root.pem".into(),
             not_after: "2027-01-15T08:00:00Z".to_owned(),
+            renewable: true,
             defaults: Defaults::default(),
             context: None,
             options: " --as admin".to_owned(),
         };
         let text = table(&issued);
         assert!(text.contains("\n  twinkeep --as admin access list\n"), "{text}");
-        let grant = "\n  twinkeep --as admin access grant ann --role ROLE\n";
+        let grant = "\n  twinkeep --as admin access grant ann --role ROLE --instance INSTANCE\n";
         assert!(text.ends_with(grant), "{text}");
     }
 }

@@ -7,13 +7,15 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::v1::ErrorReason;
+use twinkeep_client::{Client, Detail, Error, v1};
 use twinkeep_files::input;
 use twinkeep_files::text::plain;
 
 use super::outcome::{Deleted, outcome};
 use super::vault_policy::is_vault_policy;
 use super::{Grant, vault_file};
+use crate::invocation::Scope;
 use crate::service::instance_names;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, named_file, safe_json, show, shown};
@@ -22,7 +24,10 @@ use crate::ui::parse::pair;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Attach a policy to a caller, key or secret, or replace it.
+    /// Attach a policy to a caller, key or secret.
+    ///
+    /// A template is added to the stored policy. A file must keep every stored statement, unless
+    /// --replace is given.
     #[command(
         name = "put-policy",
         group = clap::ArgGroup::new("content").required(true),
@@ -49,6 +54,9 @@ pub(crate) enum Command {
         /// A caller that a key's or secret's template allows. Can be repeated.
         #[arg(long = "principal", value_name = "CALLER", conflicts_with_all = ["file", "caller"])]
         principals: Vec<String>,
+        /// Store only this file or template, and remove the policy's other statements.
+        #[arg(long)]
+        replace: bool,
         /// Only check the policy, and show the actions that each statement applies to.
         #[arg(long)]
         dry_run: bool,
@@ -64,6 +72,8 @@ pub(crate) enum Command {
     Delete(Target),
     /// List policies, by default all of the cluster's.
     #[command(name = "list-policies")]
+    #[command(mut_arg("instance", |arg| arg.help("Only those in this instance, by id or name")))]
+    #[command(mut_arg("cluster_wide", |arg| arg.help("Only those for the whole cluster")))]
     ListAll(Target),
     /// Say whether a caller is allowed an action, and which role or statement decides.
     Explain {
@@ -72,17 +82,17 @@ pub(crate) enum Command {
         /// The action, such as Decrypt or GetSecretValue.
         action: String,
         /// The key, by id or alias.
-        #[arg(long, value_parser = not_empty, conflicts_with_all = ["secret_name", "instance"])]
+        #[arg(long, value_parser = not_empty)]
+        #[arg(conflicts_with_all = ["secret_name", "instance", "cluster_wide"])]
         key: Option<String>,
         /// The secret.
-        #[arg(long, value_name = "NAME", value_parser = not_empty)]
+        #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with = "cluster_wide")]
         secret_name: Option<String>,
         /// The login role, for an action on its secret ids.
         #[arg(long, value_name = "MOUNT/NAME", conflicts_with_all = ["key", "secret_name"])]
         login_role: Option<String>,
-        /// The instance, by id or name.
-        #[arg(long, value_parser = not_empty)]
-        instance: Option<String>,
+        #[command(flatten)]
+        scope: Scope,
         /// A pair of the call's encryption context. Can be repeated.
         #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
         encryption_context: Vec<v1::ContextPair>,
@@ -111,15 +121,14 @@ pub(crate) struct Target {
     )]
     name: Option<String>,
     /// A key, by id or alias.
-    #[arg(long, value_parser = not_empty, conflicts_with_all = ["secret_name", "instance"])]
+    #[arg(long, value_parser = not_empty)]
+    #[arg(conflicts_with_all = ["secret_name", "instance", "cluster_wide"])]
     key: Option<String>,
     /// A secret.
-    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with = "cluster_wide")]
     secret_name: Option<String>,
-    /// The instance, by id or name, of the secret or of the caller's policy. A caller's policy
-    /// without it is cluster-wide.
-    #[arg(long, value_parser = not_empty)]
-    instance: Option<String>,
+    #[command(flatten)]
+    scope: Scope,
 }
 
 impl Target {
@@ -153,7 +162,7 @@ impl Target {
             caller: self.caller.unwrap_or_default(),
             key_id: self.key.unwrap_or_default(),
             secret_name: self.secret_name.unwrap_or_default(),
-            instance_id: self.instance.unwrap_or_default(),
+            instance_id: self.scope.instance().to_owned(),
         }
     }
 }
@@ -161,7 +170,16 @@ impl Target {
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put { target, file, template, resources, principals, dry_run, accept_losses } => {
+            Self::Put {
+                target,
+                file,
+                template,
+                resources,
+                principals,
+                replace,
+                dry_run,
+                accept_losses,
+            } => {
                 let mut document = match file.as_deref().map(|path| named_file(Some(path))) {
                     Some(Some(path)) => {
                         input::text(path).with_context(|| format!("cannot read {}", shown(path)))?
@@ -183,9 +201,16 @@ impl Command {
                         template,
                         resources,
                         principals,
+                        replace,
                         ..Default::default()
                     };
-                    let preview = Preview::of(client.validate_policy(request).await?)?;
+                    let response = client.validate_policy(request).await?;
+                    if !response.removed.is_empty() {
+                        let text = format!("this would remove {}", response.removed.join(", and "));
+                        let detail = Detail::from(text).with_reason(ErrorReason::ReplaceRequired);
+                        return Err(Error::Precondition(detail).into());
+                    }
+                    let preview = Preview::of(response)?;
                     warn(&preview.warnings);
                     return show(format, &preview);
                 }
@@ -196,6 +221,7 @@ impl Command {
                         template,
                         resources,
                         principals,
+                        replace,
                         ..Default::default()
                     })
                     .await?;
@@ -241,7 +267,11 @@ impl Command {
                          access who-can`"
                     );
                 }
-                let policies = all(client, target.wire("")).await?;
+                let is_cluster_wide = target.scope.is_cluster_wide();
+                let mut policies = all(client, target.wire("")).await?;
+                policies.retain(|Policy { target, .. }| {
+                    !is_cluster_wide || target.instance_id.is_empty() && target.key_id.is_empty()
+                });
                 instance_names::load(client, format).await;
                 show(format, &Listed { policies })
             }
@@ -251,7 +281,7 @@ impl Command {
                 key,
                 secret_name,
                 login_role,
-                instance,
+                scope,
                 encryption_context,
                 source,
                 destination_instance,
@@ -259,7 +289,7 @@ impl Command {
                 let request = v1::ExplainAccessRequest {
                     caller,
                     action,
-                    instance_id: instance.unwrap_or_default(),
+                    instance_id: scope.instance().to_owned(),
                     key_id: key.unwrap_or_default(),
                     secret_name: secret_name.unwrap_or_default(),
                     login_role: login_role.unwrap_or_default(),
@@ -289,7 +319,7 @@ fn warn(warnings: &[String]) {
     }
 }
 
-async fn all(client: &Client, filter: v1::PolicyTarget) -> anyhow::Result<Vec<Policy>> {
+pub(super) async fn all(client: &Client, filter: v1::PolicyTarget) -> anyhow::Result<Vec<Policy>> {
     let (mut request, mut policies) =
         (v1::ListPoliciesRequest { filter: Some(filter), ..Default::default() }, Vec::new());
     loop {
@@ -318,6 +348,11 @@ impl Holder {
         Self { caller, name, key_id, secret_name, instance_id }
     }
 
+    pub(super) fn wire(self) -> v1::PolicyTarget {
+        let Self { caller, name, key_id, secret_name, instance_id } = self;
+        v1::PolicyTarget { caller, name, key_id, secret_name, instance_id }
+    }
+
     pub(super) fn describe(&self) -> String {
         let Self { caller, name, key_id, secret_name, instance_id } = self;
         let place = if instance_id.is_empty() {
@@ -337,9 +372,9 @@ impl Holder {
 }
 
 #[derive(Serialize)]
-struct Policy {
-    target: Holder,
-    document: Value,
+pub(super) struct Policy {
+    pub(super) target: Holder,
+    pub(super) document: Value,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -353,7 +388,7 @@ impl Policy {
         }
     }
 
-    fn statements(&self) -> &[Value] {
+    pub(super) fn statements(&self) -> &[Value] {
         match &self.document["Statement"] {
             single if single.is_object() => std::slice::from_ref(single),
             list => list.as_array().map_or(&[], Vec::as_slice),

@@ -50,20 +50,19 @@ pub(super) async fn translate(
     Ok(document.to_string())
 }
 
-/// A caller's policy cannot restrict its tokens, so a `deny` that is aimed at them is refused.
+/// A caller's policy cannot restrict its tokens, so a `deny` that would do that is refused.
 fn check_token_paths(rules: &Rules) -> Result<(), Usage> {
-    for (path, flag) in
-        [("auth/token/create", "--no-child-tokens"), ("auth/token/renew-self", "--max-ttl")]
-    {
-        let Some(pattern) = rules.denying(path) else { continue };
-        let remedy = format!("give the caller a login role with {flag}");
-        if pattern.starts_with("auth/token/") {
+    // In Vault, the policy `default` allows a renewal despite a `deny` with a wildcard.
+    for (path, start, flag) in [
+        ("auth/token/create", "", "--no-child-tokens"),
+        ("auth/token/renew-self", "auth/token/renew", "--max-ttl"),
+    ] {
+        if let Some(pattern) = rules.denying(path).filter(|pattern| pattern.starts_with(start)) {
             return Err(Usage(plain(&format!(
-                "--file: a policy cannot deny {path}; remove the path {pattern:?}, and {remedy}"
+                "--file: a policy cannot deny {path}; remove the path {pattern:?}, and give the \
+                 caller a login role with {flag}"
             ))));
         }
-        let warning = format!("path {pattern:?}: does not deny {path}; for that, {remedy}");
-        eprintln!("twinkeep: warning: {}", plain(&warning));
     }
     Ok(())
 }

@@ -3,17 +3,18 @@
 use std::io::{self, Write};
 
 use anyhow::Context as _;
-use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
 use super::credentials::Credentials;
 use super::{keys, view};
+use crate::invocation::Scope;
 use crate::service::lookup;
 use crate::ui::duration;
 use crate::ui::effect::durable;
 use crate::ui::names::Named as _;
 use crate::ui::output::{self, Format, Show, said, show};
+use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -23,7 +24,11 @@ pub(crate) enum Command {
     /// Delete an approval rule. Its approvers or the operators must approve that.
     DeleteRule(Scope),
     /// List every way to sign in, and the callers that can write secrets.
-    ListCredentials(Scope),
+    ListCredentials {
+        /// Only for this instance, by id or name.
+        #[arg(long, value_parser = not_empty)]
+        instance: Option<String>,
+    },
 }
 
 /// Create or replace an approval rule, and list the existing credentials for review.
@@ -41,19 +46,9 @@ pub(crate) struct Set {
     ttl: u32,
     #[command(flatten)]
     scope: Scope,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Scope {
-    /// The instance's id or name. Default: the whole cluster.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    instance: Option<String>,
-}
-
-impl Scope {
-    async fn instance_id(&self, client: &Client) -> anyhow::Result<String> {
-        lookup::instance_id(client, self.instance.as_deref().unwrap_or_default()).await
-    }
+    /// Store the rule even if it loses an approver, or gets a lower --required or a longer --ttl.
+    #[arg(long)]
+    replace: bool,
 }
 
 impl Command {
@@ -65,14 +60,15 @@ impl Command {
                 show(format, &Listed { rules: rules.into_iter().map(Rule::of).collect() })
             }
             Self::DeleteRule(scope) => {
-                let instance_id = scope.instance_id(client).await?;
+                let instance_id = lookup::instance_id(client, scope.instance()).await?;
                 let message = format!("deleted the approval rule of {}", view::scope(&instance_id));
                 let request = v1::DeleteApprovalRuleRequest { instance_id, ..Default::default() };
                 client.delete_approval_rule(request).await?;
                 said(format, message)
             }
-            Self::ListCredentials(scope) => {
-                show(format, &Credentials::load(client, &scope.instance_id(client).await?).await?)
+            Self::ListCredentials { instance } => {
+                let id = lookup::instance_id(client, &instance.unwrap_or_default()).await?;
+                show(format, &Credentials::load(client, &id).await?)
             }
         }
     }
@@ -83,7 +79,8 @@ impl Set {
         let approvers = self.approvers.iter().map(|text| keys::approver(text));
         let request = v1::PutApprovalRuleRequest {
             approvers: approvers.collect::<Result<_, _>>()?,
-            instance_id: self.scope.instance_id(client).await?,
+            instance_id: lookup::instance_id(client, self.scope.instance()).await?,
+            replace: self.replace,
             required: self.required,
             lifetime_s: self.ttl,
             ..Default::default()

@@ -75,6 +75,9 @@ pub(crate) struct Enable {
         default_missing_value = "true"
     )]
     alibaba_format: Option<bool>,
+    /// Stop delivering to the bucket in use, if this is another one.
+    #[arg(long)]
+    replace: bool,
 }
 
 impl Enable {
@@ -94,6 +97,7 @@ impl Enable {
             backlog_max_bytes: self.max_backlog.unwrap_or(0),
             overflow: self.when_full.unwrap_or_default().into(),
             alibaba_format: self.alibaba_format,
+            replace: self.replace,
             min_state_index: 0,
         };
         let client = context.client()?;

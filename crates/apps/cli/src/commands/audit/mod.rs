@@ -11,12 +11,12 @@ mod tail;
 pub(crate) mod values;
 mod verify;
 
-use std::process::ExitCode;
 
 pub(crate) use self::delivery::flush_before_removal;
 use self::delivery::{Disable, Enable, Scope};
 pub(crate) use self::verify::read_keys;
 use crate::context::Context;
+use crate::ui::outcome::Outcome;
 
 /// Search, deliver and verify audit records.
 #[derive(Debug, clap::Subcommand)]
@@ -48,7 +48,7 @@ pub(crate) enum Audit {
 
 impl Audit {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         match self {
             Self::Search(search) => return search.run(context).await,
             Self::Verify(verify) => return verify.run(context.format()).await,
@@ -62,7 +62,7 @@ impl Audit {
             Self::Retention(retention) => retention.run(context).await,
             Self::PublicKey { all } => public_key::run(context, all).await,
         }?;
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::Done)
     }
 }
 

@@ -1,7 +1,6 @@
 //! `twinkeep audit search`.
 
 use std::io::{self, BufWriter, Stdout, Write as _};
-use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
@@ -16,11 +15,9 @@ use super::bucket::Credential;
 use super::values;
 use crate::context::Context;
 use crate::ui::exit::Usage;
+use crate::ui::outcome::{Cause, Outcome};
 use crate::ui::output::{Format, plain, safe_json, time};
 use crate::ui::yaml;
-
-/// The exit code when some records could not be searched.
-const INCOMPLETE: u8 = 5;
 
 /// Search the audit records of all nodes, or of a bucket, in time order.
 ///
@@ -94,7 +91,7 @@ fn outcome(text: &str) -> Result<String, String> {
 }
 
 impl Search {
-    pub(super) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         ensure!(
             self.since.zip(self.until).is_none_or(|(since, until)| since < until),
             Usage("--until must be later than --since".to_owned())
@@ -106,7 +103,7 @@ impl Search {
                 self.until.map_or_else(|| "now".to_owned(), time)
             );
         }
-        values::warn_if_future(self.since);
+        values::check_since(self.since)?;
         let mut out =
             Printer { out: BufWriter::new(io::stdout()), format: context.format(), calls: 0 };
         let problems = match self.bucket.clone() {
@@ -120,7 +117,7 @@ impl Search {
         problems.iter().for_each(|problem| {
             eprintln!("twinkeep: the result is incomplete: {}", plain(problem))
         });
-        Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) })
+        Ok(if problems.is_empty() { Outcome::Done } else { Outcome::Refused(Cause::Unavailable) })
     }
 
     async fn at_nodes(self, context: &Context, out: &mut Printer) -> anyhow::Result<Vec<String>> {

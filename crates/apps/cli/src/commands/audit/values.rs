@@ -2,6 +2,7 @@
 
 use twinkeep_core::clock::parse_time_or_utc;
 
+use crate::ui::exit::Usage;
 pub(crate) use crate::ui::output::duration;
 use crate::ui::output::time;
 use crate::ui::parse::{duration_ms, now_ms};
@@ -57,15 +58,16 @@ pub(crate) fn past_ms(text: &str) -> Result<u64, &'static str> {
 }
 
 /// A start in the future selects no record, which would read as if nothing had happened.
-pub(super) fn warn_if_future(since: Option<u64>) {
+pub(super) fn check_since(since: Option<u64>) -> Result<(), Usage> {
     let now_ms = now_ms();
-    if let Some(since) = since.filter(|since| *since > now_ms) {
-        eprintln!(
-            "twinkeep: warning: --since {} is in the future; it is now {}. A time without an \
-             offset is UTC; add yours, as in 2030-01-31T09:00:00+08:00",
+    match since {
+        Some(since) if since > now_ms => Err(Usage(format!(
+            "--since {} is in the future; it is now {}. A time without an offset is UTC; add \
+             yours, as in 2030-01-31T09:00:00+08:00",
             time(since),
             time(now_ms)
-        );
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 use twinkeep_audit::signed::PublicKey;
@@ -13,6 +12,7 @@ use twinkeep_files::input;
 use super::bucket::Credential;
 use super::values;
 use crate::system::programs;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{Format, Show, plain, show, shown, time};
 
 /// Verify a node's audit directory or a bucket, without a cluster.
@@ -42,20 +42,20 @@ pub(crate) struct Verify {
 }
 
 impl Verify {
-    pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(self, format: Format) -> anyhow::Result<Outcome> {
         let Some(url) = &self.bucket else {
             let key = self.public_key.into_iter().flat_map(|path| ["--public-key".into(), path]);
             let arguments = ["audit-verify".into()].into_iter().chain(self.folder).chain(key);
             return programs::twinkeepd(format, "report", arguments.map(PathBuf::into_os_string));
         };
         let keys = read_keys(&self.public_key)?;
-        values::warn_if_future(self.since);
+        values::check_since(self.since)?;
         let range = Range { instance: self.instance, since_ms: self.since, until_ms: self.until };
         let report = twinkeep_delivery::verify(&self.credential.open(url)?, &keys, range)
             .await
             .context("cannot read the bucket")?;
         show(format, &Verified(&report))?;
-        Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(Outcome::done_or_failed(report.intact))
     }
 }
 

@@ -136,6 +136,10 @@ fn condition(node: &Node) -> (String, Paint) {
     match (&node.own, node.reachable) {
         (Some(own), _) if own.needs_migration => ("needs migration".to_owned(), Paint::Warning),
         (Some(own), _) if own.disk_unconfirmed => ("disk not confirmed".to_owned(), Paint::Warning),
+        (Some(own), _) if own.keep_serving_s.is_some() && !own.sealed => {
+            let minutes = own.keep_serving_s.unwrap_or(0).div_ceil(60);
+            (format!("kept serving for {minutes} min"), Paint::Warning)
+        }
         (Some(own), _) if own.sealed_by_operator => {
             ("sealed by an operator".to_owned(), Paint::Warning)
         }
@@ -245,6 +249,7 @@ pub(super) mod tests {
                 disk_unconfirmed: false,
                 needs_migration: false,
                 audit_blocked: false,
+                keep_serving_s: None,
                 applied_index,
                 software_version: "1.0.0".to_owned(),
                 zone_complete_until: None,
@@ -280,6 +285,7 @@ pub(super) mod tests {
             replication: None,
             leadership: Default::default(),
             snapshot_schedule: None,
+            backup_disabled: false,
             rate_limits: None,
             asked_node_id: 1,
             leader_node_id: 1,

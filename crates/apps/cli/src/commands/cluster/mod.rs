@@ -22,7 +22,6 @@ mod version;
 mod watch;
 mod zones;
 
-use std::process::ExitCode;
 
 use twinkeep_client::{Client, v1};
 
@@ -31,6 +30,7 @@ use crate::context::Context;
 use crate::service::deadline::slow_client;
 use crate::service::idempotent;
 use crate::ui::exit::Usage;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::show;
 pub(crate) use bootstrap::setup::Setup;
 pub(crate) use doctor::{Doctor, overview};
@@ -114,11 +114,11 @@ impl Cluster {
     pub(crate) const STATUS: Self = Self::Online(Online::Status);
 
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         match self {
-            Self::Online(online) => online.run(context).await.map(|()| ExitCode::SUCCESS),
+            Self::Online(online) => online.run(context).await.map(|()| Outcome::Done),
             Self::Bootstrap(bootstrap) => bootstrap.run(context).await,
-            Self::RaiseVersion(raise) => raise.run(context).await.map(|()| ExitCode::SUCCESS),
+            Self::RaiseVersion(raise) => raise.run(context).await.map(|()| Outcome::Done),
             Self::RotateRoot(rotate) => rotate.run(context).await,
         }
     }
@@ -207,8 +207,8 @@ fn warn_of_zones_with_half_the_votes(members: &[v1::Member]) {
 fn removal_advice(node_id: u64, members: &[v1::Member]) -> String {
     const DATA_NODE_ADVICE: &str = "\
         If the node may still be running, stop it: while partitioned, it uses keys based on its \
-        last known state. The cluster cannot confirm that it has stopped, so disables stay pending \
-        until the key's grace period ends. The node had the plaintext keys of software instances: \
+        last known state. The cluster cannot confirm that it has stopped, so revocations wait \
+        until its grace period ends. The node had the plaintext keys of software instances: \
         wipe its disk, and if it may have been compromised, see `twinkeep cluster rotate-root \
         --compromised`.";
     match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {

@@ -9,7 +9,6 @@ mod verify_bucket;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -21,6 +20,7 @@ use twinkeep_client::{Answers, Client, Error, v1};
 use crate::context::Context;
 use crate::system::draft::Draft;
 use crate::system::interrupt;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{Show, plain, show, time};
 
 /// How long a node may take to create the snapshot and start sending it, unless `--timeout` is set.
@@ -71,17 +71,17 @@ fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
 
 impl Snapshot {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         match self {
             Self::Save { file } => {
-                interrupt::until(save(context, &file)).await.map(|()| ExitCode::SUCCESS)
+                interrupt::until(save(context, &file)).await.map(|()| Outcome::Done)
             }
             Self::Schedule(schedule) => {
-                Box::pin(schedule.run(context)).await.map(|()| ExitCode::SUCCESS)
+                Box::pin(schedule.run(context)).await.map(|()| Outcome::Done)
             }
-            Self::List(source) => source.list(context.format()).await.map(|()| ExitCode::SUCCESS),
+            Self::List(source) => source.list(context.format()).await.map(|()| Outcome::Done),
             Self::Download(download) => {
-                interrupt::until(download.run(context.format())).await.map(|()| ExitCode::SUCCESS)
+                interrupt::until(download.run(context.format())).await.map(|()| Outcome::Done)
             }
             Self::Verify(verify) => Box::pin(verify.run(context.format())).await,
             Self::Restore(restore) => restore.run(context.format()),

@@ -39,6 +39,8 @@ pub(super) struct Status {
     pub(super) leadership: Leadership,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) snapshot_schedule: Option<ScheduleView>,
+    /// Whether an operator has chosen to have no schedule.
+    pub(super) backup_disabled: bool,
     /// Absent if none are stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rate_limits: Option<RateLimitsView>,
@@ -122,6 +124,9 @@ pub(super) struct NodeReport {
     /// Whether it refuses calls because its audit log accepts no records; absent if not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) audit_blocked: bool,
+    /// The seconds left of an operator's override for a lost quorum; absent without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keep_serving_s: Option<u32>,
     pub(super) applied_index: u64,
     pub(super) software_version: String,
     /// Until when the node's zone is known to hold every acknowledged change; absent if it does not
@@ -172,6 +177,7 @@ impl Status {
             replication,
             leadership: Leadership::of(seen.leadership),
             snapshot_schedule: seen.snapshot_schedule.map(ScheduleView::of),
+            backup_disabled: seen.backup_disabled,
             rate_limits: seen.rate_limits.map(RateLimitsView::of),
             cluster_time: time(seen.cluster_time_unix_ms),
             zones,
@@ -285,6 +291,9 @@ impl NodeReport {
             auto_unseal: seal.auto_unseal,
             disk_unconfirmed: status.disk_unconfirmed,
             needs_migration: status.needs_migration,
+            keep_serving_s: (status.observations.as_ref())
+                .map(|observed| observed.keep_serving_s)
+                .filter(|seconds| *seconds > 0),
             audit_blocked: status.observations.is_some_and(|observed| observed.audit_blocked),
             applied_index: status.applied_index,
             software_version: status.software_version,

@@ -1,7 +1,6 @@
 //! `twinkeep zone …`: lists zones and controls leader placement.
 
 use std::io::{self, Write};
-use std::process::ExitCode;
 
 use serde::Serialize;
 use twinkeep_client::v1;
@@ -9,7 +8,7 @@ use twinkeep_client::v1;
 use super::status::{Status, Zone};
 use crate::context::Context;
 use crate::service::idempotent;
-use crate::system::work_dir::EXIT_WAITING;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{Show, columns, show, time};
 
 /// Shows the zones and says which of them leads.
@@ -45,7 +44,7 @@ pub(crate) enum Zones {
 
 impl Zones {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         let format = context.format();
         let client = context.client()?;
         match self {
@@ -62,7 +61,7 @@ impl Zones {
                     drained.check_audit_logs(&status);
                 }
                 show(format, &drained)?;
-                return Ok(drained.exit_code());
+                return Ok(drained.outcome());
             }
             Self::Undrain { zone } => {
                 let request = v1::UndrainZoneRequest { zone, ..Default::default() };
@@ -76,7 +75,7 @@ impl Zones {
                 show(format, &Leadership::of(response.leadership))?;
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::Done)
     }
 }
 
@@ -147,9 +146,9 @@ impl Drained {
         self.audit_blocked = blocked.reduce(|all, next| all && next);
     }
 
-    fn exit_code(&self) -> ExitCode {
+    fn outcome(&self) -> Outcome {
         let may_stop = self.lead_moved && self.audit_blocked != Some(true);
-        if may_stop { ExitCode::SUCCESS } else { EXIT_WAITING.into() }
+        Outcome::done_or_pending(may_stop)
     }
 }
 
@@ -317,14 +316,14 @@ w     1 of 1   -       -          -        witness  -
     #[test]
     fn drain_waits_while_no_other_node_can_audit_calls() {
         let (mut status, mut of_a, mut of_b) = (status(), drained("a"), drained("b"));
-        for (node, expected) in [(0, ExitCode::SUCCESS), (1, EXIT_WAITING.into())] {
+        for (node, expected) in [(0, Outcome::Done), (1, Outcome::Pending)] {
             status.zones[0].nodes[node].own.as_mut().unwrap().audit_blocked = true;
             of_b.check_audit_logs(&status);
-            assert_eq!(of_b.exit_code(), expected);
+            assert_eq!(of_b.outcome(), expected);
         }
         assert!(table(&of_b).contains("do not stop zone b yet"), "{}", table(&of_b));
         of_a.check_audit_logs(&status);
-        assert_eq!(of_a.exit_code(), ExitCode::SUCCESS);
+        assert_eq!(of_a.outcome(), Outcome::Done);
         assert!(table(&of_a).contains("could not be checked"), "{}", table(&of_a));
     }
 
@@ -336,7 +335,7 @@ w     1 of 1   -       -          -        witness  -
         assert!(text.contains("- one more\n") && text.contains("zone undrain a"), "{text}");
         drained.lead_moved = false;
         assert!(table(&drained).contains("leadership has not moved yet"), "{}", table(&drained));
-        assert_eq!(drained.exit_code(), EXIT_WAITING.into());
+        assert_eq!(drained.outcome(), Outcome::Pending);
     }
 
     #[test]

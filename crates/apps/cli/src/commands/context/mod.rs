@@ -36,9 +36,9 @@ pub(crate) enum Contexts {
         /// This machine's zone. Nodes in this zone are tried first.
         #[arg(long)]
         zone: Option<String>,
-        /// The default instance for keys, aliases, secrets and databases, by name or id. It does
-        /// not limit grants, callers' policies or audit searches. The context `dev` can have one
-        /// too.
+        /// The default instance for keys, aliases, secrets, databases, grants, policies and
+        /// approval rules, by name or id. It does not filter audit searches. The context `dev` can
+        /// have one too.
         #[arg(long, value_parser = instance::parse)]
         instance: Option<String>,
         /// Remove the default instance.

@@ -250,7 +250,7 @@ impl Out {
     ) -> anyhow::Result<()> {
         let count = results.len();
         if let Some(folder) = self.path().filter(|_| count > 1) {
-            twinkeep_sysmem::file::create_dir_all(folder, 0o777)
+            twinkeep_sysmem::draft::create_folder(folder, 0o777)
                 .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         let document = context.format().is_document();

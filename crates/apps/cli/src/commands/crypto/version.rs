@@ -19,7 +19,7 @@ pub(super) struct OutputVersion {
 #[derive(Debug, clap::Args)]
 pub(super) struct InputVersion {
     /// The key version's number or id, from `twinkeep key versions`. Default: the version that a
-    /// ciphertext names, or the primary version.
+    /// ciphertext names, or else the primary version. A verification also tries earlier versions.
     #[arg(
         long = "key-version",
         value_name = "VERSION",

@@ -177,6 +177,8 @@ impl Settings {
             admin_secret: self.admin_secret.unwrap_or(base.admin_secret),
             accounts: accounts.into_iter().collect(),
             expected_revision: Some(base.revision),
+            // `base` has every stored setting that no flag names.
+            replace: true,
             ..Default::default()
         };
         let response = client.put_database_connection(request).await?;

@@ -6,6 +6,7 @@
 
 use twinkeep_client::v1;
 
+use super::paths::Special;
 use crate::commands::file::{self, FilePaths, raw};
 use crate::context::Context;
 use crate::ui::parse::{not_empty, pair};
@@ -13,9 +14,9 @@ use crate::ui::parse::{not_empty, pair};
 /// Encrypt files of any size.
 ///
 /// Encrypts `report.pdf` to `report.pdf.twinkeep` in the same directory, and keeps the original.
-/// Directories are processed recursively; symbolic links in them are not followed, and sockets,
-/// pipes and devices are skipped. Without FILE, or with `-`, reads standard input and writes
-/// standard output. File mode and modification time are preserved.
+/// Directories are processed recursively; a symbolic link, socket, pipe or device in them is an
+/// error. Without FILE, or with `-`, reads standard input and writes standard output. File mode and
+/// modification time are preserved.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Encrypt {
     /// The key.
@@ -41,7 +42,8 @@ pub(crate) struct Encrypt {
 /// Decrypts `report.pdf.twinkeep` to `report.pdf` in the same directory, with its original mode and
 /// time, only after the whole file is verified. Standard input, or a single FILE with another name,
 /// is written to standard output; the reader must check the exit code, because the input may be
-/// truncated. In directories, every file ending in `.twinkeep` is decrypted.
+/// truncated. In directories, every file ending in `.twinkeep` is decrypted, and an encrypted file
+/// with another name is an error.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Decrypt {
     /// Reject input encrypted under any other key. Required for RSA; other ciphertexts identify
@@ -61,8 +63,8 @@ pub(crate) struct Decrypt {
 /// Re-encrypt files under the newest version of their key, or under another key.
 ///
 /// Each file is decrypted and re-encrypted in memory, and replaced only when the new file is
-/// complete. In directories, every file ending in `.twinkeep` is rewrapped. For raw ciphertexts,
-/// use `twinkeep crypto re-encrypt`.
+/// complete. In directories, every encrypted file is rewrapped, whatever its name. For raw
+/// ciphertexts, use `twinkeep crypto re-encrypt`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rewrap {
     /// The key to encrypt under. Default: each file's current key.
@@ -74,12 +76,15 @@ pub(crate) struct Rewrap {
     /// Encrypted files or directories.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<std::path::PathBuf>,
+    #[command(flatten)]
+    special: Special,
 }
 
 impl Rewrap {
     /// Rewraps each file.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
-        file::rewrap(context, self.to.as_deref().unwrap_or_default(), &self.pairs, self.files).await
+        let paths = FilePaths::in_place(self.files, self.special);
+        file::rewrap(context, self.to.as_deref().unwrap_or_default(), &self.pairs, paths).await
     }
 }
 

@@ -2,11 +2,10 @@
 //!
 //! - The output name derives from the input's path, never from the name stored in an encrypted
 //!   file, which is untrusted.
-//! - Output is written to a hidden file in the target directory, synced, and renamed when complete.
-//!   An existing file is replaced only with `--force`. Ctrl-C removes the hidden file; only SIGKILL
-//!   or a power cut leaves a `.twinkeep-*.tmp` behind.
-//! - A failed file is reported and the command continues. If the service cannot be called, the
-//!   command stops.
+//! - Output gets its name only when it is complete and synced. An existing file is replaced only
+//!   with `--force`.
+//! - A file that fails or must be skipped is reported, and the command continues and then fails. If
+//!   the service cannot be called, the command stops.
 //! - Standard error shows progress on a terminal, and only errors in a pipe.
 
 mod arguments;
@@ -20,8 +19,6 @@ mod raw;
 mod rewrap;
 mod stream;
 mod walk;
-
-use std::path::PathBuf;
 
 use anyhow::bail;
 use serde::Serialize;
@@ -83,9 +80,9 @@ pub(crate) async fn rewrap(
     context: &Context,
     to: &str,
     pairs: &[v1::ContextPair],
-    files: Vec<PathBuf>,
+    paths: FilePaths,
 ) -> anyhow::Result<()> {
-    if files.iter().any(|path| path.as_os_str() == "-") {
+    if paths.files().iter().any(|path| path.as_os_str() == "-") {
         bail!(
             "cannot rewrap standard input, because files are rewrapped in place; specify a file \
              or directory"
@@ -98,7 +95,7 @@ pub(crate) async fn rewrap(
     let one =
         async |source: Source, _: Target, _: bool| rewrap::one(&client, to, pairs, source).await;
     let report = |done: Done| step_done(context.format(), &done);
-    interrupt::until(all(&FilePaths::in_place(files), Direction::Rewrap, one, report)).await
+    interrupt::until(all(&paths, Direction::Rewrap, one, report)).await
 }
 
 /// Processes each file, and removes partial output on a signal.
@@ -133,11 +130,6 @@ async fn all(
                 let source = Source::File { path: path.clone(), followed };
                 let result = one(source, Target::File(target), paths.force()).await;
                 result.map_err(|error| error.context(names::shown(&path)))
-            }
-            Found::Left(note) => {
-                eprintln!("twinkeep: {note}");
-                taken -= 1;
-                continue;
             }
             Found::Failed(error) => Err(error),
         };

@@ -1,10 +1,9 @@
 //! Names of encrypted files: the original name plus `.twinkeep`.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::system::draft::{DRAFT_PREFIX, DRAFT_SUFFIX};
 pub(super) use crate::ui::output::shown;
 
 /// The suffix of an encrypted file's name.
@@ -35,18 +34,6 @@ impl Direction {
         Some(path.with_file_name(OsString::from_vec(name)))
     }
 
-    /// Whether a file that was found in a folder is for this direction. What is encrypted is not
-    /// encrypted again: a second run finds nothing to do, and does no harm.
-    pub(super) fn accepts(self, name: &OsStr) -> bool {
-        let encrypted = name.as_bytes().ends_with(SUFFIX);
-        let draft = name.as_bytes().starts_with(DRAFT_PREFIX.as_bytes())
-            && name.as_bytes().ends_with(DRAFT_SUFFIX.as_bytes());
-        match self {
-            Self::Encrypt => !encrypted && !draft,
-            Self::Decrypt | Self::Rewrap => encrypted,
-        }
-    }
-
     /// What has been done to a file.
     pub(super) fn done(self) -> &'static str {
         match self {
@@ -60,9 +47,14 @@ impl Direction {
     pub(super) fn expects(self) -> &'static str {
         match self {
             Self::Encrypt => "found no unencrypted regular files",
-            Self::Decrypt | Self::Rewrap => "found no files ending in `.twinkeep`",
+            Self::Decrypt | Self::Rewrap => "found no encrypted files",
         }
     }
+}
+
+/// Tells whether a path has the suffix of an encrypted file.
+pub(super) fn has_suffix(path: &Path) -> bool {
+    path.as_os_str().as_bytes().ends_with(SUFFIX)
 }
 
 /// The name without its suffix must not be empty, `.` or `..`.
@@ -93,15 +85,5 @@ mod tests {
             assert_eq!(target(Direction::Decrypt, path), None, "{path}");
         }
         assert_eq!(target(Direction::Encrypt, "a/.."), None);
-    }
-
-    #[test]
-    fn directory_entries_are_filtered_by_direction() {
-        let accepts = |direction: Direction, name| direction.accepts(OsStr::new(name));
-        assert!(accepts(Direction::Encrypt, "report.pdf"));
-        assert!(!accepts(Direction::Encrypt, "report.pdf.twinkeep"));
-        assert!(!accepts(Direction::Encrypt, ".twinkeep-Ab12.tmp"));
-        assert!(accepts(Direction::Decrypt, "report.pdf.twinkeep"));
-        assert!(!accepts(Direction::Decrypt, "report.pdf"));
     }
 }

@@ -24,6 +24,16 @@ pub(crate) struct FilePaths {
     /// Overwrite existing files.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    special: Special,
+}
+
+/// What happens to the entries of a directory that are neither files nor directories.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(super) struct Special {
+    /// Leave out the symbolic links, sockets, pipes and devices in directories, instead of failing.
+    #[arg(long)]
+    skip_special: bool,
 }
 
 /// The input of a job.
@@ -94,8 +104,13 @@ impl Target {
 
 impl FilePaths {
     /// Files and folders whose files are replaced.
-    pub(super) fn in_place(files: Vec<PathBuf>) -> Self {
-        Self { files, out: None, into: None, force: true }
+    pub(super) fn in_place(files: Vec<PathBuf>, special: Special) -> Self {
+        Self { files, out: None, into: None, force: true, special }
+    }
+
+    /// Whether links and special files in directories are left out on purpose.
+    pub(super) fn skips_special(&self) -> bool {
+        self.special.skip_special
     }
 
     /// What was named.
@@ -183,6 +198,7 @@ mod tests {
             out: out.map(PathBuf::from),
             into: into.map(PathBuf::from),
             force: false,
+            special: Special::default(),
         }
     }
 

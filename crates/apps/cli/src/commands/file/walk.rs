@@ -1,28 +1,39 @@
 //! Walks files and directories in name order.
 //!
 //! Only the entries of the current directory and its ancestors are held in memory. A symbolic link
-//! given as an argument is followed. A link found in a directory is skipped, since it may point
-//! anywhere or form a cycle. Sockets, pipes and devices are skipped too.
+//! given as an argument is followed. A link found in a directory is not, since it may point
+//! anywhere or form a cycle. An entry that the command should handle and cannot is a failure.
 
 use std::collections::HashSet;
 use std::fs::{self, FileType};
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
+use twinkeep_envelope::ciphertext::Header;
 use twinkeep_envelope::file::MAGIC;
+use twinkeep_sysmem::draft::is_hidden_name;
 
-use super::names::{Direction, shown};
+use super::names::{Direction, has_suffix, shown};
 use super::paths::FilePaths;
+
+/// More than the header and the shortest body of any raw ciphertext.
+const HEAD_BYTES: u64 = 1024;
+
+/// What the first bytes of a file show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Content {
+    EncryptedFile,
+    RawCiphertext,
+    Other,
+}
 
 /// An entry that the walk found.
 #[derive(Debug)]
 pub(super) enum Found {
     /// A file to take.
     File { path: PathBuf, followed: bool, target: PathBuf },
-    /// A skipped entry, and the reason.
-    Left(String),
     /// An entry that cannot be processed.
     Failed(anyhow::Error),
 }
@@ -38,6 +49,8 @@ struct Pending {
 pub(super) struct Walk {
     direction: Direction,
     pending: Vec<Pending>,
+    into: Option<PathBuf>,
+    skips_special: bool,
     /// With `--force` nobody else notices that two inputs have one output.
     targets: Option<HashSet<PathBuf>>,
 }
@@ -49,7 +62,13 @@ impl Walk {
             place: paths.folder().map_or_else(|| path.clone(), |into| below(into, path)),
             named: true,
         });
-        Self { direction, pending: pending.collect(), targets: paths.force().then(HashSet::new) }
+        Self {
+            direction,
+            pending: pending.collect(),
+            into: paths.folder().map(Path::to_owned),
+            skips_special: paths.skips_special(),
+            targets: paths.force().then(HashSet::new),
+        }
     }
 
     fn visit(&mut self, pending: Pending) -> anyhow::Result<Option<Found>> {
@@ -71,14 +90,16 @@ impl Walk {
                     "{} is {what}, not a regular file: pipe it, with `-` as FILE",
                     shown(&path)
                 )),
-                false => Ok(Some(Found::Left(format!("{} is {what}: skipped", shown(&path))))),
+                false if self.skips_special || !self.is_loss(&path) => Ok(None),
+                false => Err(anyhow!(
+                    "{} is {what}, and was not {}: add `--skip-special` to leave such entries out",
+                    shown(&path),
+                    self.direction.done()
+                )),
             };
         }
-        if !named && !path.file_name().is_some_and(|name| self.direction.accepts(name)) {
-            let is_missed = self.direction != Direction::Encrypt && is_encrypted(&path);
-            let note =
-                "is encrypted, but does not end in `.twinkeep`: skipped; give it as an argument";
-            return Ok(is_missed.then(|| Found::Left(format!("{} {note}", shown(&path)))));
+        if !named && !self.takes(&path)? {
+            return Ok(None);
         }
         let target = self.direction.target(&place).ok_or_else(|| {
             anyhow!(
@@ -97,6 +118,46 @@ impl Walk {
             ));
         }
         Ok(Some(Found::File { path, followed: named, target }))
+    }
+
+    /// Tells whether a regular file that was found in a directory is an input.
+    fn takes(&self, path: &Path) -> anyhow::Result<bool> {
+        if path.file_name().is_some_and(is_hidden_name) {
+            return Ok(false);
+        }
+        let content = || content(path).with_context(|| format!("{} cannot be read", shown(path)));
+        Ok(match (self.direction, has_suffix(path)) {
+            (Direction::Encrypt, false) | (Direction::Decrypt, true) => true,
+            // A second run does not encrypt the first run's output again.
+            (Direction::Encrypt, true) => !self.may_be_output(path) || content()? == Content::Other,
+            (Direction::Decrypt, false) => content()? != Content::Other,
+            (Direction::Rewrap, has_suffix) => match content()? {
+                Content::RawCiphertext => bail!(
+                    "{} is a raw ciphertext: move it with `twinkeep crypto re-encrypt`",
+                    shown(path)
+                ),
+                content => has_suffix || content == Content::EncryptedFile,
+            },
+        })
+    }
+
+    /// Tells whether a file is where this command writes.
+    fn may_be_output(&self, path: &Path) -> bool {
+        let Some(into) = &self.into else { return true };
+        let both = path.canonicalize().ok().zip(into.canonicalize().ok());
+        both.is_some_and(|(path, into)| path.starts_with(into))
+    }
+
+    /// Tells whether leaving out a link or a special file may leave out an input.
+    fn is_loss(&self, path: &Path) -> bool {
+        if self.direction == Direction::Encrypt || has_suffix(path) {
+            return true;
+        }
+        match fs::metadata(path) {
+            Ok(found) if found.is_file() => content(path).ok() != Some(Content::Other),
+            Ok(found) => found.is_dir(),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        }
     }
 
     fn enter(&mut self, path: &Path, place: &Path) -> anyhow::Result<()> {
@@ -136,9 +197,15 @@ fn below(into: &Path, path: &Path) -> PathBuf {
     path.file_name().map_or_else(|| into.to_owned(), |name| into.join(name))
 }
 
-fn is_encrypted(path: &Path) -> bool {
-    let mut head = [0; MAGIC.len()];
-    fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok() && head == MAGIC
+fn content(path: &Path) -> io::Result<Content> {
+    let mut head = Vec::new();
+    fs::File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
+    let is_raw = Header::parse(&head).is_ok();
+    Ok(match head.starts_with(&MAGIC) {
+        true => Content::EncryptedFile,
+        false if is_raw => Content::RawCiphertext,
+        false => Content::Other,
+    })
 }
 
 fn kind_name(kind: FileType) -> &'static str {
@@ -165,7 +232,7 @@ mod tests {
         paths: FilePaths,
     }
 
-    /// Files as `path > target`, what is left as `- path`, failures as `! text`.
+    /// Files as `path > target`, failures as `! text`.
     fn walk(folder: &Path, direction: Direction, arguments: &[&str]) -> Vec<String> {
         let arguments = arguments.iter().map(|text| text.replace('@', folder.to_str().unwrap()));
         let arguments = std::iter::once("twinkeep".to_owned()).chain(arguments);
@@ -176,7 +243,6 @@ mod tests {
                 Found::File { path, target, .. } => {
                     relative(format!("{} > {}", path.display(), target.display()))
                 }
-                Found::Left(note) => relative(format!("- {note}")),
                 Found::Failed(error) => relative(format!("! {error}")),
             })
             .collect()
@@ -185,9 +251,10 @@ mod tests {
     fn tree() -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("docs/inner/empty")).unwrap();
-        for name in ["one", "docs/b", "docs/a", "docs/old.twinkeep", "docs/inner/c"] {
+        for name in ["one", "docs/b", "docs/a", "docs/inner/c"] {
             fs::write(folder.path().join(name), name).unwrap();
         }
+        fs::write(folder.path().join("docs/old.twinkeep"), MAGIC).unwrap();
         folder
     }
 
@@ -204,6 +271,7 @@ mod tests {
         assert_eq!(beside, expected);
         let into = walk(folder.path(), Direction::Encrypt, &["@/docs", "--into", "@/out"]);
         assert_eq!(into[2], "docs/inner/c > out/docs/inner/c.twinkeep");
+        assert_eq!(into[3], "docs/old.twinkeep > out/docs/old.twinkeep.twinkeep");
         let nameless =
             walk(folder.path(), Direction::Encrypt, &["@/docs/inner/..", "--into", "@/o"]);
         assert_eq!(nameless[0], "docs/inner/../a > o/a.twinkeep");
@@ -212,24 +280,27 @@ mod tests {
     }
 
     #[test]
-    fn nested_symlinks_and_special_files_are_skipped() {
+    fn nested_symlinks_and_special_files_fail_unless_they_are_left_out() {
         let folder = tree();
         symlink("/etc", folder.path().join("docs/etc")).unwrap();
         symlink("../docs", folder.path().join("docs/loop")).unwrap();
         symlink("../one", folder.path().join("docs/link")).unwrap();
         let _socket = UnixListener::bind(folder.path().join("docs/socket")).unwrap();
         let found = walk(folder.path(), Direction::Encrypt, &["@/docs"]);
-        let left: Vec<_> = found.iter().filter(|found| found.starts_with('-')).collect();
+        let left: Vec<_> = found.iter().filter_map(|found| found.split_once(',')).collect();
         assert_eq!(
-            left,
+            Vec::from_iter(left.iter().map(|(start, _)| *start)),
             [
-                "- docs/etc is a symbolic link: skipped",
-                "- docs/link is a symbolic link: skipped",
-                "- docs/loop is a symbolic link: skipped",
-                "- docs/socket is a socket: skipped",
+                "! docs/etc is a symbolic link",
+                "! docs/link is a symbolic link",
+                "! docs/loop is a symbolic link",
+                "! docs/socket is a socket",
             ]
         );
         assert_eq!(found.len(), left.len() + 3);
+        assert_eq!(walk(folder.path(), Direction::Encrypt, &["@/docs", "--skip-special"]).len(), 3);
+        // Only the links to directories may hide an encrypted file.
+        assert_eq!(walk(folder.path(), Direction::Rewrap, &["@/docs"]).len(), 2 + 1);
         // A symlink that is named explicitly is followed.
         let named = walk(folder.path(), Direction::Encrypt, &["@/docs/link", "@/docs/socket"]);
         assert_eq!(named[0], "docs/link > docs/link.twinkeep");
@@ -237,14 +308,18 @@ mod tests {
     }
 
     #[test]
-    fn encrypted_file_with_another_name_is_reported() {
+    fn header_decides_what_is_encrypted() {
         let folder = tree();
         fs::write(folder.path().join("docs/hello.enc"), MAGIC).unwrap();
-        for direction in [Direction::Rewrap, Direction::Decrypt] {
-            let found = walk(folder.path(), direction, &["@/docs"]);
-            assert!(found[0].starts_with("- docs/hello.enc is encrypted"), "{found:?}");
-            assert_eq!(found.len(), 2, "{found:?}");
-        }
+        let found = walk(folder.path(), Direction::Rewrap, &["@/docs"]);
+        assert_eq!(found[0], "docs/hello.enc > docs/hello.enc");
+        assert_eq!(found.len(), 2, "{found:?}");
+        let found = walk(folder.path(), Direction::Decrypt, &["@/docs"]);
+        assert!(found[0].starts_with("! docs/hello.enc does not end in"), "{found:?}");
+
+        fs::write(folder.path().join("docs/old.twinkeep"), "plaintext").unwrap();
+        let found = walk(folder.path(), Direction::Encrypt, &["@/docs"]);
+        assert_eq!(found[4], "docs/old.twinkeep > docs/old.twinkeep.twinkeep");
     }
 
     #[test]

@@ -72,11 +72,12 @@ pub(crate) enum Manage {
         /// days. Run the command again to change it.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds(0..=u32::MAX))]
         lease: Option<u32>,
-        /// Change the engine of an existing mount. Its keys and secrets stay.
+        /// Change the engine of an existing mount. Between KV versions, its secrets stay. For any
+        /// other change, it must be empty.
         #[arg(long)]
         replace: bool,
     },
-    /// Remove a mount from the instance's Vault API. Its keys and secrets stay.
+    /// Remove a mount from the instance's Vault API. Delete its keys and secrets first.
     Unmount {
         /// The instance's id or name.
         instance: String,
@@ -105,6 +106,14 @@ pub(crate) enum Manage {
         /// lost.
         #[arg(long)]
         yes: bool,
+    },
+    /// Set for how long a node without leader contact may use the keys that have no period of their
+    /// own.
+    SetGrace {
+        /// The instance's id or name.
+        instance: String,
+        #[command(flatten)]
+        period: crate::ui::stale::NewPeriod,
     },
     /// Cancel a release during its waiting period. Nothing is lost.
     CancelRelease {
@@ -199,6 +208,16 @@ impl Manage {
                 let (described, response) = change!(
                     release_instance,
                     ReleaseInstanceRequest { instance_id: instance, pending_window_days: days }
+                );
+                described.revoked(response.effective_everywhere, response.pending_in)
+            }
+            Self::SetGrace { instance, period } => {
+                let (described, response) = change!(
+                    set_instance_grace_period,
+                    SetInstanceGracePeriodRequest {
+                        instance_id: instance,
+                        when_stale: period.chosen()
+                    }
                 );
                 described.revoked(response.effective_everywhere, response.pending_in)
             }

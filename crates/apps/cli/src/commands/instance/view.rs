@@ -77,7 +77,7 @@ impl View {
             status: v1::InstanceStatus::name(instance.status),
             created: time(instance.created_unix_ms),
             revision: instance.revision,
-            when_stale: stale::words(instance.when_stale.as_ref(), "used for 3600 s"),
+            when_stale: stale::words(instance.when_stale.as_ref(), stale::DEFAULT),
             state: State::name(instance.state),
             shown_as: match instance.state() {
                 State::Unspecified => "Unknown",

@@ -150,12 +150,12 @@ fn read(
     let (spec, material) =
         checked.map_err(|problem| Usage(format!("{}: {problem}", shown(file))))?;
     if is_text && !is_raw && !spec.is_asymmetric() {
-        eprintln!(
-            "twinkeep: warning: {} looks like text, and its characters become the key as they \
-             are. If it is hex or base64, decode it first (`xxd -r -p`, `base64 -d`) and import \
-             again",
+        return Err(Usage(format!(
+            "{} looks like text. If it is hex or base64, decode it first (`xxd -r -p`, `base64 \
+             -d`). If its characters are the key, add --raw",
             shown(file)
-        );
+        ))
+        .into());
     }
     Ok((v1::KeySpec::parse(spec.as_str()).map_err(anyhow::Error::msg)?, material))
 }

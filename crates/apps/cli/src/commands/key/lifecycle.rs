@@ -32,6 +32,13 @@ pub(crate) enum Lifecycle {
         #[arg(long, group = "policy")]
         off: bool,
     },
+    /// Set for how long a node without leader contact may use a key.
+    SetGrace {
+        /// The key's id, alias or ARN.
+        key: String,
+        #[command(flatten)]
+        period: crate::ui::stale::NewPeriod,
+    },
     /// Set the oldest usable versions of a transit key. Lowering a minimum restores access.
     #[command(group = clap::ArgGroup::new("minimum").required(true).multiple(true))]
     SetMinVersions {
@@ -47,8 +54,7 @@ pub(crate) enum Lifecycle {
     /// Stop all use of a key now, and destroy it after a waiting period. Data encrypted under it is
     /// then lost.
     ///
-    /// If secrets use the key, the command names them and asks on a terminal. The key is not
-    /// destroyed while they exist.
+    /// If secrets use the key, the command fails and names them.
     ScheduleDeletion {
         /// The key's id, alias or ARN.
         key: String,
@@ -60,7 +66,7 @@ pub(crate) enum Lifecycle {
         /// the hold of an earlier deletion.
         #[arg(long)]
         ignore_secrets: bool,
-        /// Do not ask, even if secrets use the key.
+        /// With --ignore-secrets, do not ask on a terminal.
         #[arg(long)]
         yes: bool,
     },
@@ -155,6 +161,16 @@ impl Lifecycle {
                     SetKeyCertificateRequest { key_id: key, certificate_pem, delete }
                 )
             }
+            Self::SetGrace { key, period } => {
+                let request = v1::SetKeyGracePeriodRequest {
+                    key_id: key,
+                    when_stale: period.chosen(),
+                    ..Default::default()
+                };
+                let response = client.set_key_grace_period(request).await?;
+                Ok(Described::changed(response.key, response.durability)?
+                    .revoked(response.effective_everywhere, response.pending_in))
+            }
             Self::SetMinVersions { key, decryption, encryption } => {
                 let request = v1::SetMinKeyVersionsRequest {
                     key_id: key,
@@ -168,7 +184,8 @@ impl Lifecycle {
             }
             Self::ScheduleDeletion { key, days, ignore_secrets, yes } => {
                 let (key_id, has_secrets) = show_use(client, key).await?;
-                if has_secrets && !yes && !confirm_on_terminal("Schedule the deletion anyway?")? {
+                let asks = has_secrets && ignore_secrets && !yes;
+                if asks && !confirm_on_terminal("Schedule the deletion anyway?")? {
                     return Err(Usage("the deletion was not scheduled".to_owned()).into());
                 }
                 let request = v1::ScheduleKeyDeletionRequest {

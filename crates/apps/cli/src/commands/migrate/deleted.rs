@@ -7,6 +7,7 @@ use twinkeep_client::v1;
 
 use super::Migration;
 use super::mounts::{Engine, Mount};
+use super::record::Kind;
 use super::report::{Report, Status};
 use super::target::COPIED;
 
@@ -14,8 +15,9 @@ pub(super) const DELETED: &str = "its earlier copy was deleted in Twinkeep; pass
                                   keep it deleted, or --copy-missing";
 const NEW_OR_DELETED: &str = "it is not copied yet, or was deleted in Twinkeep; pass \
                               --copy-missing, or --exclude to keep it deleted";
-const MAY_RESTORE: &str =
-    "a secret that was erased in Twinkeep looks new, and is copied again unless you pass --exclude";
+const NO_RECORD: &str = "it is not copied yet, or was deleted in Twinkeep after a run that this \
+                         machine has no record of; pass --copy-missing, or --exclude to keep it \
+                         deleted";
 
 /// An instance starts at revision 1. Adding a mount and removing it each increment the revision.
 const EARLIEST_REMOVAL_REVISION: u64 = 3;
@@ -33,6 +35,7 @@ pub(super) async fn check_mount(
     let own = instance.mounts.iter().find(|one| one.path == mount.path.as_str());
     let may_be_removed = match (mount.engine, own.map(v1::Mount::engine)) {
         (Engine::Kv1, None) => true,
+        (_, None) if names.iter().any(|name| is_recorded(migration, mount, name)) => true,
         // It may have been upgraded and emptied. `Mount::prepare` refuses one that has secrets.
         (Engine::Kv1, Some(v1::MountEngine::Kv)) => mount.list_native(migration).await?.is_empty(),
         // Scripts rely on new mounts of these engines being copied, so only leftovers count.
@@ -66,24 +69,31 @@ pub(super) async fn leave_out(
     let reason = match mount.engine {
         Engine::Transit => {
             let deleted = aliases_of_deleted_copies(migration).await?;
-            missing
-                .retain(|name| mount.native_name(name).is_ok_and(|alias| deleted.contains(&alias)));
+            missing.retain(|name| {
+                is_recorded(migration, mount, name)
+                    || mount.native_name(name).is_ok_and(|alias| deleted.contains(&alias))
+            });
             DELETED
         }
         // Every delete erases the secret, and leaves no trace.
         Engine::Kv1 if migration.instance.mounts.iter().any(is_earlier) => NEW_OR_DELETED,
-        // The usual delete keeps the metadata, so the comparison finds it.
-        Engine::Kv if !existing.is_empty() => {
-            report.add(mount.join(""), Status::UpToDate.because(MAY_RESTORE));
-            return Ok(names);
+        Engine::Kv if !migration.record.is_complete() => NO_RECORD,
+        Engine::Kv | Engine::Kv1 => {
+            missing.retain(|name| is_recorded(migration, mount, name));
+            DELETED
         }
-        Engine::Kv | Engine::Kv1 => return Ok(names),
     };
     for name in missing {
         report.add(mount.join(&name), Status::Failed.because(reason));
         names.remove(&name);
     }
     Ok(names)
+}
+
+/// Tells whether an earlier run on this machine has copied a key or secret.
+fn is_recorded(migration: &Migration, mount: &Mount, name: &str) -> bool {
+    let kind = if mount.engine == Engine::Transit { Kind::Key } else { Kind::Secret };
+    mount.native_name(name).is_ok_and(|native| migration.record.has(kind, &native))
 }
 
 async fn aliases_of_deleted_copies(migration: &Migration) -> anyhow::Result<BTreeSet<String>> {

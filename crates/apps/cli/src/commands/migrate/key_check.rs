@@ -28,7 +28,8 @@ pub(super) async fn check(
     let described = describe_key(&migration.client, &alias).await?;
     let key = described.key.context(NO_KEY)?;
     let remedy = format!(
-        "If nothing uses Twinkeep's key yet, run `twinkeep alias delete {alias}` and migrate again"
+        "If nothing uses Twinkeep's key yet, run `twinkeep alias delete {alias}` and migrate \
+         again with --copy-missing"
     );
     for number in source.versions() {
         let version = described.versions.iter().find(|version| version.number == number);

@@ -19,12 +19,15 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::Migration;
 use super::mounts::Mount;
+use super::record::Kind;
 use super::report::{Findings, Outcome, Status};
 use super::target::COPIED;
 use super::vault::unix_ms;
 use crate::ui::names::Named as _;
 
 const IMPORT_RETRIES_MAX: usize = 2;
+const ROTATE_LATER: &str = "Vault still has its material; rotate it after the switch, unless \
+                            applications look up records by its HMACs";
 const DAY_S: u64 = 24 * 60 * 60;
 /// The bytes before an Ed25519 seed in PKCS#8 (RFC 8410, 7).
 const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -94,7 +97,7 @@ pub(super) async fn copy(
             .outcome(Status::NeedsChange, options.accept_losses));
     }
     // A new version of any other key would change the public key or the MACs that others expect.
-    let rotate = spec == KeySpec::Aes256 && !options.no_rotate;
+    let rotate = spec == KeySpec::Aes256 && options.rotate;
     if options.dry_run {
         return Ok(key
             .findings(&path, key.notes(rotate))
@@ -136,7 +139,10 @@ pub(super) async fn copy(
             _ => return Err(error),
         }
     }
-    Ok(Status::Copied.with(key.notes(rotate)))
+    migration.record.add(Kind::Key, &mount.native_name(name)?)?;
+    let mut notes = key.notes(rotate);
+    notes.extend((spec == KeySpec::Aes256 && !rotate).then(|| ROTATE_LATER.to_owned()));
+    Ok(Status::Copied.with(notes))
 }
 
 async fn import(

@@ -1,13 +1,15 @@
 //! `twinkeep migrate vault`: copies transit keys and KV secrets, and then compares both systems.
 //!
-//! The command changes nothing in Vault, replaces no application's write, and writes no file.
-//! It resumes from what the instance already contains (ADR 0075).
+//! The command changes nothing in Vault, and undoes no change in Twinkeep. It resumes from what the
+//! instance already contains (ADR 0075), and its only file is the record of what it has copied.
 
 mod access;
+mod contents;
 mod deleted;
 mod key_check;
 mod keys;
 mod mounts;
+mod record;
 mod report;
 mod secrets;
 mod selection;
@@ -18,13 +20,14 @@ mod value;
 mod vault;
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use twinkeep_client::{Client, Error, v1};
 
+use self::contents::Contents;
 use self::mounts::{Engine, Mount};
+use self::record::Record;
 use self::report::{Outcome, Report, Status};
 use self::selection::Selection;
 use self::vault::Vault;
@@ -32,6 +35,7 @@ use crate::context::Context;
 use crate::service::deadline::slow_client;
 use crate::service::lookup;
 use crate::ui::exit::Usage;
+use crate::ui::outcome;
 use crate::ui::output::show;
 
 /// Keys or secrets that are in progress at once.
@@ -47,7 +51,7 @@ pub(crate) enum Migrate {
 /// Copy transit keys, KV secrets, login roles and policies from a running Vault.
 ///
 /// Ends by checking each key and secret against both systems. Changes nothing in Vault, and
-/// replaces no application's write. Run it again to resume. Exits with 1 if a selected key or
+/// undoes no change in Twinkeep. Run it again to resume. Exits with 1 if a selected key or
 /// secret cannot be copied or differs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -71,12 +75,15 @@ pub(crate) struct Options {
     /// `max_versions`. They cannot be restored.
     #[arg(long)]
     destroy_removed_versions: bool,
-    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys, login
-    /// roles, their policies and KV version 1 secrets. Safe until applications have switched.
+    /// Also copy what may have been deleted in Twinkeep since an earlier run: mounts, keys,
+    /// secrets, login roles and their policies. Use --exclude for those that must stay deleted.
     #[arg(long)]
     copy_missing: bool,
-    /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on
-    /// these keys' HMACs staying the same.
+    /// Add a new primary version to AES and ChaCha20 keys, which has never been outside Twinkeep.
+    /// This changes the HMACs of these keys.
+    #[arg(long, conflicts_with = "no_rotate")]
+    rotate: bool,
+    /// Keep each key's primary version, which is the default.
     #[arg(long)]
     no_rotate: bool,
     #[command(flatten)]
@@ -90,6 +97,8 @@ struct Migration {
     vault: Vault,
     client: Client,
     instance: v1::Instance,
+    contents: Contents,
+    record: Record,
     options: Options,
 }
 
@@ -100,7 +109,7 @@ enum Pass {
 }
 
 impl Migrate {
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<outcome::Outcome> {
         let Self::Vault(options) = self;
         // A core dump would write key material to the disk.
         twinkeep_sysmem::process::harden()?;
@@ -110,9 +119,14 @@ impl Migrate {
         let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
         let instance = client.describe_instance(request).await?.instance;
         let instance = instance.context("the response has no instance")?;
-        let report = Migration { vault, client, instance, options }.run().await?;
+        let contents = Contents::read(&client, &instance.instance_id).await?;
+        let has_roles = access::has_copies(&client, &instance.instance_id).await?;
+        let record =
+            Record::open(instance.instance_id.parse()?, &contents, has_roles, options.dry_run)?;
+        let migration = Migration { vault, client, instance, contents, record, options };
+        let report = Box::pin(migration.run()).await?;
         show(context.format(), &report)?;
-        Ok(if report.is_complete() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(outcome::Outcome::done_or_failed(report.is_complete()))
     }
 }
 
@@ -211,6 +225,11 @@ impl Migration {
     fn instance_id(&self) -> String {
         self.instance.instance_id.clone()
     }
+}
+
+/// Returns 16 hexadecimal digits that identify a text.
+fn digest(text: &str) -> String {
+    hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..8])
 }
 
 /// Turns an error into the outcome of one item, unless every other item would fail too.

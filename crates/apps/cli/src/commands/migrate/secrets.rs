@@ -11,6 +11,7 @@ use twinkeep_client::v1::{self, ErrorReason, SecretVersionState};
 use twinkeep_core::secret::{VALUE_BYTES_MAX, VERSIONS_MAX};
 
 use super::mounts::Mount;
+use super::record::Kind;
 use super::report::{Findings, Outcome, Status};
 use super::target::{COPIED, Target};
 use super::vault::unix_ms;
@@ -108,6 +109,7 @@ pub(super) async fn copy(
     }
     if !exists {
         migration.client.create_secret(create).await?;
+        migration.record.add(Kind::Secret, &secret.target.name)?;
     }
     for request in requests {
         match migration.client.put_secret_value(request).await {

@@ -33,7 +33,7 @@ impl Selection {
     }
 }
 
-fn contains(outer: &str, inner: &str) -> bool {
+pub(super) fn contains(outer: &str, inner: &str) -> bool {
     let rest = inner.trim_matches('/').strip_prefix(outer.trim_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -81,7 +81,7 @@ impl<'a> Target<'a> {
     pub(super) fn remedy(&self) -> String {
         format!(
             "If no application uses it in Twinkeep yet, erase that copy with `{}` and migrate \
-             again",
+             again with --copy-missing",
             self.command("delete --force")
         )
     }

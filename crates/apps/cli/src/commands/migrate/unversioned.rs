@@ -5,6 +5,7 @@ use twinkeep_client::v1;
 use twinkeep_core::secret::VALUE_BYTES_MAX;
 
 use super::mounts::Mount;
+use super::record::Kind;
 use super::report::{Outcome, Status};
 use super::target::{COPIED, Target};
 use super::{Migration, Pass, WRITTEN_MEANWHILE, value};
@@ -67,6 +68,7 @@ pub(super) async fn run(
             ..Default::default()
         };
         migration.client.create_secret(request).await?;
+        migration.record.add(Kind::Secret, &mount.native_name(path)?)?;
     }
     Ok(Status::Copied.with(Vec::new()))
 }

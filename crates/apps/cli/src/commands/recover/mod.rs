@@ -4,23 +4,24 @@
 //! operator approve`), and `twinkeepd` applies it offline on each survivor.
 
 mod admin;
+mod keep_serving;
 mod plan;
 mod statement;
 
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use twinkeep_files::input;
 use twinkeep_proto::local::v1::GoAloneRequest;
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 
-use crate::commands::offline::VerifyBundle;
+use crate::commands::offline::{Decrypt, VerifyBundle};
 use crate::context::Context;
 use crate::system::admin_socket;
 use crate::system::programs::twinkeepd;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::said;
 
 /// Recovers a cluster after permanent quorum loss, or admin access after losing every admin
@@ -40,6 +41,9 @@ pub(crate) enum Recover {
     /// Let a restarted node use keys and participate without peer confirmation that no recovery or
     /// disk rollback occurred.
     Override(Override),
+    /// Keep using keys on a node that has lost its quorum, beyond their grace period. Run it on
+    /// each surviving data node.
+    KeepServing(keep_serving::KeepServing),
     /// List the changes in a lost node's log that the recovered cluster lacks, as JSON lines.
     Export(Export),
     /// Create an order to recover admin access when no administrator certificate is left. Run it on
@@ -49,6 +53,9 @@ pub(crate) enum Recover {
     Admin(admin::Apply),
     /// Check that a recovery bundle can recover the cluster. Changes nothing.
     VerifyBundle(VerifyBundle),
+    /// Write an operator key or a share from `setup` or `cluster bootstrap` without its encryption,
+    /// for the person who takes it over.
+    Decrypt(Decrypt),
 }
 
 /// By which order, and approved by whom.
@@ -114,14 +121,13 @@ pub(crate) struct Export {
 
 impl Recover {
     /// Runs the command.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         match self {
-            Self::Plan(plan) => plan.run(context).await.map(|()| ExitCode::SUCCESS),
-            Self::AdminOrder(order) => {
-                order.run(context.format()).await.map(|()| ExitCode::SUCCESS)
-            }
-            Self::Admin(apply) => apply.run(context.format()).await.map(|()| ExitCode::SUCCESS),
+            Self::Plan(plan) => plan.run(context).await.map(|()| Outcome::Done),
+            Self::AdminOrder(order) => order.run(context.format()).await.map(|()| Outcome::Done),
+            Self::Admin(apply) => apply.run(context.format()).await.map(|()| Outcome::Done),
             Self::VerifyBundle(verify) => verify.run(context.format()),
+            Self::Decrypt(file) => file.run(context.format()).map(|()| Outcome::Done),
             Self::Apply(apply) => apply.run(context),
             Self::Undo(undo) => {
                 let mut arguments: Vec<OsString> = vec!["recover-undo".into()];
@@ -129,7 +135,8 @@ impl Recover {
                 arguments.extend(undo.yes.then(|| "--yes".into()));
                 twinkeepd(context.format(), "undone", arguments)
             }
-            Self::Override(asked) => asked.run(context).await.map(|()| ExitCode::SUCCESS),
+            Self::Override(asked) => asked.run(context).await.map(|()| Outcome::Done),
+            Self::KeepServing(asked) => asked.run(context).await.map(|()| Outcome::Done),
             Self::Export(export) => {
                 let mut arguments: Vec<OsString> = vec!["recover-export".into()];
                 arguments.extend(["--config".into(), export.config.into(), export.order.into()]);
@@ -140,7 +147,7 @@ impl Recover {
 }
 
 impl Apply {
-    fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         let mut arguments: Vec<OsString> = vec!["recover-apply".into()];
         arguments.extend(["--config".into(), self.config.into(), self.order.into()]);
         for argument in &self.approvals {
@@ -195,8 +202,8 @@ impl Override {
             match response.into_inner().took_part {
                 true => "the node is already participating; nothing was changed",
                 false => {
-                    "until its next restart, the node may use keys for their grace period, and \
-                     participates as soon as a quorum responds"
+                    "until its next restart, the node participates as soon as a quorum responds; \
+                     to use keys without one, run `twinkeep recover keep-serving`"
                 }
             },
         )

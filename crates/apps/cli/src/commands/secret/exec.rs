@@ -8,8 +8,9 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use futures::future::try_join_all;
-use twinkeep_client::{Client, v1};
+use futures::future::{join, try_join_all};
+use twinkeep_client::{Client, Error, v1};
+use twinkeep_core::secret::{SecretName, Stage};
 use twinkeep_files::json_members;
 use twinkeep_sysmem::signal::inherit_ignored_sigpipe;
 
@@ -23,7 +24,8 @@ const VARIABLES_MAX: usize = 256;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Exec {
     /// Set the variable VAR to the value of the secret NAME, or of its version with STAGE. FIELD
-    /// selects a member of a JSON value. Can be repeated.
+    /// selects a member of a JSON value. Can be repeated. A name may contain `:`, so if both
+    /// readings exist, write NAME^STAGE.
     #[arg(
         long = "env",
         required = true,
@@ -43,8 +45,8 @@ pub(crate) struct Exec {
 #[derive(Clone, Debug)]
 struct Variable {
     variable: String,
-    name: String,
-    stage: String,
+    /// The secret's name, perhaps with a stage.
+    source: String,
     field: Option<String>,
 }
 
@@ -55,25 +57,46 @@ fn variable(text: &str) -> Result<Variable, &'static str> {
     };
     let (text, field) =
         text.split_once('#').map_or((text, None), |(text, field)| (text, Some(field.to_owned())));
-    let parts = text
-        .split_once('=')
-        .filter(|(variable, name)| is_name(variable) && !name.is_empty() && !name.ends_with(':'));
-    let (variable, name) = parts
+    let parts = text.split_once('=').filter(|(variable, source)| {
+        is_name(variable) && !source.is_empty() && !source.ends_with('^')
+    });
+    let (variable, source) = parts
         .ok_or("write VAR=NAME, as in DB_PASSWORD=db/password; VAR has letters, digits and `_`")?;
-    let (name, stage) = name.split_once(':').unwrap_or((name, ""));
-    Ok(Variable {
-        variable: variable.to_owned(),
-        name: name.to_owned(),
-        stage: stage.to_owned(),
-        field,
-    })
+    Ok(Variable { variable: variable.to_owned(), source: source.to_owned(), field })
+}
+
+/// Reads the secret that a text means. No name contains `^`, but a `:` may belong to the name.
+async fn read(client: &Client, instance: &str, source: &str) -> anyhow::Result<Bytes> {
+    let get = async |name: &str, stage: &str| {
+        let request = v1::GetSecretValueRequest {
+            name: name.to_owned(),
+            instance_id: instance.to_owned(),
+            stage: stage.to_owned(),
+            ..Default::default()
+        };
+        client.get_secret_value(request).await.map(|response| response.value)
+    };
+    let is_name = |text: &str| text.parse::<SecretName>().is_ok();
+    let staged = source.rsplit_once(':');
+    let staged = staged.filter(|(name, stage)| is_name(name) && stage.parse::<Stage>().is_ok());
+    let Some((name, stage)) = staged.filter(|_| is_name(source)) else {
+        let (name, stage) = source.split_once('^').or(staged).unwrap_or((source, ""));
+        return Ok(get(name, stage).await?);
+    };
+    // A caller that may not list secrets is denied those that do not exist.
+    let is_absent = |error: &Error| matches!(error, Error::NotFound(_) | Error::Denied(_));
+    match join(get(source, ""), get(name, stage)).await {
+        (Ok(_), Ok(_)) => Err(Usage(format!(
+            "`{source}` is both a secret and a stage of the secret `{name}`; write \
+             `{source}^ACSCurrent` or `{name}^{stage}`"
+        ))
+        .into()),
+        (Err(error), other) | (other, Err(error)) if is_absent(&error) => Ok(other?),
+        (Err(error), _) | (_, Err(error)) => Err(error.into()),
+    }
 }
 
 impl Variable {
-    fn source(&self) -> (&str, &str) {
-        (&self.name, &self.stage)
-    }
-
     fn value(&self, secret: &Bytes) -> Result<Bytes, Usage> {
         let problem = |text: &str| Usage(format!("the secret for {} {text}", self.variable));
         let value = match &self.field {
@@ -108,30 +131,20 @@ impl Exec {
         {
             return Err(Usage(format!("--env: {} is given twice", twice.variable)).into());
         }
-        let read = async |Variable { variable, name, stage, .. }: &Variable| {
-            let request = v1::GetSecretValueRequest {
-                name: name.clone(),
-                instance_id: self.instance.clone().unwrap_or_default(),
-                stage: stage.clone(),
-                ..Default::default()
-            };
-            let value = client
-                .get_secret_value(request)
-                .await
-                .with_context(|| format!("cannot read the secret for {variable}"))?
-                .value;
-            anyhow::Ok(value)
+        let instance = self.instance.as_deref().unwrap_or_default();
+        let read = async |Variable { variable, source, .. }: &Variable| {
+            let value = Box::pin(read(client, instance, source)).await;
+            value.with_context(|| format!("cannot read the secret for {variable}"))
         };
         // Each secret is read once, so that a user name and its password come from the same
         // version.
         let mut seen = BTreeSet::new();
-        let distinct: Vec<_> = variables.iter().filter(|one| seen.insert(one.source())).collect();
+        let distinct: Vec<_> = variables.iter().filter(|one| seen.insert(&one.source)).collect();
         let secrets = try_join_all(distinct.iter().copied().map(read)).await?;
-        let secrets: BTreeMap<_, _> =
-            distinct.iter().map(|one| one.source()).zip(secrets).collect();
+        let secrets: BTreeMap<_, _> = distinct.iter().map(|one| &one.source).zip(secrets).collect();
         let values = variables
             .iter()
-            .map(|one| one.value(&secrets[&one.source()]))
+            .map(|one| one.value(&secrets[&one.source]))
             .collect::<Result<Vec<_>, _>>()?;
         let (program, arguments) = self.command.split_first().context("no command was given")?;
         let environment = variables

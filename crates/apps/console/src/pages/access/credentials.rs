@@ -132,6 +132,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                     csr_pem,
                     lifetime_s,
                     not_renewable,
+                    renewable: r.form.has("renewable"),
                     ..Default::default()
                 })
                 .await?;
@@ -199,6 +200,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 .when("type", "certificate"),
             Field::check("not_renewable", t!("access-not-renewable"), false)
                 .when("type", "certificate"),
+            Field::check("renewable", t!("access-renewable"), false).when("type", "certificate"),
         ]);
     let action = async {
         let cards = vec![Card::new("", issue(r).await?).narrow()];

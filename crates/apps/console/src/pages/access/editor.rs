@@ -63,6 +63,8 @@ fn draft(r: &Request<'_>, target: PolicyTarget, stored: Option<&str>) -> v1::Val
         (_, Some(stored)) => draft.document = unindented(stored),
         (_, None) => KEY_TEMPLATES[0].clone_into(&mut draft.template),
     }
+    // The form shows the stored document for editing. A template is added to it.
+    draft.replace = stored.is_some() && draft.template.is_empty();
     draft
 }
 
@@ -142,13 +144,13 @@ fn action_list(target: &PolicyTarget) -> Card {
 }
 
 async fn save(r: &Request<'_>, draft: v1::ValidatePolicyRequest, next: &str) -> Result<Reply> {
-    let v1::ValidatePolicyRequest { target, document, template, resources, principals, .. } = draft;
     let request = v1::PutPolicyRequest {
-        target,
-        document,
-        template,
-        resources,
-        principals,
+        target: draft.target,
+        document: draft.document,
+        template: draft.template,
+        resources: draft.resources,
+        principals: draft.principals,
+        replace: draft.replace,
         ..Default::default()
     };
     let saved = r.client.put_policy(request).await?;

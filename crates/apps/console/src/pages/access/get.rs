@@ -45,7 +45,10 @@ impl Access {
                 "twinkeep access put-policy --caller {caller} --name {name} --template {name}"
             ),
         };
-        if instance.is_empty() { command } else { format!("{command} --instance {instance}") }
+        match instance {
+            "" => format!("{command} --cluster-wide"),
+            _ => format!("{command} --instance {instance}"),
+        }
     }
 
     async fn take(self, r: &Request<'_>, instance_id: String) -> Result<()> {

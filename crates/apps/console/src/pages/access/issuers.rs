@@ -168,7 +168,11 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
         }
         let issuer = submitted(r, name)?;
         require_defaults(&issuer, old.as_ref())?;
-        let request = v1::PutJwtIssuerRequest { issuer: Some(issuer), ..Default::default() };
+        let request = v1::PutJwtIssuerRequest {
+            issuer: Some(issuer),
+            replace: !is_new,
+            ..Default::default()
+        };
         let saved = r.client.put_jwt_issuer(request).await?;
         revoked(LIST, t!("operations-issuer-saved"), saved.effective_everywhere, &saved.pending_in)
     };

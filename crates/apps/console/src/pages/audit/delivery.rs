@@ -211,6 +211,8 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
             interval_s: r.form.count("interval_s")?,
             overflow: overflow.into(),
             alibaba_format: Some(r.form.has("alibaba")),
+            // The form opens with the bucket in use.
+            replace: true,
             ..Default::default()
         };
         if request.bucket == "new" {

@@ -5,6 +5,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::load;
 use crate::input::Input;
+use crate::pages::keys::edit::{chosen_grace, grace_field};
 use crate::problem::Result;
 use crate::request::{On, Reply, Request, done, revoked};
 use crate::view::{Choice, Field, Form, Kind};
@@ -71,6 +72,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         .required()
         .reasons(&[ErrorReason::AlreadyExists]),
         Field::tags(&instance.tags),
+        grace_field(instance.when_stale),
         Field::check("protected", t!("instances-protection"), instance.deletion_protection)
             .tracked(),
     ]);
@@ -91,7 +93,16 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             remove_mounts,
             ..Default::default()
         };
-        let saved = r.client.update_instance(request).await?;
+        let mut saved = r.client.update_instance(request).await?;
+        if r.form.is_edited("grace_s") {
+            let request = v1::SetInstanceGracePeriodRequest {
+                instance_id: instance.instance_id.clone(),
+                when_stale: chosen_grace(r)?,
+                ..Default::default()
+            };
+            saved.pending_in.extend(r.client.set_instance_grace_period(request).await?.pending_in);
+            saved.effective_everywhere = saved.pending_in.is_empty();
+        }
         revoked(
             r.query.next_page(&back.href),
             t!("instances-saved"),

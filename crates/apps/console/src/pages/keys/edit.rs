@@ -188,6 +188,30 @@ fn min_version_fields(key: &v1::Key) -> [Field; 2] {
     ]
 }
 
+/// The field for the grace period of a key or an instance.
+pub(crate) fn grace_field(when_stale: Option<v1::WhenStale>) -> Field {
+    let seconds = match when_stale.and_then(|when_stale| when_stale.choice) {
+        Some(v1::when_stale::Choice::GraceS(seconds)) => seconds.to_string(),
+        Some(v1::when_stale::Choice::FailClosed(_)) => "0".to_owned(),
+        None => String::new(),
+    };
+    Field::new(Kind::Number, "grace_s", t!("keys-grace-period"))
+        .hint(t!("keys-grace-hint"))
+        .value(seconds)
+        .tracked()
+        .aliases(&["when_stale.grace_s"])
+}
+
+/// Reads [`grace_field`].
+pub(crate) fn chosen_grace(r: &Request<'_>) -> Result<Option<v1::WhenStale>> {
+    let choice = match r.form.count("grace_s")? {
+        _ if r.form.text("grace_s").is_empty() => return Ok(None),
+        0 => v1::when_stale::Choice::FailClosed(v1::FailClosed {}),
+        seconds => v1::when_stale::Choice::GraceS(seconds),
+    };
+    Ok(Some(v1::WhenStale { choice: Some(choice) }))
+}
+
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
     let period = Field::new(Kind::Number, "period_days", t!("keys-rotation-period-in-days"))
@@ -202,6 +226,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         ])
         .with(is_rotatable(&key).then(|| period.nonzero(key.rotation_period_days).tracked()))
         .with(min_version_fields(&key).into_iter().filter(|_| key.transit.is_some()))
+        .with([grace_field(key.when_stale)])
         .with([Field::check("protected", t!("keys-deletion-protection"), key.deletion_protection)
             .tracked()]);
     let action = async {
@@ -245,6 +270,14 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         };
         if request.min_decryption_version.or(request.min_encryption_version).is_some() {
             pending = r.client.set_min_key_versions(request).await?.pending_in;
+        }
+        if r.form.is_edited("grace_s") {
+            let request = v1::SetKeyGracePeriodRequest {
+                key_id: id(),
+                when_stale: chosen_grace(r)?,
+                ..Default::default()
+            };
+            pending.extend(r.client.set_key_grace_period(request).await?.pending_in);
         }
         if r.form.is_edited("protected") {
             r.client

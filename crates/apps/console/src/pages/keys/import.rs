@@ -116,6 +116,9 @@ async fn send(r: &Request<'_>, spec: KeySpec, mut request: v1::ImportKeyRequest)
     let is_text = key_material::is_text(&bytes);
     let (spec, material) = key_material::check(bytes, spec_name(spec).parse().ok(), "the spec")
         .map_err(|error| Problem::field("file", error))?;
+    if is_text && !spec.is_asymmetric() {
+        return Err(Problem::field("file", t!("operations-material-is-text")));
+    }
     if request.key_id.is_empty() {
         request.set_spec(KeySpec::from_str_name(&format!("KEY_SPEC_{spec}")).unwrap_or_default());
     }
@@ -142,12 +145,6 @@ async fn send(r: &Request<'_>, spec: KeySpec, mut request: v1::ImportKeyRequest)
         client
             .rotate_key(v1::RotateKeyRequest { key_id, expected_revision, ..Default::default() })
             .await?;
-    }
-    if is_text && !spec.is_asymmetric() {
-        return Ok(Reply::Done(
-            next,
-            Box::new(Block::note(Tone::Warn, t!("operations-imported-text"))),
-        ));
     }
     done(&next, if rotates { t!("keys-key-rotated") } else { t!("operations-imported") })
 }

@@ -115,6 +115,10 @@ fn fields(old: &v1::SnapshotSchedule) -> Vec<Field> {
         INTERVALS_S.into_iter().chain([old.interval_s]).collect();
     let intervals =
         intervals.into_iter().map(|seconds| Choice::new(seconds, duration(seconds.into())));
+    let is_continuous = match old.bucket.is_empty() {
+        true => twinkeep_core::defaults::BACKUP_IS_CONTINUOUS,
+        false => old.continuous,
+    };
     let mut fields = vec![
         Field::text("bucket", t!("operations-bucket"))
             .hint(t!("operations-bucket-hint"))
@@ -131,7 +135,7 @@ fn fields(old: &v1::SnapshotSchedule) -> Vec<Field> {
         Field::new(Kind::Number, "keep", t!("operations-keep"))
             .hint(t!("operations-keep-hint"))
             .nonzero(old.keep),
-        Field::check("continuous", t!("operations-continuous"), old.continuous)
+        Field::check("continuous", t!("operations-continuous"), is_continuous)
             .hint(t!("operations-continuous-hint")),
     ];
     if !old.bucket.is_empty() {

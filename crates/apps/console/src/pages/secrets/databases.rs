@@ -197,6 +197,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                 .map(Into::into)
                 .collect(),
             expected_revision: Some(r.form.count("revision")?.into()),
+            replace: true,
             ..Default::default()
         };
         r.client.put_database_connection(request).await?;

@@ -64,6 +64,7 @@ pub(super) async fn write(session: &Session, id: &str, block: &Value) -> Result<
         backlog_max_bytes: block["backlog_max_bytes"].number().unwrap_or_default(),
         overflow: AuditOverflow::number(block["overflow"].as_str()),
         alibaba_format: Some(block["alibaba_format"].is_true()),
+        replace: true,
         ..Default::default()
     };
     session.client.enable_audit_delivery(request).await?;

@@ -88,6 +88,6 @@ pub(super) async fn connect(session: &Session, id: &str, block: &Value) -> Resul
         client_key_pem: block["client_key_pem_wo"].string(),
         ..Default::default()
     };
-    session.warn_pending(&session.client.connect_external(request).await?.pending_in);
+    Session::require_in_force(&session.client.connect_external(request).await?.pending_in)?;
     Ok(())
 }

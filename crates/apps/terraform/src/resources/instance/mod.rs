@@ -1,6 +1,7 @@
 //! `twinkeep_instance`.
 
 mod audit;
+mod contents;
 mod external;
 mod hsm;
 mod settings;
@@ -13,7 +14,7 @@ use twinkeep_core::arn::Region;
 use super::fields::{self, COUNT_MAX, Named as _};
 use super::{Resource, checks, created, found};
 use crate::connection::Session;
-use crate::model::plan::Change;
+use crate::model::plan::{Action, Change};
 use crate::model::schema::Type::{MapOfLists, Number, Set, Text};
 use crate::model::schema::{Mode, Schema, optional, output, required};
 use crate::model::time;
@@ -121,11 +122,19 @@ impl Resource for Instance {
             "aws_region is part of every ARN and stays {old}; create another instance for another \
              region"
         );
-        fields::keep_stale_grace(change)
+        Ok(())
     }
 
     fn holds_data(&self) -> bool {
         true
+    }
+
+    async fn review(&self, session: &Session, action: Action, change: Change<'_>) -> Result<()> {
+        let ends = matches!(action, Action::Replace | Action::Destroy);
+        if !ends || change.old["pending_deletion"].is_true() {
+            return Ok(());
+        }
+        contents::check_unprotected(session, change.old["id"].as_str()).await
     }
 
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
@@ -184,6 +193,15 @@ impl Resource for Instance {
                 v1::CancelInstanceReleaseRequest { instance_id: id.into(), ..Default::default() };
             session.client.cancel_instance_release(request).await?;
         }
+        if change.affects(&["stale_grace_seconds"]) {
+            let request = v1::SetInstanceGracePeriodRequest {
+                instance_id: id.into(),
+                when_stale: fields::stale_grace_to_api(&wanted["stale_grace_seconds"]),
+                ..Default::default()
+            };
+            let response = session.client.set_instance_grace_period(request).await?;
+            Session::require_in_force(&response.pending_in)?;
+        }
         // Compared exactly, as `Private::record` does.
         let is_changed = |block: &str| change.old[block] != change.new[block];
         if is_changed("audit") {
@@ -203,7 +221,7 @@ impl Resource for Instance {
                 allow_move: true,
                 ..hsm::enable_request(hsm)
             };
-            session.warn_pending(&session.client.enable_instance(request).await?.pending_in);
+            Session::require_in_force(&session.client.enable_instance(request).await?.pending_in)?;
         } else if hsm.is_set() {
             hsm::connect(session, id, hsm).await.context("hsm")?;
         }
@@ -215,6 +233,7 @@ impl Resource for Instance {
         let Some(instance) = response.instance.filter(|one| one.release_unix_ms == 0) else {
             return Ok(());
         };
+        contents::check_empty(session, &instance.instance_id).await?;
         settings::release(
             session,
             instance,

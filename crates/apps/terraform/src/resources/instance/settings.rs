@@ -116,12 +116,12 @@ pub(super) async fn release(
             .await
             .with_context(|| format!("{error}; restoring its name and VPCs failed too"))?;
     }
-    session.warn_pending(&result?.pending_in);
+    Session::require_in_force(&result?.pending_in)?;
     Ok(())
 }
 
 async fn send(session: &Session, id: &str, request: v1::UpdateInstanceRequest) -> Result<()> {
     let request = v1::UpdateInstanceRequest { instance_id: id.into(), ..request };
-    session.warn_pending(&session.client.update_instance(request).await?.pending_in);
+    Session::require_in_force(&session.client.update_instance(request).await?.pending_in)?;
     Ok(())
 }

@@ -175,7 +175,7 @@ impl Resource for Secret {
                 ..Default::default()
             };
             let response = session.client.update_secret(request).await?;
-            session.warn_pending(&response.pending_in);
+            Session::require_in_force(&response.pending_in)?;
         }
         // Last: after a later failure, the new version would be drift and be overwritten.
         if needs_version || has_new_value {
@@ -200,7 +200,7 @@ impl Resource for Secret {
             ..Default::default()
         };
         let response = found(session.client.delete_secret(request).await)?;
-        session.warn_pending(&response.unwrap_or_default().pending_in);
+        Session::require_in_force(&response.unwrap_or_default().pending_in)?;
         Ok(())
     }
 }
@@ -267,7 +267,7 @@ async fn put_value(
         ..Default::default()
     };
     let response = session.client.put_secret_value(request).await?;
-    session.warn_pending(&response.pending_in);
+    Session::require_in_force(&response.pending_in)?;
     Ok(())
 }
 

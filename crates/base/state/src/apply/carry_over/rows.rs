@@ -33,14 +33,15 @@ const DERIVED: &str = "\
     policy/ label-policy/ access-usage/ unused-binding/ no-default-instance/ credential-of/ \
     deleted-client-keys access-point-count/ access-point-deleted/ root-rotation/ stamp/ destroyed/ \
     credential-by/ credential-live/ credential-count/ secret-journal/ login-name/ login-usage/ \
-    login-count/ login-caller/ login-renewed/ login-due/ approval-rules";
+    login-count/ login-caller/ login-renewed/ login-due/ key-grace/ approval-rules";
 /// A restore writes or deletes these, or removes the nodes that they describe.
 const RESET: &str = "node-id replication leadership zone-durable deletion-hold recovery* \
                      last-restore restore-history root-staged log-backup node-names";
 /// Statistics, and the progress of background tasks and of requests.
 const TRANSIENT: &str = "clock used/ wear/ import/ reserved/ rotation-rewind credential-sweep \
                          erasure erasure-full backup-links login-token/ approval-request/ \
-                         approval-statement/ former-admin/ membership login-deleted/ alias-used/";
+                         approval-statement/ former-admin/ membership login-deleted/ alias-used/ \
+                         former-grace/";
 
 /// Returns the keys of the rows in the cluster table whose kind is not declared.
 ///

@@ -57,7 +57,6 @@ impl<'a> Session<'a> {
     ) -> Self {
         Self {
             client: LocalClient::new(operations, peer)
-                .with_earlier_versions()
                 .with_symmetric_data_keys()
                 .with_details([("alibaba-action", action.name.to_owned())]),
             cursors,

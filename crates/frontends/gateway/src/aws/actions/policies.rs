@@ -90,7 +90,7 @@ pub(super) async fn set(
     document: &str,
 ) -> Result<v1::PutPolicyResponse, Error> {
     let target = Some(v1::PolicyTarget { key_id, ..Default::default() });
-    rpc!(session, PutPolicyRequest { target, document: document.to_owned() })
+    rpc!(session, PutPolicyRequest { target, document: document.to_owned(), replace: true })
 }
 
 pub(super) async fn put(session: &Session<'_>, params: &Params) -> Reply {

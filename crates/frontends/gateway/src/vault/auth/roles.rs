@@ -37,7 +37,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
         keys.extend(page.roles.into_iter().filter_map(|role| Some(role.name?.name)));
         page_token = page.next_page_token;
         if page_token.is_empty() {
-            return Reply::keys(keys);
+            return Reply::keys(call.params, keys);
         }
     }
 }

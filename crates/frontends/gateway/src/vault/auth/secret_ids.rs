@@ -92,7 +92,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
             break;
         }
     }
-    let reply = Reply::keys(keys)?;
+    let reply = Reply::keys(call.params, keys)?;
     if ended == 0 {
         return Ok(reply);
     }
@@ -147,10 +147,7 @@ pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn destroy(call: &Call<'_>) -> Outcome {
     let (role, (accessor, secret_id)) = (Some(roles::name(call)?), selected(call)?);
-    match rpc!(call, RevokeSecretIdRequest { role, accessor, secret_id }) {
-        Err(error) if error.is(ErrorReason::NotFound) => Ok(missing(call)
-            .await?
-            .with_warning("the role has no such secret id, so nothing was destroyed")),
-        result => Ok(revoked(result?.effective_everywhere)),
-    }
+    // Vault acknowledges an unknown secret id, so a mistyped one would seem revoked.
+    let done = rpc!(call, RevokeSecretIdRequest { role, accessor, secret_id }).map_err(explain)?;
+    Ok(revoked(done.effective_everywhere))
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use twinkeep_proto::v1::{self, ErrorReason};
 
-use super::{VersionView, custom_metadata, document, integer, new_target, source, target, upsert};
+use super::{VersionView, custom_metadata, document, integer, source, target, upsert};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::reply::{Outcome, Reply};
@@ -108,6 +108,7 @@ pub(super) async fn subkeys(call: &Call<'_>) -> Outcome {
 /// Returns the version that must be current. As in Vault, `null` means 0.
 fn cas(call: &Call<'_>) -> Result<Option<u64>, Error> {
     let Some(options) = call.params.object("options")? else { return Ok(None) };
+    options.refuse_unknown("options: ", "cas")?;
     if !options.0.contains_key("cas") {
         return Ok(None);
     }
@@ -123,7 +124,7 @@ pub(super) async fn write(call: &Call<'_>) -> Outcome {
     let (expected_number, value) =
         (cas(call)?, &document::to_value(document::of_request(call.body)?));
     let put = || async move {
-        let (instance_id, name) = new_target(call)?;
+        let (instance_id, name) = target(call)?;
         match rpc!(
             call,
             PutSecretValueRequest { instance_id, name, value: value.clone(), expected_number }
@@ -140,7 +141,7 @@ pub(super) async fn write(call: &Call<'_>) -> Outcome {
         });
     }
     let create = || async move {
-        let (instance_id, name) = new_target(call)?;
+        let (instance_id, name) = target(call)?;
         let created = rpc!(call, CreateSecretRequest { instance_id, name, value: value.clone() })?;
         written(created.secret, created.version)
     };

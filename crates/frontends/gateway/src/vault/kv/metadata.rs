@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use twinkeep_proto::v1;
 
-use super::{VersionView, custom_metadata, done, new_target, settings, source, target, upsert};
+use super::{VersionView, custom_metadata, done, settings, source, target, upsert};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::reply::{Outcome, Reply, time};
@@ -36,7 +36,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
             break;
         }
     }
-    Reply::keys(keys)
+    Reply::keys(call.params, keys)
 }
 
 /// Returns how a folder lists a secret: by its name, or by the subfolder that contains it.
@@ -108,7 +108,7 @@ pub(super) async fn write(call: &Call<'_>) -> Outcome {
         return done(update(call, Vec::new(), false).await);
     }
     let create = || async move {
-        let (instance_id, name) = new_target(call)?;
+        let (instance_id, name) = target(call)?;
         rpc!(
             call,
             CreateSecretRequest {

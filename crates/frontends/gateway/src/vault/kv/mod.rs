@@ -32,7 +32,7 @@ pub(super) const ROUTES: &[Route] = &[
     route!(Write "undelete/*path", Write, versions::undelete, ["UndeleteSecretVersions"],
         "versions"),
     route!(Write "destroy/*path", Write, versions::destroy, ["DestroySecretVersions"], "versions"),
-    route!(List "metadata/*path", Read, metadata::list, ["ListSecrets"], ""),
+    route!(List "metadata/*path", Read, metadata::list, ["ListSecrets"], "after limit"),
     route!(Read "metadata/*path", Read, metadata::read, ["DescribeSecret"], ""),
     route!(Write "metadata/*path", Write, metadata::write, ["UpdateSecret", "CreateSecret"],
         "max_versions cas_required delete_version_after custom_metadata"),
@@ -46,23 +46,27 @@ pub(super) const ROUTES: &[Route] = &[
 
 /// Returns the instance and the name of the secret that a request changes.
 fn target(call: &Call<'_>) -> Result<(String, String), Error> {
+    check_segments(call.arg(0))?;
     let name = call.mount().secret_name(call.arg(0)).map_err(Error::invalid)?;
     Ok((call.instance_id(), name.to_string()))
 }
 
-/// As [`target`], for a request that can create the secret.
-fn new_target(call: &Call<'_>) -> Result<(String, String), Error> {
-    // Clients could not tell such a secret from a folder, or would normalize its path.
-    if call.arg(0).split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+/// Clients could not tell such a secret from a folder, or would normalize its path.
+fn check_segments(path: &str) -> Result<(), Error> {
+    if path.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
         return Err(Error::invalid(
             "a secret's path cannot end in `/`, or have an empty, `.` or `..` segment",
         ));
     }
-    target(call)
+    Ok(())
 }
 
-/// As [`target`], for a read. Clients probe optional paths, so an impossible name is only missing.
+/// As [`target`], for a read. Clients probe folders and optional paths, so those are only missing.
 fn source(call: &Call<'_>) -> Result<(String, String), Error> {
+    let path = call.arg(0);
+    if !path.is_empty() {
+        check_segments(path.strip_suffix('/').unwrap_or(path))?;
+    }
     target(call).map_err(|_| Error::not_found())
 }
 

@@ -10,6 +10,10 @@ use crate::vault::reply::{Outcome, Reply};
 /// Returns the settings that a request changes. `null` resets one.
 pub(super) fn given(call: &Call<'_>) -> Result<v1::SecretSettings, Error> {
     let params = &call.params;
+    // Even 0 is a condition: the secret must not exist.
+    if params.get("metadata_cas").is_some() {
+        return Err(Error::invalid("metadata_cas is not supported: metadata has no version"));
+    }
     let too_long = |_| Error::invalid("delete_version_after: give at most 136 years");
     let seconds =
         params.seconds("delete_version_after")?.map(u32::try_from).transpose().map_err(too_long)?;

@@ -7,7 +7,7 @@ use twinkeep_pipeline::parse::secret_json::members;
 use twinkeep_proto::v1;
 
 use super::data::Stored;
-use super::{document, metadata, new_target, upsert};
+use super::{document, metadata, target, upsert};
 use crate::vault::call::{Call, Route};
 use crate::vault::error::Error;
 use crate::vault::params::Params;
@@ -16,7 +16,7 @@ use crate::vault::reply::{Outcome, Reply};
 pub(in crate::vault) const ROUTES: &[Route] = &[
     route!(Read "*path", Use, read, ["GetSecretValue"], ""),
     route!(Write "*path", Write, write, ["PutSecretValue", "CreateSecret"], "*"),
-    route!(List "*path", Read, metadata::list, ["ListSecrets"], ""),
+    route!(List "*path", Read, metadata::list, ["ListSecrets"], "after limit"),
     route!(Delete "*path", Write, metadata::delete, ["DeleteSecret"], ""),
 ];
 
@@ -41,12 +41,12 @@ async fn write(call: &Call<'_>) -> Outcome {
     let missing = || Error::invalid("missing data fields: give at least one");
     let value = &document::to_value(data.ok_or_else(missing)?);
     let put = || async move {
-        let (instance_id, name) = new_target(call)?;
+        let (instance_id, name) = target(call)?;
         rpc!(call, PutSecretValueRequest { instance_id, name, value: value.clone() })?;
         Ok(Reply::empty())
     };
     let create = || async move {
-        let (instance_id, name) = new_target(call)?;
+        let (instance_id, name) = target(call)?;
         // An overwritten value must not stay readable through other APIs.
         let settings = Some(v1::SecretSettings { max_versions: Some(1), ..Default::default() });
         rpc!(call, CreateSecretRequest { instance_id, name, value: value.clone(), settings })?;

@@ -82,14 +82,14 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Outcome {
             encrypt_item(key, item)
         })
     };
-    let reply = match run().await {
+    refuse_beside_batch(call.params, &["key_version", "associated_data"])?;
+    match run().await {
         Err(error) if error.is(ErrorReason::NotFound) && call.client.operations().is_fresh() => {
             Box::pin(manage::create_for_encrypt(key)).await?;
             run().await
         }
         outcome => outcome,
-    }?;
-    Ok(warn_of_ignored(call.params, reply))
+    }
 }
 
 async fn encrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error> {
@@ -111,6 +111,7 @@ async fn encrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Erro
 pub(super) async fn decrypt(call: &Call<'_>) -> Outcome {
     let key = &Key::of(call, 0)?;
     let style = Style { fails_request: true, always: Some(("plaintext", "".into())) };
+    refuse_beside_batch(call.params, &["associated_data"])?;
     batch::run(call, style, |item| decrypt_item(key, item)).await
 }
 
@@ -131,21 +132,17 @@ async fn decrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Decrypted, Erro
 pub(super) async fn rewrap(call: &Call<'_>) -> Outcome {
     let key = &Key::of(call, 0)?;
     let style = Style { fails_request: false, always: None };
-    let reply = batch::run(call, style, |item| rewrap_item(key, item)).await?;
-    Ok(warn_of_ignored(call.params, reply))
+    refuse_beside_batch(call.params, &["key_version", "associated_data"])?;
+    batch::run(call, style, |item| rewrap_item(key, item)).await
 }
 
-/// Names the parameters beside `batch_input` that apply to no item. Vault ignores them silently.
-fn warn_of_ignored(params: Params<'_>, reply: Reply) -> Reply {
+/// Refuses parameters beside `batch_input`, where they would apply to no item. `context` needs no
+/// such check, because a derived key refuses an item without one.
+fn refuse_beside_batch(params: Params<'_>, names: &[&str]) -> Result<(), Error> {
     if params.get("batch_input").is_none() {
-        return reply;
+        return Ok(());
     }
-    let is_set = |name: &&str| params.get(name).is_some_and(|value| value != "" && *value != 0);
-    ["key_version", "context", "associated_data"]
-        .into_iter()
-        .filter(is_set)
-        .map(|name| format!("{name} is ignored beside batch_input; set it in each item"))
-        .fold(reply, Reply::with_warning)
+    names.iter().try_for_each(|name| params.refuse(name, "with batch_input, set it in each item"))
 }
 
 async fn rewrap_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error> {

@@ -46,10 +46,8 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
             );
         }
         page_token = page.next_page_token;
-        match (page_token.is_empty(), names.is_empty()) {
-            (true, true) => return Err(Error::not_found()),
-            (true, false) => return Ok(Reply::data(&json!({ "keys": names }))),
-            (false, _) => {}
+        if page_token.is_empty() {
+            return Reply::keys(call.params, names);
         }
     }
     Err(Error::invalid("the instance has too many aliases; use `twinkeep alias list`"))

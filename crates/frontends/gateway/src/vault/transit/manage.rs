@@ -165,9 +165,8 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
             ("deletion_allowed", deletion_allowed.map(|allowed| allowed.to_string())),
         ],
     );
-    let mut warning = None;
     if min_decryption_version.or(min_encryption_version).is_some() {
-        let done = rpc!(
+        rpc!(
             key,
             SetMinKeyVersionsRequest {
                 key_id: id(),
@@ -175,8 +174,6 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
                 min_encryption_version
             }
         )?;
-        warning = (!done.effective_everywhere)
-            .then_some("an unreachable node may still use the older versions");
     }
     if let Some(period_days) = days.filter(|days| *days != now.rotation_period_days) {
         rpc!(key, UpdateRotationPolicyRequest { key_id: id(), period_days })?;
@@ -187,7 +184,7 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
             SetDeletionProtectionRequest { key_id: id(), enabled: !now.deletion_protection }
         )?;
     }
-    Ok(warning.into_iter().fold(show_changed(&key).await, Reply::with_warning))
+    Ok(show_changed(&key).await)
 }
 
 pub(super) async fn rotate(call: &Call<'_>) -> Outcome {
@@ -200,22 +197,21 @@ pub(super) async fn rotate(call: &Call<'_>) -> Outcome {
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let key = Key::of(call, 0)?;
     let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
-    let mut is_effective = true;
-    if now.state() != v1::KeyState::PendingDeletion {
-        call.client.plan(&[], &[("delete_alias", Some(key.alias.to_string()))]);
-        let scheduled = rpc!(
-            key,
-            ScheduleKeyDeletionRequest { key_id: now.key_id, pending_window_days: DELETION_DAYS }
-        );
-        let scheduled = scheduled.map_err(|mut error| {
-            if error.is(ErrorReason::DeletionProtected) {
-                error.message = "deletion is not allowed for this key; set deletion_allowed in \
-                                 its config"
-                    .to_owned();
-            }
-            error
-        })?;
-        is_effective = scheduled.effective_everywhere;
+    call.client.plan(&[], &[("delete_alias", Some(key.alias.to_string()))]);
+    // Also for a key that is pending deletion: the refusal waits until an earlier attempt is in
+    // force.
+    let scheduled = rpc!(
+        key,
+        ScheduleKeyDeletionRequest { key_id: now.key_id, pending_window_days: DELETION_DAYS }
+    );
+    match scheduled {
+        Err(error) if error.is(ErrorReason::DeletionProtected) => {
+            let message =
+                "deletion is not allowed for this key; set deletion_allowed in its config";
+            return Err(Error { message: message.to_owned(), ..error });
+        }
+        Err(error) if !error.is(ErrorReason::KeyPendingDeletion) => return Err(error),
+        _ => {}
     }
     let freed = rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
         message: format!(
@@ -224,5 +220,5 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
         ),
         ..error
     })?;
-    Ok(Reply::deleted(is_effective && freed.effective_everywhere))
+    Ok(Reply::deleted(freed.effective_everywhere))
 }

@@ -33,7 +33,7 @@ pub(super) const ROUTES: &[Route] = &[
         "input key_version batch_input algorithm"),
     route!(Write "random/:source?/:bytes?", Use, cipher::random, ["GenerateRandom"],
         "bytes format source"),
-    route!(List "keys", Read, describe::list, ["ListAliases"], ""),
+    route!(List "keys", Read, describe::list, ["ListAliases"], "after limit"),
     route!(Read "keys/:name", Read, describe::read, ["DescribeKey", "GetPublicKey"], "context"),
     route!(Write "keys/:name", Write, manage::create, ["CreateKey", "DescribeKey", "GetPublicKey"],
         "type derived auto_rotate_period key_size context exportable allow_plaintext_backup \

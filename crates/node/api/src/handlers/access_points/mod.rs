@@ -16,13 +16,14 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::operation::Operation;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::{Ports, Reached};
-use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::{AdmittedCall, Handle, field_lines, operation as op};
 use twinkeep_proto::v1;
 
 pub use self::client_keys::ClientKeyError;
 use self::entries::{Entry, Name};
 use super::convert::durability;
+use super::removal;
 
 /// Most `update_fields` of a request.
 const UPDATE_FIELDS_MAX: usize = 8;
@@ -64,7 +65,10 @@ impl AccessPoints {
             Ok(AccessPointChange { edit, expected, as_of: Some(index) }.into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
+        Ok((
+            self.changes.propagate(call, reached, addition.wait(), Extent::Cluster).await?,
+            reached,
+        ))
     }
 
     /// Returns the named entry, or else a page of all with the token of the next page.
@@ -112,8 +116,12 @@ fn check_unused(binding: &Binding) -> Result<(), Invalid> {
     Err(Invalid::Text { field: "name", problem })
 }
 
+fn load<E: Entry>(state: &dyn Read, name: &Name<E>) -> Result<Option<E::Stored>, Fault> {
+    <E::Stored as Definition>::named(state, name)
+}
+
 fn find<E: Entry>(state: &dyn Read, name: &Name<E>) -> Result<E, CallError> {
-    let stored = <E::Stored as Definition>::named(state, name)?;
+    let stored = load::<E>(state, name)?;
     Ok(E::shown(name, &stored.ok_or_else(|| E::KIND.missing(name))?))
 }
 
@@ -182,7 +190,10 @@ macro_rules! handlers {
                 let (create_only, fields) = (request.create_only, &request.update_fields);
                 let edit = |state: &dyn Read| {
                     let entry = merged::<v1::$entry>(state, (&name, &given), create_only, fields)?;
-                    Ok($edit(name.clone(), Some(entry.parse(call)?)))
+                    let (new, old) = (entry.parse(call)?, load::<v1::$entry>(state, &name)?);
+                    // `update_fields` names what it replaces.
+                    removal::check(old.as_ref(), &new, request.replace || !fields.is_empty())?;
+                    Ok($edit(name.clone(), Some(new)))
                 };
                 let token = self.changes.token(call, request)?;
                 let (effect, reached) = self.change(call, token, edit).await?;

@@ -14,6 +14,7 @@ use twinkeep_state::command::Command;
 
 use super::{Approvals, instance_id};
 use crate::handlers::convert::durability;
+use crate::handlers::removal;
 
 impl Handle<op::PutApprovalRule> for Approvals {
     async fn handle(
@@ -40,7 +41,12 @@ impl Handle<op::PutApprovalRule> for Approvals {
         if let Some((field, problem)) = rule.problem() {
             return Err(Invalid::Text { field, problem: problem.to_owned() }.into());
         }
-        let command = || Ok(ApprovalChange::PutRule(rule.clone()).into());
+        // The command's guard names the revision of the rules.
+        let command = || {
+            let old = Rule::load(&*self.changes.control().view(), &scope)?;
+            removal::check(old.as_ref(), &rule, request.replace)?;
+            Ok(ApprovalChange::PutRule(rule.clone()).into())
+        };
         let token = self.changes.token(call, request)?;
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         // For calls that act without a command. A node that has not applied the rule by then is

@@ -265,16 +265,11 @@ impl Handle<op::EnableAuditDelivery> for AuditLog {
                 request,
                 before.as_ref().map_or(Policy::DEFAULT, |before| before.policy),
             )?;
-            let same = before.filter(|before| before.bucket.url == bucket.url);
+            let same = before.as_ref().filter(|before| before.bucket.url == bucket.url);
             let (id, enabled_ms) = same.map_or((new_id, now_ms), |same| (same.id, same.enabled_ms));
-            Ok::<_, CallError>(Destination {
-                id,
-                scope,
-                bucket: bucket.clone(),
-                policy,
-                enabled_ms,
-                disabled: None,
-            })
+            let bucket = bucket.clone();
+            let new = Destination { id, scope, bucket, policy, enabled_ms, disabled: None };
+            crate::handlers::removal::check(before.as_ref(), &new, request.replace).map(|()| new)
         };
         // The same URL and credential need no test. Limits can then be changed while the bucket is
         // down.

@@ -71,6 +71,7 @@ impl Handle<op::Diagnose> for Cluster {
             seal: Some(self.cluster.seal_status()),
             disk_unconfirmed: !control.is_disk_confirmed(),
             state_fresh: control.freshness() == Freshness::Fresh,
+            keep_serving_s: super::status::keep_serving_s(control),
             unix_ms: machine.unix_ms,
             pauses_unknown: machine.virtual_machine,
             timing_profile: machine.timing_profile.to_string(),

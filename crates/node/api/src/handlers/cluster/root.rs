@@ -168,7 +168,7 @@ impl Handle<op::SwitchRoot> for Cluster {
             Err(_) if key.is_some() => self.changes.control().acknowledged(call.deadline()).await?,
             Err(error) => return Err(error),
         };
-        let effect = self.changes.everywhere_for_all_keys(call, reached).await?;
+        let effect = self.changes.everywhere_or_pending(call, reached).await?;
         Ok(v1::SwitchRootResponse {
             root_key: key.map(key_id),
             effective_everywhere: effect.effective_everywhere,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twinkeep_core::audit::Bucket;
 use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, LogBackup, Plan, Schedule};
+use twinkeep_core::defaults;
 use twinkeep_core::id::DestinationId;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
@@ -21,7 +22,7 @@ use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
 
 impl Cluster {
-    fn backups(&self) -> Result<Backups, CallError> {
+    pub(super) fn backups(&self) -> Result<Backups, CallError> {
         Ok(Backups::current(&*self.changes.control().view())?)
     }
 
@@ -58,7 +59,7 @@ impl Cluster {
         let current = Backups::current(&*view)?.schedule.map(|schedule| schedule.plan);
         let before = current.as_ref();
         let interval_s = match request.interval_s {
-            0 => before.map_or(Plan::INTERVAL_DEFAULT_S, |before| before.interval_s),
+            0 => before.map_or(defaults::BACKUP_INTERVAL_S, |before| before.interval_s),
             given => given,
         };
         let out_of_range =
@@ -66,7 +67,7 @@ impl Cluster {
         if !Plan::INTERVAL_S.contains(&interval_s) {
             return Err(out_of_range("interval_s", interval_s, "give 1 second to 30 days").into());
         }
-        let keep = request.keep.or(before.map(|before| before.keep)).unwrap_or(Plan::KEEP_DEFAULT);
+        let keep = request.keep.unwrap_or(before.map_or(defaults::BACKUP_KEEP, |old| old.keep));
         if keep > Plan::KEEP_MAX {
             return Err(out_of_range("keep", keep, "give 1 to 10000, or no limit").into());
         }
@@ -99,7 +100,8 @@ impl Cluster {
         };
         check_overlap(&*view, BucketOwner::Snapshots, &bucket.url, true, |_| true)??;
         let credential = DestinationId::from_bytes(random_id()?);
-        let continuous = request.continuous.or(before.map(Plan::is_continuous)).filter(|on| *on);
+        let kept = before.map_or(defaults::BACKUP_IS_CONTINUOUS, Plan::is_continuous);
+        let continuous = request.continuous.unwrap_or(kept).then_some(true);
         Ok((current, Plan { bucket, credential, interval_s, keep, continuous }, access))
     }
 }

@@ -49,8 +49,12 @@ impl Handle<op::GetStatus> for Cluster {
             software_version: node.software_version.to_owned(),
             members: self.members()?,
             snapshot_schedule: self.snapshot_schedule()?,
+            backup_disabled: self.backups()?.is_disabled(),
             single_zone: is_single_zone(&NodeRecord::all(&*view)?, record.incarnation),
-            observations: Some(observations(&node.health, self.audit.status().outage.is_some())),
+            observations: Some(v1::Observations {
+                keep_serving_s: keep_serving_s(control),
+                ..observations(&node.health, self.audit.status().outage.is_some())
+            }),
             state_index: 0,
             approvals_min: record.approvals_min.into(),
             replication: control
@@ -80,5 +84,11 @@ fn observations(view: &View, audit_blocked: bool) -> v1::Observations {
         commit_stalled: view.is_commit_stalled,
         probes: view.reports.iter().map(results).collect(),
         audit_blocked,
+        keep_serving_s: 0,
     }
+}
+
+/// Returns the seconds that are left of an operator's override, rounded up.
+pub(super) fn keep_serving_s(control: &dyn twinkeep_pipeline::ports::ControlPlane) -> u32 {
+    control.keep_serving_left().as_millis().div_ceil(1000).try_into().unwrap_or(u32::MAX)
 }

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details, Serial};
+use twinkeep_core::credential::{
+    Credential, CredentialChange, CredentialId, CredentialRefusal, Details, Serial,
+};
 use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::{Changes, Effect};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -23,13 +26,12 @@ pub(crate) async fn record_issued(
     call: &AdmittedCall,
     caller: &CallerName,
     facts: &Facts,
-    is_final: bool,
 ) -> Result<u64, CallError> {
     // A partitioned node would otherwise keep issuing certificates for a revoked administrator.
     changes.still_allowed(call).await?;
     let change = CredentialChange::Add(
         CredentialId::Certificate(facts.serial),
-        Details { is_final, ..facts.details(caller, Some(call.caller())) },
+        facts.details(caller, Some(call.caller())),
     );
     let (_, reached) = changes.propose(call, None, change.into()).await?.applied()?;
     changes.caught_up(call, reached).await?;
@@ -50,6 +52,10 @@ impl Handle<op::RenewCertificate> for Credentials {
             .peer
             .certificate()
             .ok_or(Invalid::Missing { field: "the client certificate", hint })?;
+        // `apply` checks the record, which a restore can lose.
+        if facts.is_final {
+            return Err(Refusal::from(CredentialRefusal::NotRenewable(facts.serial)).into());
+        }
         let old = facts.details(call.caller(), None);
         let longest = self.renewal_lifetime(facts.serial, &old)?;
         let lifetime = match Duration::from_secs(request.lifetime_s) {
@@ -69,6 +75,7 @@ impl Handle<op::RenewCertificate> for Credentials {
             call.caller(),
             &request.csr_pem,
             lifetime,
+            false,
         )?;
         let new = (issued.facts.serial, issued.facts.details(call.caller(), Some(call.caller())));
         // A renewal in the second of the old certificate's issue gains nothing either.
@@ -163,6 +170,11 @@ impl Handle<op::RevokeCertificate> for Credentials {
                      with a renewed one and only_this (--only-this)",
                 ));
             }
+        }
+        if details.is_none() && !request.unrecorded {
+            self.changes.control().catch_up(call.deadline()).await?;
+            Credential::load(&*self.changes.control().view(), &id)?
+                .ok_or(CallError::UnrecordedCertificate(serial))?;
         }
         let (certificates, reached) =
             self.propose(call, CredentialChange::Revoke { id, details, whole_chain }).await?;

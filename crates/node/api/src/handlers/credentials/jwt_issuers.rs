@@ -14,7 +14,7 @@ use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::jwt::{KeySet, added_keys, check_template, hashes_subject};
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::state::jwts::{https_url, load};
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_pki::pem;
@@ -22,6 +22,7 @@ use twinkeep_proto::v1;
 
 use super::Credentials;
 use crate::handlers::convert::durability;
+use crate::handlers::removal;
 
 /// Most bytes of one issuer, so that all of them fit one response.
 const ISSUER_BYTES_MAX: usize = 96 << 10;
@@ -191,6 +192,7 @@ impl Credentials {
         token: Option<Token>,
         name: &IssuerName,
         issuer: Option<&JwtIssuer>,
+        replace: bool,
     ) -> Result<(Propagation, Reached), CallError> {
         // On the whole cluster: whoever adds an issuer can become any caller.
         call.on_cluster()?;
@@ -237,13 +239,17 @@ impl Credentials {
             if let (Some(new), Some(all)) = (&mut issuer, &all)
                 && let Some((old, _)) = all.issuers.get(name)
             {
+                removal::check(Some(old), &*new, replace)?;
                 new.added_keys = added_keys(old, &new.keys, all.revision);
             }
             let expected = all.map(|all| all.revision);
             Ok(CredentialChange::SetIssuer(name.clone(), issuer, expected).into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
+        Ok((
+            self.changes.propagate(call, reached, addition.wait(), Extent::Cluster).await?,
+            reached,
+        ))
     }
 }
 
@@ -260,7 +266,7 @@ impl Handle<op::PutJwtIssuer> for Credentials {
         let (name, issuer) = (field::parse("issuer.name", &wire.name)?, issuer(call, wire)?);
         let token = self.changes.token(call, request)?;
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
-            self.set_issuer(call, token, &name, Some(&issuer)).await?;
+            self.set_issuer(call, token, &name, Some(&issuer), request.replace).await?;
         Ok(v1::PutJwtIssuerResponse {
             issuer: Some(shown(&name, &issuer)),
             effective_everywhere,
@@ -282,7 +288,7 @@ impl Handle<op::DeleteJwtIssuer> for Credentials {
             (field::parse("name", &request.name)?, self.changes.token(call, request)?);
         let before = call.records().jwt_issuers()?;
         let (Propagation { effective_everywhere, pending_in, .. }, reached) =
-            self.set_issuer(call, token, &name, None).await?;
+            self.set_issuer(call, token, &name, None, true).await?;
         let deleted = before.as_ref().and_then(|all| all.issuers.get(&name));
         let after = call.records().jwt_issuers()?;
         let warnings = after

@@ -1,7 +1,7 @@
 //! Encrypt, Decrypt, ReEncrypt.
 
 use bytes::Bytes;
-use twinkeep_core::id::KeyVersionNumber;
+use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeyUsage};
 use twinkeep_core::record::{KeyRecord, Origin};
 use twinkeep_crypto::{Error as BackendError, Failure, Reply, transit};
@@ -157,11 +157,15 @@ impl SingleKey for op::Decrypt {
 
     fn key_name(request: &v1::DecryptRequest) -> KeyName<'_> {
         let in_header = Header::parse(&request.ciphertext).ok().map(|header| header.key());
-        KeyName { in_header, ..KeyName::new(&request.key_id, &request.derivation_context) }
+        let name = KeyName::new(&request.key_id, &request.derivation_context);
+        KeyName { in_header, accepts_former: request.accept_former_key, ..name }
     }
 
-    fn key(request: &v1::DecryptRequest) -> Result<KeyRef, CallError> {
-        Sealed::of(request).key()
+    fn key(call: &AdmittedCall, request: &v1::DecryptRequest) -> Result<KeyRef, CallError> {
+        match (Sealed::of(request).key()?, former_key(request)) {
+            (KeyRef::Alias(alias), Some(key)) if call.had_alias(key, &alias)? => Ok(key.into()),
+            (named, _) => Ok(named),
+        }
     }
 
     fn key_request<'a>(
@@ -174,7 +178,10 @@ impl SingleKey for op::Decrypt {
             &request.ciphertext,
             &request.aad,
         )?;
-        Sealed::of(request).key_request(key.resource())
+        Sealed::of(request).key_request(key.resource()).map_err(|error| {
+            let other = former_key(request).filter(|other| *other != key.resource().id);
+            other.map_or(error, CallError::NotFormerKey)
+        })
     }
 
     async fn compute(
@@ -196,6 +203,14 @@ impl SingleKey for op::Decrypt {
             state_index: 0,
         })
     }
+}
+
+/// Returns the key in a ciphertext's header, if the request accepts an alias's former keys.
+fn former_key(request: &v1::DecryptRequest) -> Option<KeyId> {
+    if !request.accept_former_key {
+        return None;
+    }
+    Header::parse(&request.ciphertext).ok().map(|header| header.key())
 }
 
 /// Returns the derivation contexts of the source and the destination. The CLI sends one context for

@@ -21,12 +21,14 @@ pub(super) struct KeyName<'a> {
     pub(super) key_id: &'a str,
     /// The key in the header of the request's ciphertext.
     pub(super) in_header: Option<KeyId>,
+    /// Whether an alias also means the keys that had it earlier.
+    pub(super) accepts_former: bool,
     pub(super) derivation_context: &'a [u8],
 }
 
 impl<'a> KeyName<'a> {
     pub(super) const fn new(key_id: &'a str, derivation_context: &'a [u8]) -> Self {
-        Self { key_id, in_header: None, derivation_context }
+        Self { key_id, in_header: None, accepts_former: false, derivation_context }
     }
 }
 
@@ -52,7 +54,7 @@ pub(super) trait SingleKey: Operation<Request: prost::Message> {
 
     fn key_name(request: &Self::Request) -> KeyName<'_>;
 
-    fn key(request: &Self::Request) -> Result<KeyRef, CallError> {
+    fn key(_call: &AdmittedCall, request: &Self::Request) -> Result<KeyRef, CallError> {
         Ok(field::key("key_id", Self::key_name(request).key_id)?)
     }
 
@@ -79,7 +81,7 @@ fn authorize<'a, O: SingleKey>(
     request: &'a O::Request,
 ) -> Result<(Context<'a>, AuthorizedKey<'a>, KeyRequest<'a>), CallError> {
     let context = O::validate(request)?;
-    let key = call.on_key_with(O::key(request)?, &context, O::DECRYPTS)?;
+    let key = call.on_key_with(O::key(call, request)?, &context, O::DECRYPTS)?;
     let wanted = O::key_request(request, &key)?;
     Ok((context, key, wanted))
 }
@@ -90,7 +92,7 @@ async fn run<O: SingleKey>(
     request: &O::Request,
 ) -> Result<O::Response, CallError> {
     let (context, key, wanted) = authorize::<O>(call, request)?;
-    let mut candidates = Candidates::new(call, wanted.version);
+    let mut candidates = Candidates::new(key.resource(), wanted.version);
     loop {
         let ready =
             crypto.ready(&key, KeyRequest { version: candidates.version, ..wanted }).await?;
@@ -118,7 +120,7 @@ fn run_now<O: SingleKey>(
     followers: &mut Followers<'_, O>,
 ) -> Result<Option<O::Response>, CallError> {
     let (context, key, wanted) = authorize::<O>(call, request)?;
-    if Candidates::new(call, wanted.version).may_try_others() {
+    if Candidates::new(key.resource(), wanted.version).may_try_others() {
         return Ok(None);
     }
     let Some(ready) = crypto.ready_now(&key, wanted)? else { return Ok(None) };

@@ -51,7 +51,7 @@ impl<'a> Version<'a> {
 }
 
 /// The versions that a verification tries: the requested one, and then earlier ones if the request
-/// names none and its front end asks for that.
+/// names none.
 pub(super) struct Candidates<'a> {
     pub(super) version: Version<'a>,
     /// How many earlier versions may still be tried; `None` if only the requested one counts.
@@ -61,9 +61,8 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(call: &AdmittedCall, version: Version<'a>) -> Self {
-        let is_open =
-            call.audit_record().tries_earlier_versions && matches!(version, Version::Id(""));
+    pub(super) fn new(key: &KeyRecord, version: Version<'a>) -> Self {
+        let is_open = key.lifecycle.transit.is_some() && matches!(version, Version::Id(""));
         Self {
             version,
             left: is_open.then_some(VERIFY_VERSIONS_MAX - 1),
@@ -97,8 +96,8 @@ impl<'a> Candidates<'a> {
         }
         let Some(earlier) = earlier else {
             // Another node may have signed with a version that this node has not seen yet.
-            let may_lag = key.lifecycle.transit.is_some() && !self.has_caught_up;
-            let Some(next) = key.primary.next().filter(|_| may_lag) else { return Ok(Some(first)) };
+            let next = key.primary.next().filter(|_| !self.has_caught_up);
+            let Some(next) = next else { return Ok(Some(first)) };
             call.wait_for_state(Box::pin(crypto.catch_up(call, key, next))).await??;
             let newest = call.records().key(key.id)?.map_or(key.primary, |now| now.primary);
             if newest == key.primary {

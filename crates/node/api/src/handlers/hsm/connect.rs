@@ -11,6 +11,7 @@ use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::change::{Done, Effect, unexpected_outcome};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::Extent;
 use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
 
@@ -54,7 +55,7 @@ impl Handle<op::DisconnectHsm> for Hardware {
             .begin(call, transition(found.resource(), InstanceEvent::Disconnect, reason))
             .await?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere_for_all_keys(call, reached).await?;
+            self.changes.everywhere(call, reached, Extent::Instance(instance.id)).await?;
         let (instance, durability) = (
             Some(convert::instance(&instance, self.ports.clock.unix_ms())),
             convert::durability(reached),

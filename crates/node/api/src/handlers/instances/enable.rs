@@ -10,6 +10,7 @@ use twinkeep_core::topology::has_one_data_zone;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::propagation::Extent;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
@@ -63,7 +64,7 @@ impl Handle<op::EnableInstance> for Instances {
         let Effect { effective_everywhere, pending_in } =
             match before.settings.placement.is_none() && before.settings.awaits_enable {
                 true => Effect::EVERYWHERE,
-                false => self.changes.everywhere_for_all_keys(call, reached).await?,
+                false => self.changes.everywhere(call, reached, Extent::Instance(id)).await?,
             };
         Ok(v1::EnableInstanceResponse {
             instance,

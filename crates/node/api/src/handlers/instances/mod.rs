@@ -1,5 +1,6 @@
 //! Instances: `twinkeep.v1.InstanceService`.
 
+mod contents;
 mod describe;
 mod enable;
 mod health;
@@ -60,6 +61,11 @@ fn new_name(text: &str) -> Result<InstanceName, Invalid> {
         Ok(_) => Err(Invalid::Text {
             field: "name",
             problem: "it has the form of an instance id; choose another name".to_owned(),
+        }),
+        Err(_) if text == "alias" => Err(Invalid::Text {
+            field: "name",
+            problem: "`alias/alias/NAME` would not mean a key of this instance; choose another name"
+                .to_owned(),
         }),
         Err(_) => field::parse("name", text),
     }

@@ -14,10 +14,11 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::parse::{field, secret_metadata};
+use twinkeep_pipeline::propagation::Extent;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Instances, as_cluster_admin};
+use super::{Instances, as_cluster_admin, contents};
 use crate::handlers::convert::durability;
 
 impl Handle<op::UpdateInstance> for Instances {
@@ -37,13 +38,18 @@ impl Handle<op::UpdateInstance> for Instances {
         let token = self.changes.token(call, request)?;
         let (instance, reached) = self
             .edit(call, (id, token), |instance| {
-                updated(instance, &Network::current(&*self.changes.control().view())?, request)
+                let view = self.changes.control().view();
+                let (name, properties) = updated(instance, &Network::current(&*view)?, request)?;
+                let mounts = (&instance.settings.properties.mounts, &properties.mounts);
+                // In Vault, a new mount is empty.
+                contents::check_mounts(&*view, id, mounts, call.is_vault_request())?;
+                Ok(InstanceEdit::SetProperties(name, properties))
             })
             .await?;
         let keeps_access = request.dissociate_vpcs.is_empty() && request.remove_mounts.is_empty();
         let Effect { effective_everywhere, pending_in } = match keeps_access {
             true => Effect::EVERYWHERE,
-            false => self.changes.everywhere_for_all_keys(call, reached).await?,
+            false => self.changes.everywhere(call, reached, Extent::Instance(id)).await?,
         };
         Ok(v1::UpdateInstanceResponse {
             instance,
@@ -59,7 +65,7 @@ fn updated(
     instance: &InstanceRecord,
     network: &Network,
     request: &v1::UpdateInstanceRequest,
-) -> Result<InstanceEdit, CallError> {
+) -> Result<(InstanceName, Properties), CallError> {
     let name: InstanceName = match request.name.as_str() {
         "" => instance.name.clone(),
         name => super::new_name(name)?,
@@ -93,7 +99,7 @@ fn updated(
         update_secret_defaults(&mut properties, defaults)?;
     }
     check_no_foreign_defaults(&properties)?;
-    Ok(InstanceEdit::SetProperties(name, properties))
+    Ok((name, properties))
 }
 
 /// The defaults of a removed mount must not apply to the secrets of a mount with another path.
@@ -189,6 +195,30 @@ fn update_mounts(
     Ok(())
 }
 
+impl Handle<op::SetInstanceGracePeriod> for Instances {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::SetInstanceGracePeriodRequest,
+    ) -> Result<v1::SetInstanceGracePeriodResponse, CallError> {
+        let named = field::parse::<InstanceRef>("instance_id", &request.instance_id)?;
+        let to = field::when_stale(request.when_stale.as_ref())?;
+        let id = call.on_instance(named)?.resource().id;
+        let token = self.changes.token(call, request)?;
+        let (instance, reached) =
+            self.edit(call, (id, token), |_| Ok(InstanceEdit::SetGrace(to))).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.grace_changed(call, reached, Extent::Instance(id)).await?;
+        Ok(v1::SetInstanceGracePeriodResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
 impl Handle<op::ReleaseInstance> for Instances {
     async fn handle(
         &self,
@@ -206,10 +236,15 @@ impl Handle<op::ReleaseInstance> for Instances {
             .into());
         }
         let token = self.changes.token(call, request)?;
+        if self.changes.replay(call, token.as_ref()).await?.is_none()
+            && self.latest(id)?.settings.release.is_none()
+        {
+            contents::check_no_protected_keys(&*self.ports.control, id).await?;
+        }
         let (instance, reached) =
             self.edit(call, (id, token), |_| Ok(InstanceEdit::ScheduleRelease(days))).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere_for_all_keys(call, reached).await?;
+            self.changes.everywhere(call, reached, Extent::Instance(id)).await?;
         Ok(v1::ReleaseInstanceResponse {
             instance,
             effective_everywhere,

@@ -12,7 +12,7 @@ use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef, KeyRef};
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Extent, Propagation};
 use twinkeep_pipeline::state::page;
 use twinkeep_pipeline::state::page::Row;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
@@ -42,7 +42,7 @@ impl Keys {
         let propagation = if is_move {
             // The key that lost the alias may have any grace period.
             let wait = self.changes.wait_for_labels(call, reached, key.instance).await?;
-            self.changes.propagate(call, reached, wait, GRACE_MAX).await?
+            self.changes.propagate(call, reached, wait, Extent::Instance(key.instance)).await?
         } else {
             self.propagate_labels(call, &key, reached).await?
         };

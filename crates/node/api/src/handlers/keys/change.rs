@@ -1,6 +1,5 @@
 //! EnableKey, DisableKey, UpdateKeyDescription.
 
-use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::name::Description;
@@ -10,7 +9,8 @@ use twinkeep_pipeline::change::{Done, Effect, unexpected_outcome};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op, recheck};
+use twinkeep_pipeline::propagation::Extent;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
 
@@ -38,13 +38,13 @@ impl Handle<op::DisableKey> for Keys {
         call: &AdmittedCall,
         request: &v1::DisableKeyRequest,
     ) -> Result<v1::DisableKeyResponse, CallError> {
-        let id = call.on_key(field::key("key_id", &request.key_id)?)?.resource().id;
+        let named = call.on_key(field::key("key_id", &request.key_id)?)?;
+        let (id, extent) = (named.resource().id, Extent::key(named.resource()));
         let expected = field::revision(request.expected_revision);
         let token = self.changes.token(call, request)?;
-        let when_stale = self.when_stale(call, id)?;
         let (key, reached) = self.move_key(call, id, expected, token, KeyEvent::Disable).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere(call, reached, when_stale.grace()).await?;
+            self.changes.everywhere(call, reached, extent).await?;
         let (key, durability) = (Some(key), convert::durability(reached));
         let secrets = Some(self.secrets_of(call, id).await?);
         Ok(v1::DisableKeyResponse {
@@ -80,17 +80,6 @@ impl Handle<op::UpdateKeyDescription> for Keys {
 }
 
 impl Keys {
-    /// Returns whether a key is used on a node whose state may be old.
-    pub(super) fn when_stale(
-        &self,
-        call: &AdmittedCall,
-        key: KeyId,
-    ) -> Result<WhenStale, CallError> {
-        let authorized = call.on_key(key)?;
-        let key = authorized.resource();
-        Ok(recheck::when_stale(key, &*call.records().instance_of(key)?))
-    }
-
     /// Moves a key to a state. A key that is already in that state is a success too. The replicated
     /// state machine decides that, never this node's possibly stale copy.
     async fn move_key(

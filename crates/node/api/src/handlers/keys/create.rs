@@ -190,7 +190,7 @@ impl Keys {
         }
         if has_setup {
             // As after CreateAlias, the next call may name the alias on another node.
-            self.propagate_labels(call, &key, reached).await?;
+            self.changes.visible(call, reached).await?;
             return Ok((shown(call, &key)?, reached));
         }
         let version = KeyVersionRecord { created_ms: key.created_ms, ..version };

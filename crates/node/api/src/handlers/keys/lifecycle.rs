@@ -13,8 +13,8 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::message::Tokened;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::propagation::Propagation;
-use twinkeep_pipeline::{AdmittedCall, Handle, operation as op, recheck};
+use twinkeep_pipeline::propagation::{Extent, Propagation};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::rotate::check_rotatable;
@@ -60,20 +60,7 @@ impl Keys {
         reached: Reached,
     ) -> Result<Propagation, CallError> {
         let wait = self.changes.wait_for_labels(call, reached, key.instance).await?;
-        // Not authorized again: the change may have taken the caller's own access away.
-        let grace = recheck::when_stale(key, &*call.records().instance_of(key)?).grace();
-        self.changes.propagate(call, reached, wait, grace).await
-    }
-
-    /// Waits until no node uses the key by its earlier state.
-    async fn revoke(
-        &self,
-        call: &AdmittedCall,
-        key: KeyId,
-        reached: Reached,
-    ) -> Result<Effect, CallError> {
-        let grace = self.when_stale(call, key)?.grace();
-        self.changes.everywhere(call, reached, grace).await
+        self.changes.propagate(call, reached, wait, Extent::key(key)).await
     }
 }
 
@@ -208,11 +195,13 @@ impl Handle<op::ScheduleKeyDeletion> for Keys {
         let edit = if request.ignore_secrets {
             LifecycleEdit::ForceDeletion(days)
         } else {
+            let key = call.on_key(field::key("key_id", &request.key_id)?)?.resource().id;
+            self.check_secrets_end_first(call, key, days).await?;
             LifecycleEdit::ScheduleDeletion(days)
         };
         let (key, reached) = self.edit_named(call, request, named, edit).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.revoke(call, key.id, reached).await?;
+            self.changes.everywhere(call, reached, Extent::key(&key)).await?;
         let secrets = Some(self.secrets_of(call, key.id).await?);
         Ok(v1::ScheduleKeyDeletionResponse {
             secrets,
@@ -239,7 +228,7 @@ impl Handle<op::DeleteKeyMaterial> for Keys {
         };
         let (key, reached) = self.edit_named(call, request, named, edit).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.revoke(call, key.id, reached).await?;
+            self.changes.everywhere(call, reached, Extent::key(&key)).await?;
         let secrets = Some(self.secrets_of(call, key.id).await?);
         Ok(v1::DeleteKeyMaterialResponse {
             secrets,
@@ -268,8 +257,29 @@ impl Handle<op::SetMinKeyVersions> for Keys {
         let edit = LifecycleEdit::SetMinVersions(MinVersions { decryption, encryption });
         let (key, reached) = self.edit_named(call, request, named, edit).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.revoke(call, key.id, reached).await?;
+            self.changes.everywhere(call, reached, Extent::key(&key)).await?;
         Ok(v1::SetMinKeyVersionsResponse {
+            key: Some(shown(call, &key)?),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::SetKeyGracePeriod> for Keys {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::SetKeyGracePeriodRequest,
+    ) -> Result<v1::SetKeyGracePeriodResponse, CallError> {
+        let edit = LifecycleEdit::SetGrace(field::when_stale(request.when_stale.as_ref())?);
+        let named = (&*request.key_id, request.expected_revision);
+        let (key, reached) = self.edit_named(call, request, named, edit).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.grace_changed(call, reached, Extent::key(&key)).await?;
+        Ok(v1::SetKeyGracePeriodResponse {
             key: Some(shown(call, &key)?),
             effective_everywhere,
             pending_in,

@@ -2,7 +2,9 @@
 
 use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::KeyId;
+use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::{DAY_MS, Due, Task};
+use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::{KeySecretCount, Secret};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::AdmittedCall;
@@ -21,6 +23,8 @@ const CHUNK: usize = 125;
 const DUE_MAX: usize = 1000;
 /// How long before its expiry Diagnose reports key material that secrets use.
 const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
+/// How much later than its key a secret may end. Another node's clock may have set that time.
+const CLOCK_SKEW_MS: u64 = 60_000;
 
 impl Keys {
     /// Counts the secrets of a key that the call is authorized for, and names the first ones that
@@ -53,6 +57,51 @@ impl Keys {
         }
         Ok(v1::KeySecrets { count, names })
     }
+
+    /// Fails if a secret would still use the key in `days`. If one starts to use it before the
+    /// deletion is applied, the state machine holds the destruction.
+    pub(super) async fn check_secrets_end_first(
+        &self,
+        call: &AdmittedCall,
+        id: KeyId,
+        days: u32,
+    ) -> Result<(), CallError> {
+        let control = self.changes.control();
+        control.catch_up(call.deadline()).await?;
+        // The state machine refuses the other keys, or repeats its response to a retry.
+        let key = KeyRecord::load(&*control.view(), &id)?.filter(|key| {
+            !key.lifecycle.protected
+                && !matches!(key.state, KeyState::PendingDeletion | KeyState::Destroyed)
+        });
+        let Some(key) = key else { return Ok(()) };
+        let now = now_ms(&*control.view())?.max(self.ports.clock.unix_ms());
+        let end_ms = now.saturating_add(u64::from(days) * DAY_MS + CLOCK_SKEW_MS);
+        let (mut unseen, mut after) = (KeySecretCount::of(&*control.view(), id)?, None);
+        while unseen > 0 {
+            let mut chunk =
+                Secret::page(&*control.view(), key.instance, "", after.as_ref(), CHUNK)?;
+            for secret in chunk.iter().filter(|secret| secret.keys().contains(&id)) {
+                if secret.deletion_ms.is_none_or(|at_ms| at_ms > end_ms) {
+                    return Err(in_use(id, &self.secrets_of(call, id).await?));
+                }
+                unseen = unseen.saturating_sub(1);
+            }
+            let Some(last) = chunk.pop() else { break };
+            after = Some(last.name);
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+fn in_use(key: KeyId, v1::KeySecrets { count, names }: &v1::KeySecrets) -> CallError {
+    let names = if names.is_empty() { String::new() } else { format!(": {}", names.join(", ")) };
+    CallError::InUse(format!(
+        "secrets use key {key} ({count} in all{names}); move them with `twinkeep secret \
+         re-encrypt`, or delete them with a recovery window that ends before the key's waiting \
+         period. To lose their versions under the key, run `twinkeep key schedule-deletion {key} \
+         --ignore-secrets`"
+    ))
 }
 
 fn due_within(state: &dyn Read, task: Task, within_ms: u64) -> Result<Vec<Due>, Fault> {

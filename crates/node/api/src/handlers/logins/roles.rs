@@ -19,7 +19,7 @@ use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::state::page::{self, Row};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
@@ -30,6 +30,7 @@ use super::{
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::claim_text as text;
 use crate::handlers::material::random_id;
+use crate::handlers::removal;
 
 const ROLE_BYTES_MAX: usize = 16 << 10;
 const TTL_S_DEFAULT: u32 = 3600;
@@ -236,10 +237,12 @@ impl Handle<op::PutLoginRole> for Logins {
             let (view, held) = (self.ports.control.view(), call.records().caller(&valid.caller)?);
             addition.set(old.is_none() && !held.binding.yields_to_role(&*view, key.instance)?);
             old.iter().try_for_each(|old| check_not_widened(call, old, &valid.method))?;
-            let settings = match old.map(|old| old.settings.method) {
+            let old = old.map(|old| old.settings);
+            let settings = match old.as_ref().map(|old| &old.method) {
                 Some(Method::AppRole(old)) => settings(wire, &old.role_id)?,
                 _ => valid.clone(),
             };
+            removal::check(old.as_ref(), &settings, request.replace)?;
             if let Method::Jwt(JwtRole { issuer, .. }) = &settings.method
                 && !call
                     .records()
@@ -260,7 +263,7 @@ impl Handle<op::PutLoginRole> for Logins {
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         let role = self.role(&key)?;
         let Propagation { effective_everywhere, pending_in, pending_node_ids } =
-            self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?;
+            self.changes.propagate(call, reached, addition.wait(), Extent::Cluster).await?;
         Ok(v1::PutLoginRoleResponse {
             role: Some(shown(role)),
             pending_node_ids,

@@ -4,6 +4,7 @@ use prost::Message as _;
 use twinkeep_core::credential::CredentialRefusal;
 use twinkeep_core::id::{Accessor, TokenId};
 use twinkeep_core::login::{LoginChange, Method, RoleKey, SecretId};
+use twinkeep_core::network::Cidr;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::Effect;
@@ -34,6 +35,24 @@ fn within(field: &'static str, wanted: u32, of_role: u32) -> Result<Option<u32>,
         return Err(Invalid::Text { field, problem: format!("the role allows at most {of_role}") });
     }
     Ok([wanted, of_role].into_iter().find(|limit| *limit != 0))
+}
+
+/// Refuses a secret id's range that fits none of the role's. A login must match both.
+fn check_ranges(
+    wanted: &[Cidr],
+    of_role: &[Cidr],
+    fits: fn(Cidr, Cidr) -> bool,
+    setting: &str,
+) -> Result<(), Invalid> {
+    let is_outside = |one: &&Cidr| !of_role.iter().any(|range| fits(*range, **one));
+    let Some(one) = wanted.iter().find(is_outside).filter(|_| !of_role.is_empty()) else {
+        return Ok(());
+    };
+    let problem = format!(
+        "{one} is not inside the role's {setting}; choose a range inside {}",
+        strings(of_role).join(" or ")
+    );
+    Err(Invalid::Text { field: "cidrs", problem })
 }
 
 impl Logins {
@@ -96,13 +115,17 @@ impl Handle<op::CreateSecretId> for Logins {
                 .into());
             };
             let ttl_s = within("ttl_s", request.ttl_s, app.secret_ttl_s)?;
+            let cidrs: Vec<Cidr> = field::list("cidrs", &request.cidrs, LIST_MAX)?;
+            check_ranges(&cidrs, &app.secret_cidrs, Cidr::includes, "secret_id_cidrs")?;
+            let of_tokens = &role.settings.token_cidrs;
+            check_ranges(&cidrs, of_tokens, Cidr::overlaps, "token_cidrs")?;
             let secret = SecretId {
                 key: (role.key, self.key(call)?.accessor(role.id, &secret_id)),
                 id,
                 created_ms,
                 expires_ms: ttl_s.map(|seconds| created_ms + u64::from(seconds) * 1000),
                 uses_left: within("uses", request.uses, app.secret_uses)?,
-                cidrs: field::list("cidrs", &request.cidrs, LIST_MAX)?,
+                cidrs,
                 description: description(&request.description)?,
                 needed_ms: 0,
             };

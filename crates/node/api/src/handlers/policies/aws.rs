@@ -1,5 +1,5 @@
-//! The warnings of AWS key policies. They are not stored, so they also cover the policies of
-//! earlier releases, and roles that have changed since.
+//! The roles and warnings of AWS key policies. Warnings are not stored, so they also cover the
+//! policies of earlier releases, and roles that have changed since.
 
 use std::collections::BTreeMap;
 
@@ -36,11 +36,52 @@ impl<'a> PolicyKey<'a> {
         Ok(arn.map(|arn| Self { records, instance: place.scope, key, arn }))
     }
 
-    /// Translates a document in either format. The inner error is a mistake in the document.
+    /// Translates a new document in either format. The inner error is a mistake in the document.
     pub(in crate::handlers) fn parse(
         &self,
         text: &str,
     ) -> Result<Result<(Policy, Vec<String>), String>, CallError> {
+        let parsed = self.translate(text)?;
+        let unknown = parsed.as_ref().map_or(Ok(None), |(policy, _)| self.unknown_role(policy))?;
+        Ok(unknown.map_or(parsed, Err))
+    }
+
+    /// Describes the first role that gains from a policy and does not exist. Its ARN would match
+    /// nobody, or the cluster-wide credentials of a caller with the same name.
+    fn unknown_role(&self, policy: &Policy) -> Result<Option<String>, CallError> {
+        let view = self.records.control().view();
+        for (index, statement) in policy.statements().iter().enumerate() {
+            let is_deny = statement.effect == Effect::Deny;
+            for condition in statement.conditions.iter().filter(|one| one.negated == is_deny) {
+                let is_principal = matches!(condition.test, Test::Principal(_));
+                for arn in condition.test.arns().into_iter().flatten() {
+                    let resource = arn.resource.as_str();
+                    let name = resource.strip_prefix("role/").filter(|_| !arn.is_pattern());
+                    let Some(caller) = name.and_then(role_name) else { continue };
+                    let roles = LoginRole::of_caller(&*view, self.instance, &caller, ROLES_MAX)?;
+                    let bound = roles.iter().find(|role| Some(role.id) == arn.role);
+                    let identity = bound.and_then(LoginRole::identity);
+                    let remedy = match identity.as_ref().and_then(|role| role.resource()) {
+                        Some(own) if is_principal && own != resource => format!("write {own}"),
+                        _ if arn.role.is_some() => continue,
+                        _ => format!(
+                            "create it first with `twinkeep access login-role put sts/{caller}`, \
+                             or write user/{caller} for the caller of that name"
+                        ),
+                    };
+                    let element = if is_principal { "Principal" } else { "Condition" };
+                    // The Terraform provider looks for "is not a role".
+                    return Ok(Some(printable(format!(
+                        "Statement[{index}].{element}: {resource} is not a role of this account; \
+                         {remedy}"
+                    ))));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn translate(&self, text: &str) -> Result<Result<(Policy, Vec<String>), String>, CallError> {
         let account = Account::of(self.instance);
         let (policy, warnings) = match aws_policy::parse(text, account, &self.arn) {
             Ok(parsed) => parsed,
@@ -59,7 +100,7 @@ impl<'a> PolicyKey<'a> {
     pub(in crate::handlers) fn warnings(&self, policy: &Policy) -> Result<Vec<String>, CallError> {
         let Some(text) = policy.source() else { return Ok(Vec::new()) };
         let mut warnings = self.role_warnings(policy)?;
-        match self.parse(text)? {
+        match self.translate(text)? {
             Ok((now, of_text)) => {
                 let pairs = policy.statements().iter().zip(now.statements()).enumerate();
                 for (index, (stored, now)) in pairs {

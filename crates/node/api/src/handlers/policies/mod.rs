@@ -1,5 +1,6 @@
 //! Policies: `twinkeep.v1.PolicyService`.
 
+mod addition;
 mod aws;
 mod explain;
 mod list;
@@ -20,12 +21,13 @@ use twinkeep_pipeline::parse::policy_document::Kind;
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::parse::{field, policy_document};
 use twinkeep_pipeline::ports::{Ports, Reached};
-use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub(super) use self::aws::PolicyKey;
 use super::convert::durability;
+use super::removal;
 
 /// `twinkeep.v1.PolicyService`.
 pub(crate) struct Policies {
@@ -37,34 +39,14 @@ impl Policies {
         Self { changes: Changes::new(ports) }
     }
 
+    /// Stores the policy that `next` derives from the stored one, or deletes it.
     async fn set(
         &self,
         call: &AdmittedCall,
         token: Option<Token>,
         place: &PolicyLocation,
-        policy: Option<&Policy>,
+        next: impl Fn(Option<&Policy>) -> Result<Option<Policy>, CallError> + Sync,
     ) -> Result<(Propagation, Reached), CallError> {
-        call.audit_record().describe_change(|fields| {
-            fields.resolved_policy(place);
-            if let Some(policy) = policy {
-                fields.document(&shown(place, policy).document);
-            }
-        });
-        if let Target::Caller(caller, name) = &place.target
-            && caller == call.caller()
-        {
-            let (mut after, source) = (call.binding().clone(), call.audit_record().source());
-            after.set_policy(place.scope, name, policy.cloned());
-            if call.binding().can_manage_access(source) && !after.can_manage_access(source) {
-                return Err(CallError::OwnLockout(
-                    "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or \
-                     IssueCallerCertificate from this address; have another admin set it",
-                ));
-            }
-        }
-        let only_allows = policy.is_some_and(|policy| {
-            policy.statements().iter().all(|statement| statement.effect == Effect::Allow)
-        });
         let addition = Addition::default();
         let command = || {
             let view = self.changes.control().view();
@@ -74,13 +56,49 @@ impl Policies {
                 None
             };
             let (expected, origin) = (place.revision(&*view)?, secret.map(|secret| secret.origin));
+            let policy = next(place.stored(&*view)?.0.as_ref())?;
+            describe(call, place, policy.as_ref());
+            check_own_access(call, place, policy.as_ref())?;
+            let only_allows = policy.as_ref().is_some_and(|policy| {
+                policy.statements().iter().all(|statement| statement.effect == Effect::Allow)
+            });
             addition.set(only_allows && PolicyLocation::load(&*view, place)?.is_none());
-            Ok(PolicyChange { place: place.clone(), policy: policy.cloned(), expected, origin }
-                .into())
+            Ok(PolicyChange { place: place.clone(), policy, expected, origin }.into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
+        let extent = Extent::scope(place.scope);
+        Ok((self.changes.propagate(call, reached, addition.wait(), extent).await?, reached))
     }
+}
+
+fn describe(call: &AdmittedCall, place: &PolicyLocation, policy: Option<&Policy>) {
+    call.audit_record().describe_change(|fields| {
+        fields.resolved_policy(place);
+        if let Some(policy) = policy {
+            fields.document(&shown(place, policy).document);
+        }
+    });
+}
+
+/// Refuses a policy that keeps its own author from managing access.
+fn check_own_access(
+    call: &AdmittedCall,
+    place: &PolicyLocation,
+    policy: Option<&Policy>,
+) -> Result<(), CallError> {
+    if let Target::Caller(caller, name) = &place.target
+        && caller == call.caller()
+    {
+        let (mut after, source) = (call.binding().clone(), call.audit_record().source());
+        after.set_policy(place.scope, name, policy.cloned());
+        if call.binding().can_manage_access(source) && !after.can_manage_access(source) {
+            return Err(CallError::OwnLockout(
+                "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or \
+                 IssueCallerCertificate from this address; have another admin set it",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Authorizes the operation on an instance, or without one on the cluster.
@@ -170,6 +188,14 @@ pub(super) fn warnings(
     Ok(all)
 }
 
+const fn kind(place: &PolicyLocation) -> Kind {
+    match place.target {
+        Target::Caller(..) => Kind::Caller(place.scope),
+        Target::Key(_) => Kind::Key,
+        Target::Secret(_) => Kind::Secret,
+    }
+}
+
 /// Parses a document, or expands a template.
 fn content(
     call: &AdmittedCall,
@@ -179,11 +205,7 @@ fn content(
     resources: &[String],
     principals: &[String],
 ) -> Result<Policy, CallError> {
-    let kind = match place.target {
-        Target::Caller(..) => Kind::Caller(place.scope),
-        Target::Key(_) => Kind::Key,
-        Target::Secret(_) => Kind::Secret,
-    };
+    let kind = kind(place);
     Ok(
         match (
             document.is_empty(),
@@ -226,11 +248,23 @@ impl Handle<op::PutPolicy> for Policies {
     ) -> Result<v1::PutPolicyResponse, CallError> {
         let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
+        if matches!(place.target, Target::Key(_)) {
+            // The policy may name a role that was just created through another node.
+            self.changes.control().catch_up(call.deadline()).await?;
+        }
         let policy = content(call, &place, document, template, resources, principals)?;
         let (token, warnings) =
             (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
+        let adds = !template.is_empty() && !request.replace;
+        let next = |old: Option<&Policy>| {
+            let new = addition::extended(old.filter(|_| adds), &policy, kind(&place))?;
+            removal::check(old, &new, request.replace).map(|()| Some(new))
+        };
+        describe(call, &place, Some(&policy));
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
-            self.set(call, token, &place, Some(&policy)).await?;
+            self.set(call, token, &place, next).await?;
+        let stored = place.stored(&*self.changes.control().view())?.0;
+        let policy = stored.filter(|_| adds).unwrap_or(policy);
         Ok(v1::PutPolicyResponse {
             policy: Some(shown(&place, &policy)),
             warnings,
@@ -251,8 +285,9 @@ impl Handle<op::DeletePolicy> for Policies {
     ) -> Result<v1::DeletePolicyResponse, CallError> {
         let (place, token) =
             (place(call, request.target.as_ref(), "")?, self.changes.token(call, request)?);
+        describe(call, &place, None);
         let (Propagation { effective_everywhere, pending_in, .. }, reached) =
-            self.set(call, token, &place, None).await?;
+            self.set(call, token, &place, |_| Ok(None)).await?;
         Ok(v1::DeletePolicyResponse {
             effective_everywhere,
             pending_in,

@@ -1,17 +1,25 @@
 //! ValidatePolicy.
 
 use twinkeep_core::access::Permission;
+use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::{
     Class, Effect, PolicyLocation, ResourceKind, ResourcePattern, Statement, Target,
 };
 use twinkeep_pipeline::error::{CallError, Invalid};
-use twinkeep_pipeline::parse::policy_document::render_statement;
+use twinkeep_pipeline::parse::policy_document::{self, Kind, render_statement};
 use twinkeep_pipeline::parse::policy_line::locate;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::parse::{aws_policy, field};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, content, place, shown, warnings};
+use super::addition::extended;
+use super::{Policies, content, kind, place, shown, warnings};
+use crate::handlers::removal::removed;
+
+/// Most account numbers in a document that are tried as a new key's.
+const ACCOUNTS_MAX: usize = 8;
 
 /// Tells whether a statement's resource can match an action.
 fn affects(
@@ -57,6 +65,53 @@ fn summary(place: &PolicyLocation, statement: &Statement) -> v1::StatementSummar
     }
 }
 
+/// Returns the mistake in the policy of a key whose ARN is not known yet.
+fn mistake_for_new_key(document: &str) -> Option<String> {
+    let numbers = document.split(|c: char| !c.is_ascii_digit()).filter_map(Account::parse);
+    let mut accounts: Vec<_> = numbers.take(ACCOUNTS_MAX).collect();
+    accounts.push(Account::of(InstanceId::CLUSTER));
+    // A pattern of keys may turn out to match this one.
+    let arn = document.split('"').find(|text| text.starts_with("arn:aws:kms:")).unwrap_or("");
+    let mut mistakes =
+        accounts.into_iter().map(|account| aws_policy::parse(document, account, arn).err());
+    let first = mistakes.next()?;
+    first.filter(|_| mistakes.all(|other| other.is_some()))
+}
+
+fn for_new_target(
+    call: &AdmittedCall,
+    request: &v1::ValidatePolicyRequest,
+) -> Result<v1::ValidatePolicyResponse, CallError> {
+    let v1::ValidatePolicyRequest { document, template, resources, principals, .. } = request;
+    let target = request.target.clone().unwrap_or_default();
+    let instance_id = target.instance_id.clone();
+    if request.for_new_key == request.for_new_secret
+        || target != (v1::PolicyTarget { instance_id, ..Default::default() })
+    {
+        let problem = "with one of for_new_key and for_new_secret, give only instance_id";
+        return Err(Invalid::Text { field: "target", problem: problem.to_owned() }.into());
+    }
+    match field::optional::<InstanceRef>("target.instance_id", &target.instance_id)? {
+        Some(instance) => call.on_instance(instance).map(drop)?,
+        None if call.binding().is_cluster_admin() => call.on_cluster().map(drop)?,
+        None => call.on_instance(InstanceRef::from(call.default_instance()?)).map(drop)?,
+    }
+    let kind = if request.for_new_key { Kind::Key } else { Kind::Secret };
+    let mistake = if document.is_empty() {
+        field::parse_with("template", template, |name| {
+            policy_document::template(name, resources, principals, kind)
+        })?;
+        None
+    } else if request.for_new_key {
+        mistake_for_new_key(document)
+    } else {
+        policy_document::parse(document, kind).err()
+    };
+    let (problem, problem_line) = mistake.as_deref().map_or(("", 0), |all| locate(document, all));
+    let problem = problem.to_owned();
+    Ok(v1::ValidatePolicyResponse { problem, problem_line, ..Default::default() })
+}
+
 impl Handle<op::ValidatePolicy> for Policies {
     async fn handle(
         &self,
@@ -64,10 +119,17 @@ impl Handle<op::ValidatePolicy> for Policies {
         request: &v1::ValidatePolicyRequest,
     ) -> Result<v1::ValidatePolicyResponse, CallError> {
         let v1::ValidatePolicyRequest { document, template, resources, principals, .. } = request;
+        if request.for_new_key || request.for_new_secret {
+            return for_new_target(call, request);
+        }
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
         let mut response = v1::ValidatePolicyResponse::default();
         match content(call, &place, document, template, resources, principals) {
             Ok(policy) => {
+                let stored = place.stored(&*self.changes.control().view())?.0;
+                let old = stored.as_ref().filter(|_| !request.replace);
+                let policy = extended(old.filter(|_| !template.is_empty()), &policy, kind(&place))?;
+                response.removed = removed(old, &policy);
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();
                 response.policy = Some(shown(&place, &policy));

@@ -16,7 +16,7 @@ use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::state::page;
 use twinkeep_pipeline::state::page::{Page, Row};
 use twinkeep_pipeline::state::records::Cached;
-use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
 
 use super::rotate::shown_rotation;
@@ -94,6 +94,7 @@ impl Handle<op::GetSecretValue> for Secrets {
             .records()
             .instance(secret.instance)?
             .ok_or_else(|| CallError::Missing(secret.instance.to_string()))?;
+        let mut fail_closed = false;
         let value = match shown.state() {
             v1::SecretVersionState::Active => {
                 // A newer write may have removed this version meanwhile.
@@ -102,6 +103,7 @@ impl Handle<op::GetSecretValue> for Secrets {
                     .secret_value(secret, version.value)?
                     .ok_or(CallError::ConcurrentChange)?;
                 let key = authorized.key(version.key)?;
+                fail_closed = recheck::fails_closed(key.resource(), &instance);
                 Bytes::from_owner(self.crypto.decrypt_secret(&key, &secret.name, &value).await?)
             }
             _ if request.allow_deleted => Bytes::new(),
@@ -116,6 +118,7 @@ impl Handle<op::GetSecretValue> for Secrets {
         };
         Ok(v1::GetSecretValueResponse {
             value,
+            fail_closed,
             custom_metadata: custom_metadata(secret),
             cas_required: secret
                 .metadata

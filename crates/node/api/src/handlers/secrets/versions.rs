@@ -10,7 +10,7 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::message::Tokened;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation, Wait};
+use twinkeep_pipeline::propagation::{Extent, Propagation, Wait};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
@@ -72,7 +72,10 @@ impl Secrets {
         let (secret, reached) = self.write(call, request, write).await?;
         let propagation = match state {
             VersionState::Active => self.propagate(call, &secret, reached, false).await?,
-            _ => self.changes.propagate(call, reached, Wait::Barrier, GRACE_MAX).await?,
+            _ => {
+                let extent = Extent::Instance(secret.instance);
+                self.changes.propagate(call, reached, Wait::Barrier, extent).await?
+            }
         };
         Ok((secret, reached, propagation))
     }

@@ -18,7 +18,7 @@ use twinkeep_pipeline::message::Tokened;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::parse::{field, secret_metadata};
 use twinkeep_pipeline::ports::Reached;
-use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation, Wait};
+use twinkeep_pipeline::propagation::{Extent, Propagation, Wait};
 use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
@@ -190,7 +190,7 @@ impl Secrets {
             Wait::Visible
         };
         // A node that lags may have the secret under a key that it no longer uses.
-        self.changes.propagate(call, reached, wait, GRACE_MAX).await
+        self.changes.propagate(call, reached, wait, Extent::Instance(secret.instance)).await
     }
 }
 
@@ -198,7 +198,7 @@ impl Secrets {
 fn has_fail_closed_key(call: &AdmittedCall, secret: &Secret) -> Result<bool, CallError> {
     for id in secret.keys() {
         let Some(key) = call.records().key(id)? else { continue };
-        if recheck::when_stale(&key, &*call.records().instance_of(&key)?).grace().is_zero() {
+        if recheck::fails_closed(&key, &*call.records().instance_of(&key)?) {
             return Ok(true);
         }
     }
@@ -338,7 +338,7 @@ impl Handle<op::DeleteSecret> for Secrets {
         };
         let (secret, reached) = self.write(call, request, write).await?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere_for_all_keys(call, reached).await?;
+            self.changes.everywhere(call, reached, Extent::Instance(secret.instance)).await?;
         Ok(v1::DeleteSecretResponse {
             secret: Some(shown(&secret)),
             effective_everywhere,

@@ -173,7 +173,7 @@ async fn other_spellings_do_not_reach_a_denied_secret() {
         ["prod/db/", "prod//db", "/prod/db", "Prod/DB", "x/../prod/db", "prod/db%20", "prod%2Fdb"]
     {
         let (status, _) = job.send("GET", &format!("secret/data/{name}"), json!({})).await;
-        assert!([403, 404].contains(&status), "{name}: {status}");
+        assert!([400, 403, 404].contains(&status), "{name}: {status}");
         job.send("DELETE", &format!("secret/metadata/{name}"), json!({})).await;
     }
     node.ok("app", "GetSecretValue", json!({"name": "prod/db"})).await;

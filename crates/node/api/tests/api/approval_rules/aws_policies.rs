@@ -6,7 +6,7 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use super::*;
-use crate::aws_policies::iam;
+use crate::aws_policies::{MISSING, iam};
 use crate::node::MAIN;
 
 fn statement(effect: &str, names: &[&str]) -> Value {
@@ -56,8 +56,8 @@ async fn with_bound_role() -> (Json, Value) {
 #[tokio::test]
 async fn change_of_the_path_that_a_deny_tests_waits() {
     for (operator, pattern, name, path) in [
-        ("ArnLike", "role/ops-*", "eve", "role/ops-team/eve"),
-        ("ArnNotLike", "role/billing-*", "billing-import", "role/batch/billing-import"),
+        ("ArnLike", "user/ops-*", "eve", "user/ops-team/eve"),
+        ("ArnNotLike", "user/billing-*", "billing-import", "user/batch/billing-import"),
     ] {
         let (node, key) = &with_key().await;
         let mut user = grant("main");
@@ -73,7 +73,7 @@ async fn change_of_the_path_that_a_deny_tests_waits() {
         let access = shown(node, &id, "adds access").await;
         assert!(access.contains(name) && access.contains("Deny"), "{access}");
         // A new exception gives the caller another path.
-        let other = deny_if("ArnNotEquals", "aws:PrincipalArn", &iam(&format!("role/x/{name}")));
+        let other = deny_if("ArnNotEquals", "aws:PrincipalArn", &iam(&format!("user/x/{name}")));
         gated(node, OWNER, "PutPolicy", &put(key, &[&other, &deny])).await;
         let plain = statement("Deny", &["role/c"]);
         node.ok(OWNER, "PutPolicy", put(key, &[&plain, &allow, &deny])).await;
@@ -112,8 +112,9 @@ async fn deletion_of_a_role_voids_the_approval_of_its_allow() {
     let put = put(key, &[&statement("Allow", &["role/web"])]);
     approve(node, &gated(node, OWNER, "PutPolicy", &put).await).await;
     node.ok(OWNER, "DeleteLoginRole", json!({"role": web()})).await;
-    let id = gated(node, OWNER, "PutPolicy", &put).await;
-    assert!(shown(node, &id, "adds access").await.contains("role/web (unbound)"));
+    node.fails(OWNER, "PutPolicy", put.clone(), "INVALID_FIELD", MISSING).await;
+    with_approval(node, "PutLoginRole", put_web()).await;
+    gated(node, OWNER, "PutPolicy", &put).await;
 }
 
 #[tokio::test]

@@ -151,6 +151,7 @@ async fn keys(node: &Json) -> Value {
         ["DeleteAlias", {"alias": "alias/a"}],
         ["ForgetAlias", {"keyId": key, "alias": "alias/a"}],
         ["SetDeletionProtection", {"keyId": key}],
+        ["SetKeyGracePeriod", {"keyId": key, "whenStale": {"graceS": 60}}],
         ["ScheduleKeyDeletion", {"keyId": key, "pendingWindowDays": 7}],
         ["CancelKeyDeletion", {"keyId": key}],
     ])
@@ -273,6 +274,7 @@ fn settings(bucket: &str) -> Value {
         ["SetXksProxy", {"instanceId": "main", "enabled": true}],
         ["UpgradeInstance", {"instanceId": "main", "expiresUnixMs": 1_900_000_000_000_u64}],
         ["RenewInstance", {"instanceId": "main", "months": 1}],
+        ["SetInstanceGracePeriod", {"instanceId": "main", "whenStale": {"graceS": 60}}],
         ["UpdateInstance", {"instanceId": "main", "deletionProtection": false}],
         ["ReleaseInstance", {"instanceId": "main", "pendingWindowDays": 7}],
         ["CancelInstanceRelease", {"instanceId": "main"}],

@@ -86,10 +86,10 @@ async fn aws_policy_gains_a_deny_and_loses_a_principal_at_once() {
         let document = json!({"Version": "2012-10-17", "Statement": all}).to_string();
         json!({"target": {"keyId": key}, "document": document})
     };
-    let both = put(&key.key_id, &[statement("Allow", &["role/a", "user/b"])]);
+    let both = put(&key.key_id, &[statement("Allow", &["user/a", "user/b"])]);
     node.ok(OWNER, "PutPolicy", both.clone()).await;
     enable(node, "main").await;
-    let (allow, deny) = (statement("Allow", &["role/a"]), statement("Deny", &["role/c"]));
+    let (allow, deny) = (statement("Allow", &["user/a"]), statement("Deny", &["role/c"]));
     node.ok(OWNER, "PutPolicy", put(&key.key_id, &[allow, deny.clone()])).await;
     gated(node, OWNER, "PutPolicy", &both).await;
     node.ok(OWNER, "PutPolicy", put(&bare.key_id, &[deny])).await;

@@ -1,12 +1,11 @@
 //! Statements of AWS key policies, each of which alone must keep `dev` from reading.
 
 use serde_json::{Value, json};
-use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
 
 use crate::aws::policy_with;
 use crate::aws_policies::iam;
-use crate::node::{Json, OTHER};
+use crate::node::Json;
 
 /// Denies that must override a role. The owner uses no encryption context.
 pub(super) fn denies() -> Vec<Value> {
@@ -37,18 +36,15 @@ pub(super) fn allows() -> Vec<Value> {
     let only_if =
         |condition: Value| json!({"Principal": dev, "Action": "kms:*", "Condition": condition});
     vec![
-        to(json!("*")),
-        to(json!({"AWS": format!("arn:aws:iam::{}:role/dev", Account::of(OTHER))})),
-        to(json!({"AWS": iam("role/dev/Ann"), "Service": "dev"})),
+        to(json!({"AWS": iam("user/dev/Ann"), "Service": "dev"})),
         only_if(json!({"Bool": {"kms:GrantIsForAWSResource": true}})),
-        only_if(json!({"Bool": {"aws:MultiFactorAuthPresent": true}})),
         only_if(json!({"ArnNotLike": {"aws:PrincipalArn": iam("role/De*")}})),
         only_if(json!({
             "StringNotEquals": {"aws:ResourceTag/ENV": "prod"},
             "Null": {"aws:ResourceTag/env": false},
         })),
         json!({
-            "Principal": dev, "Action": ["kms:Put*", "kms:Get*", "kms:*Grant", "kms:ReEncryptTo"],
+            "Principal": dev, "Action": ["kms:Put*", "kms:GetKeyPolicy", "kms:*Grant"],
         }),
     ]
 }

@@ -88,6 +88,8 @@ pub(crate) struct MemoryControl {
     /// waits.
     pub(crate) hides_effect: AtomicBool,
     pub(crate) is_disk_confirmed: AtomicBool,
+    /// What is left of an operator's override for a lost quorum.
+    pub(crate) keep_serving: Mutex<Duration>,
 }
 
 impl MemoryControl {
@@ -113,6 +115,7 @@ impl MemoryControl {
             is_slow: AtomicBool::new(false),
             hides_effect: AtomicBool::new(false),
             is_disk_confirmed: AtomicBool::new(true),
+            keep_serving: Mutex::default(),
         };
         let admin = Binding {
             caller: caller("admin"),
@@ -396,6 +399,10 @@ impl ControlPlane for MemoryControl {
         self.lease_reads.fetch_add(1, Ordering::Relaxed);
         self.run_once(&self.before_lease);
         *self.freshness.lock()
+    }
+
+    fn keep_serving_left(&self) -> Duration {
+        *self.keep_serving.lock()
     }
 
     async fn everywhere(&self, _: u64, _: Instant) -> Result<Vec<Laggard>, ControlError> {

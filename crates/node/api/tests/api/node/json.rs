@@ -54,6 +54,15 @@ fn add_empty_data(rpc: &str, body: &mut Value) {
     }
 }
 
+fn ask_to_replace(rpc: &str, body: &mut Value) {
+    let is_put = rpc.starts_with("Put") && rpc != "PutSecretValue";
+    if let Some(fields) = body.as_object_mut()
+        && (is_put || matches!(rpc, "ValidatePolicy" | "EnableAuditDelivery"))
+    {
+        fields.entry("replace").or_insert(true.into());
+    }
+}
+
 impl Json {
     pub(crate) async fn start() -> Self {
         let node = TestNode::start().await;
@@ -70,15 +79,19 @@ impl Json {
         Self { node, send, source: "10.1.2.3:4000".parse().unwrap(), endpoint: None }
     }
 
-    /// Returns the response or the error. `caller` is a name or `Bearer TOKEN`. A request without
-    /// the data to encrypt or sign gets empty data.
+    /// Returns the response or the error. `caller` is a name, `Bearer TOKEN`, or `NAME with Bearer
+    /// TOKEN`. A request without the data to encrypt or sign gets empty data, and one without
+    /// `replace` sets it.
     pub(crate) async fn call(&self, caller: &str, rpc: &str, mut body: Value) -> Value {
         add_empty_data(rpc, &mut body);
+        ask_to_replace(rpc, &mut body);
         let request = http::Request::post(format!("/v1/{rpc}"))
             .header("content-type", "application/json")
             .header("x-twinkeep-timeout-ms", LONG_TIMEOUT.as_millis().to_string());
         let (request, name) = if caller.starts_with("Bearer ") {
             (request.header("authorization", caller), "")
+        } else if let Some((name, header)) = caller.split_once(" with ") {
+            (request.header("authorization", header), name)
         } else {
             (request, caller)
         };

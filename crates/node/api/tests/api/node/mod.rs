@@ -404,6 +404,7 @@ pub(crate) fn facts(identity: Identity, seed: &str) -> Facts {
     Facts {
         identity,
         spki_sha256: [9; 32],
+        is_final: seed.ends_with("#final"),
         generation: seed.split_once("#g").map_or(0, |(_, number)| number.parse().unwrap()),
         not_before_unix: START_MS / 1000 - 10,
         not_after_unix: START_MS / 1000 + 3600,
@@ -465,16 +466,20 @@ impl CallerIssuer for FakeIssuer {
         caller: &CallerName,
         csr_pem: &str,
         lifetime: Duration,
+        is_final: bool,
     ) -> Result<Issued, IssueError> {
         if !csr_pem.starts_with("-----BEGIN CERTIFICATE REQUEST-----") {
             return Err(IssueError::BadRequest("not a PKCS#10 request in PEM".to_owned()));
         }
         Ok(Issued {
             // What follows the header names the certificate, as `principal` takes it.
-            facts: facts(
-                Identity::Caller { cluster: CLUSTER, name: caller.clone() },
-                csr_pem.rsplit("-----").next().unwrap(),
-            ),
+            facts: Facts {
+                is_final,
+                ..facts(
+                    Identity::Caller { cluster: CLUSTER, name: caller.clone() },
+                    csr_pem.rsplit("-----").next().unwrap(),
+                )
+            },
             certificate_chain_pem: format!("certificate of {caller}"),
             endpoint_trust_pem: "endpoint root".to_owned(),
             not_after_unix_ms: START_MS + u64::try_from(lifetime.as_millis()).unwrap(),

@@ -199,7 +199,9 @@ async fn lost_zone_pauses_a_rotation_unless_its_password_is_set() {
 async fn previous_account_outlasts_a_stale_node_and_the_minimum_interval() {
     let node = start_rotating(json!({"twoAccounts": true, "minIntervalSeconds": 100})).await;
     // The lease has expired, but the grace period has not.
-    node.control.set_laggards(vec![Laggard { node: NodeId::FIRST, lease_left_ms: -1000 }]);
+    let hour = json!({"instanceId": "main", "whenStale": {"graceS": 3600}});
+    node.ok("admin", "SetInstanceGracePeriod", hour).await;
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, -1000)]);
     let barriers = node.control.barriers.load(Ordering::Relaxed);
     rotate(&node, json!({})).await;
     take_log(&node);

@@ -103,15 +103,16 @@ impl Directory {
     /// Checks that the bucket is intact, but not after any damage to one of these objects.
     async fn assert_needs(&self, paths: &[String], expired_before_ms: u64) {
         assert_eq!(self.verify_all(expired_before_ms).await.findings, [""; 0]);
+        let is_whole = async || self.verify_all(expired_before_ms).await.findings.is_empty();
         for path in paths {
             let bytes = std::fs::read(self.path(path)).unwrap();
             let flipped = [&[bytes[0] ^ 1], &bytes[1..]].concat();
             for damaged in [&[], &bytes[..bytes.len() - 1], &flipped] {
                 self.write(path, damaged);
-                assert!(!self.verify_all(expired_before_ms).await.intact, "{path} was changed");
+                assert!(!is_whole().await, "{path} was changed");
             }
             self.delete(path);
-            assert!(!self.verify_all(expired_before_ms).await.intact, "{path} was deleted");
+            assert!(!is_whole().await, "{path} was deleted");
             self.write(path, &bytes);
         }
     }
@@ -193,6 +194,8 @@ async fn newest_snapshot_is_checked_without_all() {
     let findings = async || directory.verify(false, || NOW_MS).await.findings.concat();
     let lost = async || Catalog::list(&directory.bucket(), None).await.unwrap().lost();
     assert!(findings().await.is_empty() && lost().await.is_empty());
+    directory.write(&snapshot, &[0; CONTENT.len()]);
+    assert!(findings().await.contains("its SHA-256 differs"));
     directory.write(&snapshot, b"snap");
     assert!(findings().await.contains("4 bytes, not 8"));
     directory.delete(&snapshot);
@@ -207,7 +210,8 @@ async fn bucket_without_receipts_says_what_is_not_checked() {
     let directory = Directory::with(&linked(Cause::Enabled, 5, &[10, 20]));
     directory.add_snapshot(7);
     let report = directory.verify_all(0).await;
-    assert!(report.intact && report.unchecked.concat().contains("were deleted"), "{report:?}");
+    assert!(report.findings.is_empty() && !report.intact, "{report:?}");
+    assert!(report.unchecked.concat().contains("were deleted"), "{report:?}");
     directory.write(&receipt(FOLDER, 15).snapshot.name.path(), b"");
     assert!(directory.verify(false, || NOW_MS).await.findings[0].contains("it is empty"));
 }

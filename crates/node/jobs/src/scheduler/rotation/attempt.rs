@@ -27,8 +27,8 @@ use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::metrics::{ROTATION_SECONDS, SCHEDULED_TASKS_TOTAL};
 use twinkeep_pipeline::parse::database_credential::Credential;
 use twinkeep_pipeline::ports::DatabaseSession;
-use twinkeep_pipeline::propagation::Wait;
-use twinkeep_pipeline::{Actor, deadline, recheck};
+use twinkeep_pipeline::propagation::Extent;
+use twinkeep_pipeline::{Actor, deadline};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
@@ -145,17 +145,13 @@ impl<'a> Attempt<'a> {
     /// Waits until no node can return the previous version as the current one. A node that is cut
     /// off does so until its grace period ends.
     async fn retire(&mut self) -> Result<(), CallError> {
-        let (records, mut grace) = (&self.node.caches.records, Duration::ZERO);
-        for id in self.secret.keys() {
-            let Some(key) = records.key(id)? else { continue };
-            grace = grace.max(recheck::when_stale(&key, &*records.instance_of(&key)?).grace());
-        }
         let (changes, deadline) =
             (Changes::new(&self.node.ports), deadline::after(DEADLINE_DEFAULT));
-        let barrier =
-            changes.propagate_applied(self.rotation().index, deadline, Wait::Barrier, grace);
-        if !barrier.await?.effective_everywhere {
-            return Err(DEFERRED);
+        for id in self.secret.keys() {
+            let extent = Extent::Key(self.secret.instance, id);
+            if !changes.is_in_force(self.rotation().index, extent, deadline).await? {
+                return Err(DEFERRED);
+            }
         }
         self.step(RotationStep::Retire).await
     }

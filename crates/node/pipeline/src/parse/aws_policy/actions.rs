@@ -39,12 +39,26 @@ const OTHER_ACTIONS: [(&str, &str, Option<&str>); 15] = [
 const BY_ROLE: &str = "GetKeyPolicy PutKeyPolicy GetParametersForImport";
 /// Actions that always fail, so a Deny of them holds.
 const ABSENT: &str = "CreateGrant RetireGrant RevokeGrant ReplicateKey UpdatePrimaryRegion";
+/// Its list is always empty.
+const LIST_GRANTS: &str = "ListGrants";
 /// Actions for which the AWS API first describes the key.
 const DESCRIBING: &str = "UpdateKeyDescription RotateKeyOnDemand EnableKeyRotation \
                           DisableKeyRotation ImportKeyMaterial DeleteImportedKeyMaterial";
 
 pub(super) fn is_total(texts: &[String]) -> bool {
     texts.iter().any(|text| text == "*" || text.eq_ignore_ascii_case("kms:*"))
+}
+
+/// Tells whether a statement may name an action that a key's policy controls, other than on grants.
+pub(super) fn may_be_served(written: &Written) -> bool {
+    let others = OTHER_ACTIONS.iter().map(|(name, ..)| *name).filter(|name| *name != LIST_GRANTS);
+    let served = SAME_ACTIONS.split(' ').chain(others);
+    let served: Vec<_> = served.map(|name| format!("kms:{name}").to_ascii_lowercase()).collect();
+    let may_match = |text: &String| {
+        let pattern = Glob::new(text.to_ascii_lowercase());
+        text.contains('?') || served.iter().any(|name| pattern.matches(name))
+    };
+    written.action.0.is_empty() || written.action.0.iter().any(may_match)
 }
 
 impl Translator<'_> {
@@ -69,8 +83,11 @@ impl Translator<'_> {
         for text in texts {
             let pattern = Glob::new(text.to_ascii_lowercase());
             let mut matched = all.iter().filter(|(_, lower)| pattern.matches(lower)).peekable();
-            if matched.peek().is_none() {
-                self.unsupported(
+            if text.contains('?') {
+                let why = "`?` is not supported; list the actions";
+                self.unsupported("Action", &format!("`{text}`"), why)?;
+            } else if matched.peek().is_none() {
+                self.absent(
                     "Action",
                     &format!("`{text}`"),
                     "it matches no AWS action on a key; correct or remove it",
@@ -103,14 +120,14 @@ impl Translator<'_> {
             ));
         }
         if !by_role.is_empty() {
-            self.unsupported(
+            self.absent(
                 "Action",
                 &by_role,
                 "a key's policy does not control that; use roles (`twinkeep access grant`)",
             )?;
         }
         if !absent.is_empty() && !is_deny {
-            self.unsupported("Action", &absent, "Twinkeep has no grants or multi-Region keys")?;
+            self.absent("Action", &absent, "Twinkeep has no grants or multi-Region keys")?;
         }
         let mut permissions = BTreeSet::new();
         // A Deny of Decrypt stops every ReEncrypt from the key, except a rewrap.
@@ -129,7 +146,8 @@ impl Translator<'_> {
         for (name, permission, partner) in mapped().filter(|(name, ..)| named.contains(name)) {
             if let Some(partner) = partner.filter(|partner| !named.contains(partner)) {
                 let why = format!("one permission covers it and kms:{partner}; name both");
-                self.unsupported("Action", &format!("`kms:{name}`"), &why)?;
+                let report = if name == LIST_GRANTS { Self::absent } else { Self::unsupported };
+                report(self, "Action", &format!("`kms:{name}`"), &why)?;
             } else {
                 permissions.insert(permission);
             }

@@ -131,6 +131,18 @@ fn boolean(texts: &[String]) -> Result<bool, &'static str> {
 }
 
 impl Translator<'_> {
+    /// Tells whether a condition holds only for calls that never reach Twinkeep, such as those of
+    /// an AWS service.
+    pub(super) fn is_never_met(&self, written: &Pairs<Pairs<List>>) -> bool {
+        written.0.iter().any(|(operator, tests)| {
+            tests.0.iter().any(|(key, values)| {
+                let translated = self.condition(operator, key, &values.0);
+                CONSTANTS.iter().any(|(name, _)| key.eq_ignore_ascii_case(name))
+                    && matches!(translated, Ok(Translated::Constant(false)))
+            })
+        })
+    }
+
     /// Returns `None` if the statement can match no call.
     pub(super) fn conditions(
         &mut self,

@@ -111,6 +111,12 @@ impl Written {
         self.resource.0.iter().any(|text| Glob::new(text.as_str()).matches(arn))
     }
 
+    /// As [`Self::is_on`], and also true for a resource that cannot be evaluated.
+    pub(super) fn may_be_on(&self, arn: &str) -> bool {
+        let is_unknown = |text: &String| text.contains('?') || text.contains("${");
+        self.is_on(arn) || self.resource.0.is_empty() || self.resource.0.iter().any(is_unknown)
+    }
+
     fn check(&self) -> Result<(), String> {
         for (element, has_one) in [
             ("Principal", self.principal.is_some() != self.not_principal.is_some()),

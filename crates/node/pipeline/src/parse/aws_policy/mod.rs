@@ -1,9 +1,9 @@
 //! Translates an AWS key policy into statements, and keeps its text.
 //!
-//! A part of an Allow that has no translation gives nothing, and is reported. In a Deny, such a
-//! part is an error. `docs/reference/policies.md` lists what is translated. The statements compare
-//! only callers' names; [`twinkeep_state::arn_conditions`] adds the conditions on ARNs and
-//! accounts.
+//! A part that has no translation is an error, unless it is in an Allow and can affect no call to
+//! Twinkeep. Such a part is reported. `docs/reference/policies.md` lists what is translated. The
+//! statements compare only callers' names; [`twinkeep_state::arn_conditions`] adds the conditions
+//! on ARNs and accounts.
 
 mod actions;
 mod conditions;
@@ -66,6 +66,7 @@ fn translate(
         let mut translator = Translator {
             account,
             effect,
+            affects_calls: true,
             aliases: None,
             seen: &mut seen,
             restrictions: &mut restrictions,
@@ -104,6 +105,8 @@ pub fn limit_warnings(mut warnings: Vec<String>) -> Vec<String> {
 struct Translator<'a> {
     account: Account,
     effect: Effect,
+    /// Whether the statement could, at AWS, apply to a call that Twinkeep serves.
+    affects_calls: bool,
     /// The aliases of which the key must have one.
     aliases: Option<Vec<Glob>>,
     /// The user or role that each favored caller stands for, in all statements so far.
@@ -126,6 +129,10 @@ impl Translator<'_> {
             resources: Vec::new(),
             conditions: Vec::new(),
         };
+        self.affects_calls = principals::may_be_caller(written, self.account)
+            && actions::may_be_served(written)
+            && written.may_be_on(arn)
+            && !self.is_never_met(&written.condition);
         let excluded = &written.not_action.0;
         let can_exclude =
             self.effect == Effect::Allow && !excluded.iter().any(|text| text.contains('?'));
@@ -157,8 +164,17 @@ impl Translator<'_> {
         Ok(Statement { principals, actions, resources, conditions, ..empty })
     }
 
-    /// Reports a part that the caller of this function leaves out of an Allow. Fails for a Deny.
+    /// Fails for a part that the caller of this function cannot translate, unless the whole
+    /// statement is an Allow that affects no call.
     fn unsupported(&mut self, element: &str, part: &str, why: &str) -> Result<(), String> {
+        if self.effect == Effect::Allow && self.affects_calls {
+            return Err(format!("{element}: cannot enforce the Allow for {part}, because {why}"));
+        }
+        self.absent(element, part, why)
+    }
+
+    /// Reports a part of an Allow that is about something that Twinkeep lacks. Fails for a Deny.
+    fn absent(&mut self, element: &str, part: &str, why: &str) -> Result<(), String> {
         if self.effect == Effect::Deny {
             return Err(format!("{element}: cannot enforce the Deny for {part}, because {why}"));
         }

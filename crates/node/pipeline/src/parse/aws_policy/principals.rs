@@ -17,6 +17,14 @@ pub(super) fn has_root(principals: &Principals, account: Account) -> bool {
     names.is_some_and(|names| names.0.iter().any(|name| is_root(name, account)))
 }
 
+/// Tells whether a statement names more than AWS services and the account, which defers to roles.
+pub(super) fn may_be_caller(written: &Written, account: Account) -> bool {
+    written.principal.as_ref().is_none_or(|kinds| {
+        let names = kinds.get(&PrincipalKind::Aws);
+        names.is_some_and(|names| names.0.iter().any(|name| !is_root(name, account)))
+    })
+}
+
 /// A user or role of the key's account, or a pattern of them.
 pub(super) struct Identity<'a> {
     /// The end of its ARN, such as `role/ops/Admin`.
@@ -81,7 +89,7 @@ impl Translator<'_> {
         {
             let part = format!("`{name}`");
             if kind != PrincipalKind::Aws {
-                self.unsupported(element, &part, "only users and roles can call Twinkeep")?;
+                self.absent(element, &part, "only users and roles can call Twinkeep")?;
             } else if is_root(name, self.account) {
                 // An Allow for the account only defers to roles, and an exception for it exempts
                 // nobody.

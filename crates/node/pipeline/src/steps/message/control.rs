@@ -73,6 +73,16 @@ request!(SetKeyCertificateRequest, |m, a| {
     }
 });
 response!(SetKeyCertificateResponse);
+request!(SetKeyGracePeriodRequest, |m, a| {
+    a.key(&m.key_id);
+    a.grace_period(m.when_stale.as_ref());
+});
+response!(SetKeyGracePeriodResponse);
+request!(SetInstanceGracePeriodRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.grace_period(m.when_stale.as_ref());
+});
+response!(SetInstanceGracePeriodResponse);
 request!(SetMinKeyVersionsRequest, |m, a| {
     a.key(&m.key_id);
     a.min_versions(m.min_decryption_version, m.min_encryption_version);
@@ -204,7 +214,9 @@ response!(ListInstancesResponse);
 
 request!(IssueCallerCertificateRequest, |m, a| {
     a.caller(&m.caller);
-    if m.not_renewable {
+    if m.not_renewable
+        || !m.renewable && twinkeep_core::credential::is_final_by_default(m.lifetime_s)
+    {
         a.detail("renewable", false);
     }
 });

@@ -193,6 +193,13 @@ impl AuditFields {
         self.when_stale(request.when_stale.as_ref());
     }
 
+    pub(super) fn grace_period(&mut self, when_stale: Option<&v1::WhenStale>) {
+        match when_stale {
+            None => self.detail("when-stale", "inherited"),
+            chosen => self.when_stale(chosen),
+        }
+    }
+
     fn when_stale(&mut self, when_stale: Option<&v1::WhenStale>) {
         match when_stale.and_then(|when_stale| when_stale.choice) {
             Some(v1::when_stale::Choice::FailClosed(_)) => self.detail("when-stale", "fail-closed"),

@@ -49,7 +49,7 @@ impl<'a> Admin<'a> {
         custody.unseal(point.root.keyring(&point.state)?);
         let lifetime = Duration::from_secs(LIFETIME_DAYS * 24 * 3600);
         let issued = Issuer::new(custody, Arc::new(SystemClock))
-            .issue(&point.state.latest(), &caller, &request, lifetime)
+            .issue(&point.state.latest(), &caller, &request, lifetime, false)
             .context("--admin-out: cannot issue the certificate")?;
         Ok(Self { caller, key, issued, out })
     }
@@ -78,7 +78,8 @@ impl fmt::Display for Admin<'_> {
         write!(
             f,
             "the certificate of the new admin {0}, valid until {1}, is in {2}\nto resume the \
-             backup as that admin, first run `twinkeep access grant {0} --role OPERATOR`",
+             backup as that admin, first run `twinkeep access grant {0} --role OPERATOR \
+             --cluster-wide`",
             self.caller,
             Utc(self.issued.not_after_unix_ms),
             self.out.join("admin").display()

@@ -1,4 +1,4 @@
-//! The flags that `login-role put` and `update` share, and the restrictions that a change drops.
+//! The flags that `login-role put` and `update` share.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -8,7 +8,6 @@ use twinkeep_client::v1;
 use crate::commands::access::jwt_issuers::claim;
 use crate::ui::duration::seconds;
 use crate::ui::exit::Usage;
-use crate::ui::output::duration;
 use crate::ui::parse::not_empty;
 
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -223,8 +222,8 @@ impl Settings {
         match flags.into_iter().find(|(_, is_given, applies)| *is_given && !applies) {
             None => Ok(()),
             Some((flag, ..)) => Err(Usage(format!(
-                "{flag} does not apply to a role that accepts {}; `login-role put` selects another \
-                 method with --issuer, --source-caller or neither",
+                "{flag} does not apply to a role that accepts {}; `login-role put --replace` \
+                 selects another method with --issuer, --source-caller or neither",
                 proofs(role)
             ))),
         }
@@ -237,72 +236,6 @@ const fn proofs(role: &v1::LoginRole) -> &'static str {
         (_, Some(_)) => "JWTs",
         _ => "AccessKeys",
     }
-}
-
-/// Collects the restrictions that a change removes or loosens.
-#[derive(Default)]
-struct Dropped(Vec<String>);
-
-impl Dropped {
-    fn add(&mut self, flag: &str, old: &str, new: &str) {
-        let new = if new.is_empty() { "unset" } else { new };
-        self.0.push(format!("{flag} was {old}, and is now {new}"));
-    }
-
-    /// 0 means no limit.
-    fn limit(&mut self, flag: &str, old: u32, new: u32, shown: fn(u32) -> String) {
-        if old != 0 && !(1..=old).contains(&new) {
-            self.add(flag, &shown(old), &if new == 0 { String::new() } else { shown(new) });
-        }
-    }
-
-    /// An empty list means no limit.
-    fn list(&mut self, flag: &str, old: &[String], new: &[String]) {
-        if !old.is_empty() && (new.is_empty() || new.iter().any(|one| !old.contains(one))) {
-            self.add(flag, &old.join(", "), &new.join(", "));
-        }
-    }
-
-    fn switch(&mut self, flag: &str, old: bool, new: bool) {
-        if old && !new {
-            self.add(flag, "set", "");
-        }
-    }
-}
-
-/// Describes each restriction of `old` that `new` lacks.
-pub(super) fn dropped(old: &v1::LoginRole, new: &v1::LoginRole) -> Vec<String> {
-    let (mut all, time) = (Dropped::default(), |seconds: u32| duration(seconds.into()));
-    if proofs(old) != proofs(new) {
-        all.add("the accepted proof", proofs(old), proofs(new));
-    }
-    all.limit("--ttl", old.ttl_s, new.ttl_s, time);
-    all.limit("--max-ttl", old.max_ttl_s, new.max_ttl_s, time);
-    all.list("--cidr", &old.token_cidrs, &new.token_cidrs);
-    all.switch("--no-child-tokens", old.no_child_tokens, new.no_child_tokens);
-    all.list("--source-caller", &old.source_callers, &new.source_callers);
-    // A Deny may match the role only by its path.
-    if !old.aws_name.is_empty() && old.aws_name != new.aws_name {
-        all.add("--aws-name", &old.aws_name, &new.aws_name);
-    }
-    if let Some(old) = &old.app_role {
-        let new = new.app_role.clone().unwrap_or_default();
-        all.limit("--secret-id-ttl", old.secret_id_ttl_s, new.secret_id_ttl_s, time);
-        all.limit("--secret-id-uses", old.secret_id_uses, new.secret_id_uses, |n| n.to_string());
-        all.list("--secret-id-cidr", &old.secret_id_cidrs, &new.secret_id_cidrs);
-    }
-    if let Some(old) = &old.jwt {
-        let new = new.jwt.clone().unwrap_or_default();
-        all.list("--audience", &old.audiences, &new.audiences);
-        all.switch("--expire-with-jwt", old.tokens_expire_with_jwt, new.tokens_expire_with_jwt);
-        all.limit("--max-jwt-age", old.max_age_s, new.max_age_s, time);
-        for v1::BoundClaim { name, patterns } in &old.claims {
-            let kept = new.claims.iter().find(|one| one.name == *name);
-            let kept = kept.map(|one| &one.patterns[..]).unwrap_or_default();
-            all.list(&format!("--claim {name}"), patterns, kept);
-        }
-    }
-    all.0
 }
 
 #[cfg(test)]
@@ -333,33 +266,6 @@ mod tests {
 
     fn put(line: &str) -> v1::LoginRole {
         updated(settings(line).blank(), line).unwrap()
-    }
-
-    #[test]
-    fn each_removed_or_loosened_restriction_is_named_and_no_other() {
-        for (old, new, expected) in [
-            (APP_ROLE, APP_ROLE, ""),
-            ("--aws-name apps/Billing", "", "--aws-name"),
-            ("", APP_ROLE, ""),
-            (
-                APP_ROLE,
-                "--ttl 1m --max-ttl 1h",
-                "--max-ttl,--cidr,--no-child-tokens,--secret-id-ttl,--secret-id-uses,\
-                 --secret-id-cidr",
-            ),
-            (
-                JWT,
-                "--issuer k8s --claim sub=a",
-                "--audience,--expire-with-jwt,--max-jwt-age,--claim ns",
-            ),
-            ("--issuer k8s --claim sub=a", "--issuer k8s --claim sub=*", "--claim sub"),
-            ("--source-caller ci", "", "the accepted proof,--source-caller"),
-        ] {
-            let dropped = dropped(&put(old), &put(new));
-            let flags: Vec<_> =
-                dropped.iter().filter_map(|one| one.split(" was ").next()).collect();
-            assert_eq!(flags.join(","), expected);
-        }
     }
 
     #[test]

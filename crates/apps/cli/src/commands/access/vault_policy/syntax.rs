@@ -111,10 +111,11 @@ impl<'a> Reader<'a> {
         Ok(is_next)
     }
 
-    /// Skips white space and comments.
+    /// Skips white space, comments, and the byte order marks of files that `cat` has joined.
     fn peek(&mut self) -> Parsed<Option<char>> {
+        let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
         loop {
-            self.take(self.rest.len() - self.rest.trim_start().len());
+            self.take(self.rest.len() - self.rest.trim_start_matches(is_blank).len());
             if self.rest.starts_with('#') || self.rest.starts_with("//") {
                 self.take(self.rest.find('\n').unwrap_or(self.rest.len()));
             } else if let Some(comment) = self.rest.strip_prefix("/*") {

@@ -32,7 +32,8 @@ fn translated(text: &str) -> (Value, Vec<String>) {
 fn hcl_and_json_give_the_same_rules() {
     let json = r#"{"path": {"secret/data/shop/*": {"capabilities": ["list", "read"]},
         "secret/data/shop/root": [{"capabilities": ["deny"]}]}}"#;
-    for text in [POLICY, json, &format!("\u{feff}{}", POLICY.replace('\n', "\r\n"))] {
+    let marked = format!("\u{feff}{}", POLICY.replace('\n', "\r\n"));
+    for text in [POLICY, json, &marked, &marked.repeat(2)] {
         let rules =
             json!({"secret/data/shop/*": ["read", "list"], "secret/data/shop/root": ["deny"]});
         assert_eq!(translated(text), (rules, Vec::new()));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twinkeep_core::access::Permission;
 use twinkeep_core::mount::{MountEngine, MountPath};
 use twinkeep_core::policy::Capability::{self, Read, Update};
-use twinkeep_core::policy::{VaultAcl, VaultRoute, deciding_rule, overlap, touches};
+use twinkeep_core::policy::{VaultAcl, VaultRoute, deciding_rule, grants, overlap, touches};
 
 use super::rules::Rules;
 
@@ -136,7 +136,19 @@ impl Rules {
     /// `auth/token/create`.
     pub(crate) fn allows_update(&self, path: &str) -> bool {
         let rules = self.concerning(path, &mut BTreeMap::new());
-        twinkeep_core::policy::grants(&rules, Update, path)
+        grants(&rules, Update, path)
+    }
+
+    /// Returns a test of whether the rules allow more than a list on a key or secret of a mount.
+    pub(crate) fn opens_in(&self, mount: &MountPath, engine: MountEngine) -> impl Fn(&str) -> bool {
+        let rules = self.concerning(mount.as_str(), &mut BTreeMap::new());
+        move |name| {
+            let routes = VaultRoute::of(engine).iter().filter(|route| route.path.contains("{}"));
+            routes.filter(|route| route.capability != Capability::List).any(|route| {
+                let allows = |path: &String| grants(&rules, route.capability, path);
+                route.paths(mount, name).iter().any(allows)
+            })
+        }
     }
 
     fn acl(

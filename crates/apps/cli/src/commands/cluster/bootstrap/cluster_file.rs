@@ -34,6 +34,8 @@ pub(super) struct ClusterFile {
     preferred_zone: Option<String>,
     freshness_lease_ms: Option<u32>,
     approvals: Option<usize>,
+    /// A bucket's URL, a directory or `none`. Files of existing clusters may lack it.
+    pub(super) backup: Option<String>,
     pub(super) operators: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) unseal: Unseal,
@@ -55,6 +57,10 @@ pub(super) struct Unseal {
     from_peers: bool,
     pub(super) credential: Option<String>,
     pub(super) create_credential: bool,
+    /// Whether a host without a TPM may create the credential.
+    pub(super) allow_credential_on_disk: bool,
+    /// Whether bootstrap writes the shares without encryption.
+    pub(super) plain_shares: bool,
 }
 
 impl Default for Unseal {
@@ -65,6 +71,8 @@ impl Default for Unseal {
             from_peers: false,
             credential: None,
             create_credential: false,
+            allow_credential_on_disk: false,
+            plain_shares: false,
         }
     }
 }
@@ -346,6 +354,10 @@ impl ClusterFile {
                 || (self.unseal.credential.is_some() && self.hosts.uses_systemd()),
             "unseal.create-credential: also set unseal.credential, and start the nodes with \
              systemctl"
+        );
+        ensure!(
+            !self.unseal.allow_credential_on_disk || self.unseal.create_credential,
+            "unseal.allow-credential-on-disk: also set unseal.create-credential"
         );
         let Unseal { shares, threshold, .. } = self.unseal;
         ensure!((2..=SHARES_MAX).contains(&shares), "unseal.shares: use 2 to {SHARES_MAX}");

@@ -106,6 +106,7 @@ impl Host<'_> {
             ("stop", node.expand(&hosts.stop)),
             ("reload", node.expand(hosts.reload().unwrap_or("false"))),
             ("logs", node.expand(&hosts.logs)),
+            ("credential_on_disk", self.cluster.unseal.allow_credential_on_disk.to_string()),
         ];
         let variables =
             variables.map(|(name, value)| format!("{name}={}\n", quote(&value))).concat();

@@ -1,5 +1,5 @@
 # The steps that `twinkeep cluster bootstrap` runs on a host. Each can be repeated after an interruption.
-# host.rs sets user, data, config, pass, start, stop, reload and logs, and calls one step.
+# host.rs sets user, data, config, pass, start, stop, reload, logs and credential_on_disk, and calls one step.
 set -eu
 umask 022
 cd /
@@ -86,7 +86,12 @@ create_credential() {
     [ ! -e "$2" ] || return 0
     command -v systemd-creds >/dev/null || fail "unseal.create-credential needs systemd 250 or later"
     digits=$(od -vAn -N32 -tx1 /dev/urandom)
-    (umask 077; printf %s "$digits" | tr -d ' \n' | systemd-creds encrypt --name="$1" - "$2.new")
+    # Without a TPM, `auto` uses only a key on the same disk.
+    if [ "$credential_on_disk" = true ]; then key=auto; else key=host+tpm2; fi
+    (umask 077; printf %s "$digits" | tr -d ' \n' | systemd-creds encrypt --with-key=$key --name="$1" - "$2.new") || {
+        [ $key != auto ] || exit 1
+        fail "no TPM protects the unseal credential, so a copy of this host's disk would open every key; to accept that, add \`allow-credential-on-disk = true\` under [unseal]"
+    }
     commit "$2"
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::{Client, v1};
+use twinkeep_keyring::recovery_file::Lock;
 use twinkeep_pki::{PrivateKey, pem};
 
 use super::host::{Results, retry};
@@ -11,6 +12,7 @@ use super::output_dir::OutputDir;
 use super::prepare::{Prepared, cluster_id};
 use super::{ADMIN, OPS};
 use crate::context::CallerFiles;
+use crate::ui::output::shown;
 
 /// As long as the first administrator's certificate.
 pub(super) const LIFETIME_S: u64 = 365 * 24 * 3600;
@@ -22,6 +24,7 @@ const CEREMONY_OPTIONS: [&str; 3] = ["--operator=", "--recovery-threshold=", "--
 pub(super) async fn initialize(
     first: &mut Prepared<'_>,
     out: &OutputDir,
+    lock: Option<&Lock>,
     wait: Duration,
 ) -> anyhow::Result<()> {
     let (host, marker) = (first.host, out.path(OutputDir::INITIALIZING));
@@ -47,7 +50,7 @@ pub(super) async fn initialize(
             finished => Ok(finished),
         };
         match retry(&format!("{host} to start"), wait, attempt).await {
-            Ok(results) => save(first, &results?, out)?,
+            Ok(results) => save(first, &results?, out, lock)?,
             Err(error) => return Err(host.with_log(error).await),
         }
         first.in_cluster = true;
@@ -84,16 +87,29 @@ pub(super) fn check_unchanged(
     Ok(())
 }
 
-fn save(first: &Prepared<'_>, results: &Results, out: &OutputDir) -> anyhow::Result<()> {
+fn save(
+    first: &Prepared<'_>,
+    results: &Results,
+    out: &OutputDir,
+    lock: Option<&Lock>,
+) -> anyhow::Result<()> {
     let shares = 1..=first.host.cluster.unseal.shares;
     let shares = shares.map(|n| (OutputDir::SHARES, format!("share-{n}.txt")));
+    // Encrypted shares cannot be compared, so the bundle, which is written first, shows whether an
+    // interrupted run of this cluster has left them.
+    ensure!(
+        out.path(OutputDir::BUNDLE).exists()
+            || shares.clone().all(|(folder, name)| !out.path(folder).join(name).exists()),
+        "{} is from another cluster; move it away",
+        shown(&out.path(OutputDir::SHARES))
+    );
     let others = [
+        ("", OutputDir::BUNDLE.to_owned()),
         (ADMIN, format!("{ADMIN}.key")),
         (ADMIN, format!("{ADMIN}.pem")),
         (ADMIN, CallerFiles::ROOT.to_owned()),
-        ("", OutputDir::BUNDLE.to_owned()),
     ];
-    for (folder, name) in shares.chain(others) {
+    for (folder, name) in others.into_iter().chain(shares) {
         let text = results.require(&name).with_context(|| {
             format!(
                 "{} was initialized, but its output was lost before it was saved, as after a \
@@ -101,7 +117,11 @@ fn save(first: &Prepared<'_>, results: &Results, out: &OutputDir) -> anyhow::Res
                 first.host
             )
         })?;
-        out.write_once(&out.path(folder).join(name), text)?;
+        let path = out.path(folder).join(name);
+        match lock.filter(|_| folder == OutputDir::SHARES) {
+            Some(lock) => out.write(&path, &lock.encrypt(text)?)?,
+            None => out.write_once(&path, text)?,
+        }
     }
     let id = cluster_id(results.require("identity.toml")?)?;
     out.write(&out.path(OutputDir::CLUSTER_ID), &format!("{id}\n"))

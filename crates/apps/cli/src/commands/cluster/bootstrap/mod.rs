@@ -6,6 +6,7 @@
 
 mod allow_list;
 mod approvals;
+mod backup;
 mod buckets;
 mod cluster_file;
 mod config_change;
@@ -13,6 +14,7 @@ mod drop_in;
 mod host;
 mod initialize;
 mod local;
+mod lock;
 mod membership;
 mod operators;
 mod output_dir;
@@ -27,14 +29,16 @@ pub(super) mod setup;
 mod tests;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use clap::builder::Resettable;
 use twinkeep_client::{Client, v1};
 use twinkeep_files::input;
+use twinkeep_keyring::recovery_file::Lock;
 
 use self::cluster_file::ClusterFile;
+use self::lock::LockFlags;
 use self::membership::wait_until_serving;
 use self::output_dir::OutputDir;
 use self::plan::Step;
@@ -45,9 +49,9 @@ use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S_MAX;
 use crate::context::{Context, Endpoint, Unmatched, announce_approval_wait};
 use crate::service::status::{from_leader, named_address};
-use crate::system::work_dir::EXIT_WAITING;
 use crate::ui::duration;
-use crate::ui::exit::Advice;
+use crate::ui::exit::{Advice, Usage};
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{said, show, shown, time};
 
 const ADMIN: &str = "admin";
@@ -59,6 +63,9 @@ const OPS: &str = "ops";
 /// approvals, keys or shares, or --apply-changes. Run it again to continue, also after an error or
 /// an interruption. It uses the credentials in its output directory, not the current context.
 #[derive(Debug, Default, clap::Args)]
+// The bucket can also be the cluster file's `backup`.
+#[command(mut_arg("access_key_id", |arg| arg.requires(Resettable::<clap::Id>::Reset)))]
+#[command(mut_arg("bucket_ca", |arg| arg.requires(Resettable::<clap::Id>::Reset)))]
 pub(crate) struct Bootstrap {
     /// The cluster file; see docs/reference/cluster-file.md.
     file: PathBuf,
@@ -94,6 +101,11 @@ pub(crate) struct Bootstrap {
     credential: Credential,
     #[command(flatten)]
     restore: RestoreFlags,
+    #[command(flatten)]
+    lock_flags: LockFlags,
+    /// What a new cluster's shares are encrypted to.
+    #[arg(skip)]
+    lock: Option<Lock>,
     #[arg(skip)]
     is_setup: bool,
     /// The backup location that setup sets next.
@@ -102,17 +114,35 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(mut self, context: &Context) -> anyhow::Result<Outcome> {
         let format = context.format();
         let name = shown(&self.file);
         let text = input::text(&self.file).with_context(|| format!("cannot read {name}"))?;
         let cluster = ClusterFile::parse(&text).with_context(|| format!("{name} is not valid"))?;
+        let out = self.out.clone().unwrap_or_else(|| self.file.with_extension(""));
+        let is_new = self.bucket.is_none()
+            && !self.configure_only
+            && !out.join(OutputDir::CLUSTER_ID).exists()
+            && !out.join(OutputDir::RESTORING).exists();
+        let url =
+            backup::check(&cluster, is_new).with_context(|| format!("{name} is not valid"))?;
         if self.check {
             said(format, format!("{name} is valid: {} nodes", cluster.nodes.len()))?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Outcome::Done);
         }
-        let out =
-            OutputDir::open(self.out.clone().unwrap_or_else(|| self.file.with_extension("")))?;
+        ensure!(
+            self.credential.access_key_id.is_none() || url.is_some() || self.bucket.is_some(),
+            Usage(format!("--access-key-id: {name} has no bucket as its `backup`"))
+        );
+        let out = OutputDir::open(out)?;
+        if is_new {
+            url.iter().try_for_each(|url| backup::check_credential(url, &self.credential))?;
+            self.lock = match cluster.unseal.plain_shares {
+                true => self.lock_flags.given()?,
+                false => Some(self.lock_flags.given_or_generated()?),
+            };
+        }
+        self.restore.key_file.clone_from(&self.lock_flags.recovery_passphrase_file);
         let stopped = || Advice {
             what: "bootstrap stopped",
             hint: "fix the cause, then run the command again to continue",
@@ -120,16 +150,16 @@ impl Bootstrap {
         if self.configure_only {
             let nodes = Box::pin(prepare::prepare(&cluster, &out)).await.with_context(stopped)?;
             show(format, &Configured::new(&nodes[0]))?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Outcome::Done);
         }
         if let Some(location) = &self.bucket {
             let outcome = self.restore(context, &cluster, &out, &self.source(location)?).await?;
             show(format, &outcome)?;
-            return Ok(if outcome.is_complete() { ExitCode::SUCCESS } else { EXIT_WAITING.into() });
+            return Ok(Outcome::done_or_pending(outcome.is_complete()));
         }
         let report = Box::pin(self.advance(context, &cluster, &out)).await.with_context(stopped)?;
         show(format, &report)?;
-        Ok(if report.complete { ExitCode::SUCCESS } else { EXIT_WAITING.into() })
+        Ok(Outcome::done_or_pending(report.complete))
     }
 
     async fn advance(
@@ -144,7 +174,7 @@ impl Bootstrap {
         );
         let wait = Duration::from_secs(self.wait);
         let mut nodes = prepare::prepare(cluster, out).await?;
-        initialize::initialize(&mut nodes[0], out, wait).await?;
+        initialize::initialize(&mut nodes[0], out, self.lock.as_ref(), wait).await?;
         let ops = context.with_approval_wait(connect(&nodes, out, wait).await?);
 
         let status = from_leader(&ops, false).await?;
@@ -160,6 +190,10 @@ impl Bootstrap {
         let mut changes = pending_changes(&nodes, &steps, &status.members);
         if self.apply_changes {
             reconfigure::check_unsealing(&ops, &nodes).await?;
+        }
+        // A changed location may need the new settings first.
+        if changes.is_empty() {
+            Box::pin(self.apply_backup(&ops, cluster, out)).await?;
         }
         let pending: Vec<_> =
             nodes.iter().filter(|node| node.find_in(&status.members).is_none()).collect();
@@ -213,9 +247,28 @@ impl Bootstrap {
             changes.clear();
         }
         if changes.is_empty() {
+            Box::pin(self.apply_backup(&ops, cluster, out)).await?;
             membership::settle(&ops).await;
         }
         Ok(Report::new(&from_leader(&ops, false).await?, &nodes, out, is_rotated, None, changes))
+    }
+
+    async fn apply_backup(
+        &self,
+        ops: &Client,
+        cluster: &ClusterFile,
+        out: &OutputDir,
+    ) -> anyhow::Result<()> {
+        match &cluster.backup {
+            // The restore resumes the backup that it has read, and a later run must not move that.
+            Some(location) if self.bucket.is_some() => {
+                out.write(&out.path(OutputDir::BACKUP), location)
+            }
+            _ => {
+                let wait = Duration::from_secs(self.wait);
+                backup::apply(ops, cluster, out, &self.credential, wait).await.context("backup")
+            }
+        }
     }
 }
 

@@ -28,6 +28,8 @@ impl OutputDir {
     pub(super) const RESTORE_OPTIONS: &'static str = "restore-options";
     /// What the restore printed.
     pub(super) const RESTORE_REPORT: &'static str = "restore-report.txt";
+    /// The cluster file's `backup`, once it has been applied.
+    pub(super) const BACKUP: &'static str = "backup-location";
     pub(super) const BUNDLE: &'static str = "recovery-bundle";
     pub(super) const SHARES: &'static str = "shares";
     pub(super) const ORDER: &'static str = "nodes.order";

@@ -116,7 +116,8 @@ impl Show for Report {
         writeln!(out)?;
         let (shares, bundle) = match self.outdated_key_files {
             false => (
-                "give each share to a different person, and delete it here",
+                "give each share to a different person, and delete it here; `twinkeep recover \
+                 decrypt` removes a share's encryption",
                 "test it with `twinkeep recover verify-bundle`, and store it off site",
             ),
             true => (

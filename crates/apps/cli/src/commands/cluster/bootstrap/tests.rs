@@ -70,7 +70,7 @@ fn settings_reach_the_nodes_that_they_apply_to() {
 fn bad_files_are_refused_by_key() {
     let (top, b2) = ("timing-profile = \"default\"", "\"10.66.2.12\"");
     for (from, to, expected) in [
-        (top, "timing = 1", "line 1: unknown field `timing`"),
+        (top, "timing = 1", "line 2: unknown field `timing`"),
         (top, "timing-profile = \"far\"", "timing-profile: "),
         (top, "approvals = 1", "approvals: use 2 to"),
         (top, "approvals = 4", "approvals: use 2 to"),

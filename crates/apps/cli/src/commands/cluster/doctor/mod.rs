@@ -6,13 +6,13 @@
 mod collect;
 mod overview;
 
-use std::process::ExitCode;
 
 use anyhow::bail;
 use twinkeep_doctor::Report;
 
 use super::status::Status;
 use crate::context::Context;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::show;
 pub(crate) use overview::overview;
 
@@ -28,7 +28,7 @@ pub(crate) struct Doctor {}
 
 impl Doctor {
     /// Prints the report. The exit code is 1 if it has a warning.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         if context.pinned().is_some() {
             bail!("`doctor` queries every node; omit `--endpoint`, or pass several");
         }
@@ -38,6 +38,6 @@ impl Doctor {
             collect::facts(&client, &status, context.certificate_file()?.as_deref()).await?;
         let report = Report::of(&facts);
         show(context.format(), &report)?;
-        Ok(ExitCode::from(u8::from(!report.healthy)))
+        Ok(Outcome::done_or_failed(report.healthy))
     }
 }

@@ -322,7 +322,7 @@ impl<'a> Ceremony<'a> {
             );
         }
         if !switched.effective_everywhere {
-            Effect::of(false, switched.pending_in).table(&mut std::io::stderr()).ok();
+            Effect::for_now(false, switched.pending_in).table(&mut std::io::stderr()).ok();
         }
         report.switch_index = Some(switched.state_index);
         report.nodes_without_key = lacking;

@@ -14,7 +14,6 @@ mod report;
 mod tests;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
@@ -27,6 +26,7 @@ use self::driver::Ceremony;
 use self::order::{NamedKey, Wish};
 use crate::context::Context;
 use crate::ui::duration;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::show;
 
 /// A minute below the cluster's limit, to allow for clock skew.
@@ -115,13 +115,13 @@ struct CeremonyOptions {
 }
 
 impl RotateRoot {
-    pub(crate) async fn run(&self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(&self, context: &Context) -> anyhow::Result<Outcome> {
         self.options.run(context, &self.options.wish()).await
     }
 }
 
 impl ChangeOperators {
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         let Self { add, remove, threshold, options } = self;
         let wish = Wish { add, remove, threshold, must_change_operators: true, ..options.wish() };
         options.run(context, &wish).await
@@ -139,7 +139,7 @@ impl CeremonyOptions {
         }
     }
 
-    async fn run(&self, context: &Context, wish: &Wish) -> anyhow::Result<ExitCode> {
+    async fn run(&self, context: &Context, wish: &Wish) -> anyhow::Result<Outcome> {
         // A cancellation needs no earlier files, and has none to keep.
         let _temporary = self.cancel.then(|| Temporary::of(&self.dir));
         let dir = Directory::open(self.dir.clone())?;
@@ -149,6 +149,6 @@ impl CeremonyOptions {
             false => Box::pin(ceremony.advance()).await?,
         };
         show(context.format(), &report)?;
-        Ok(report.exit_code())
+        Ok(report.outcome())
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use serde::Serialize;
 use twinkeep_cli_base::view::rewrap::Rewrap;
@@ -11,7 +10,7 @@ use twinkeep_core::root::{Group, RootLabel, RootOrder};
 
 use super::directory::{Directory, recipients};
 use crate::context::shell_word;
-use crate::system::work_dir::EXIT_WAITING;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{Show, time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -97,14 +96,14 @@ impl Report {
         self.confirmed_by.extend(self.not_confirmed_by.extract_if(.., |name| names.contains(name)));
     }
 
-    pub(super) fn exit_code(&self) -> ExitCode {
+    pub(super) fn outcome(&self) -> Outcome {
         match self.state {
-            State::Complete | State::Cancelled => ExitCode::SUCCESS,
+            State::Complete | State::Cancelled => Outcome::Done,
             State::WaitingForApprovals
             | State::WaitingForConfirmations
             | State::WaitingForYes
             | State::WaitingForNodes
-            | State::Rewrapping => EXIT_WAITING.into(),
+            | State::Rewrapping => Outcome::Pending,
         }
     }
 
@@ -162,7 +161,8 @@ impl Report {
         writeln!(
             out,
             "- Save a snapshot now, which needs the role OPERATOR:\n  twinkeep --config {config} \
-             access grant {} --role OPERATOR\n  twinkeep --config {config} backup save FILE",
+             access grant {} --role OPERATOR --cluster-wide\n  twinkeep --config {config} backup \
+             save FILE",
             shell_word(admin),
         )
     }

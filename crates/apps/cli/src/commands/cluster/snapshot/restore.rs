@@ -2,13 +2,13 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use twinkeep_core::clock::{UnixMs, parse_time};
 use twinkeep_core::id::ClusterId;
 
 use crate::commands::audit::bucket::Credential;
 use crate::system::programs::{twinkeepd, twinkeepd_with_input};
+use crate::ui::outcome::Outcome;
 use crate::ui::output::Format;
 
 /// The arguments of `restore`.
@@ -117,7 +117,7 @@ fn parse_until(text: &str) -> Result<Until, &'static str> {
 }
 
 impl Restore {
-    pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(super) fn run(self, format: Format) -> anyhow::Result<Outcome> {
         let mut arguments = Arguments::new("snapshot-restore");
         arguments.flag("--dry-run", self.dry_run);
         arguments.flag("--rehearsal", self.rehearsal);
@@ -127,14 +127,14 @@ impl Restore {
 }
 
 impl Rehearse {
-    pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(super) fn run(self, format: Format) -> anyhow::Result<Outcome> {
         let Self { options, scratch } = self;
         Restore { options, dry_run: false, rehearsal: true, scratch }.run(format)
     }
 }
 
 impl RestoreOptions {
-    fn run(self, mut arguments: Arguments, format: Format) -> anyhow::Result<ExitCode> {
+    fn run(self, mut arguments: Arguments, format: Format) -> anyhow::Result<Outcome> {
         arguments.values("--bundle", self.bundles);
         arguments.values("--identity", self.identities);
         arguments.values("--config", self.config);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use twinkeep_cli_base::view::schedule::{ScheduleView, Shown, history_s};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::backup::Plan;
+use twinkeep_core::defaults;
 
 use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
@@ -42,11 +43,11 @@ pub(crate) struct Set {
     #[arg(long, value_name = "COUNT", value_parser = keep)]
     keep: Option<u32>,
     /// Also ship every change to the bucket within seconds, so that a restore loses almost nothing
-    /// and can stop at any point.
+    /// and can stop at any point. This is the initial default.
     #[arg(long, conflicts_with = "no_continuous")]
     continuous: bool,
-    /// Save only snapshots, which is the initial default. The shipped log stays in the bucket until
-    /// retention deletes it.
+    /// Save only snapshots, so that a restore loses every change since the last one. The shipped
+    /// log stays in the bucket until retention deletes it.
     #[arg(long)]
     no_continuous: bool,
     /// Confirm settings that keep a shorter history, so that older snapshots are deleted.
@@ -107,10 +108,13 @@ impl Set {
             if context.has_timeout() { client } else { client.with_deadline(TEST_CALL) }
         };
         let client = context.client()?;
-        if !self.yes
-            && let Some(current) = client.get_snapshot_schedule(Default::default()).await?.schedule
-        {
-            check_history(&current, &request)?;
+        match client.get_snapshot_schedule(Default::default()).await {
+            Ok(v1::GetSnapshotScheduleResponse { schedule: None, .. }) => {
+                // A node of the previous release has another default.
+                request.continuous.get_or_insert(defaults::BACKUP_IS_CONTINUOUS);
+            }
+            _ if self.yes => {}
+            found => found?.schedule.iter().try_for_each(|old| check_history(old, &request))?,
         }
         Ok(test_and_set(client, request, patient).await?.schedule)
     }

@@ -1,7 +1,6 @@
 //! `twinkeep backup verify`. Whatever needs the root key runs in `twinkeepd`.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use twinkeep_core::id::{ClusterId, Incarnation};
@@ -11,6 +10,7 @@ use super::verify_bucket;
 use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
 use crate::system::programs::twinkeepd;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::Format;
 use crate::ui::parse::now_ms;
 
@@ -26,8 +26,8 @@ pub(crate) struct Verify {
     /// An operator's key file. Repeat until the bundle's threshold is met.
     #[arg(long = "identity", value_name = "FILE", required_unless_present = "bucket")]
     identities: Vec<PathBuf>,
-    /// Check the backup at this URL instead: its signatures, completeness and age. Needs
-    /// --public-key, and no secret of the cluster.
+    /// Check the backup at this URL instead: its signatures, completeness and age, and the hash of
+    /// its newest snapshot. Needs --public-key, and no secret of the cluster.
     #[arg(long, value_name = "URL", requires = "public_key")]
     #[arg(conflicts_with_all = ["file", "bundle", "identities"])]
     bucket: Option<String>,
@@ -63,7 +63,7 @@ fn past_ms(text: &str) -> Result<u64, &'static str> {
 }
 
 impl Verify {
-    pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, format: Format) -> anyhow::Result<Outcome> {
         if let Some(url) = &self.bucket {
             let (bucket, max_age) = (self.credential.open(url)?, Duration::from_secs(self.max_age));
             let (cluster, keys) = (self.cluster_id, &self.public_key);

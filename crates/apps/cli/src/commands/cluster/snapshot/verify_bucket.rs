@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -13,6 +12,7 @@ use twinkeep_delivery::{Bucket, snapshots};
 use super::stored::NONE_FOUND;
 use crate::commands::audit::read_keys;
 use crate::ui::exit::Usage;
+use crate::ui::outcome::{Cause, Outcome};
 use crate::ui::output::{Format, Show, plain, show, time};
 use crate::ui::parse::now_ms;
 
@@ -24,7 +24,7 @@ pub(super) async fn run(
     all: bool,
     (expired_before_ms, skipped): (Option<u64>, &[Incarnation]),
     format: Format,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Outcome> {
     let keys = read_keys(keys)?;
     let cluster = if cluster.is_some() { cluster } else { only_cluster(&bucket).await? };
     let report = match cluster {
@@ -37,7 +37,10 @@ pub(super) async fn run(
         None => Report { findings: vec![NONE_FOUND.to_owned()], ..Report::default() },
     };
     show(format, &Verified(&report))?;
-    Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(match report.findings.is_empty() {
+        true => Outcome::done_or_pending(report.intact),
+        false => Outcome::Refused(Cause::Failed),
+    })
 }
 
 /// Returns the cluster that the bucket's snapshots belong to; `None` without snapshots.
@@ -68,11 +71,12 @@ impl Show for Verified<'_> {
             if report.complete_until_unix_ms > 0 {
                 writeln!(out, "  complete until {}", time(report.complete_until_unix_ms))?;
             }
-            let read = match report.hashed_snapshots {
-                0 => "the snapshot itself was not read".to_owned(),
-                count => format!("snapshots that match their signed hashes: {count}"),
-            };
-            writeln!(out, "  {read}; `twinkeep backup rehearse` checks the contents")?;
+            writeln!(
+                out,
+                "  snapshots that match their signed hashes: {}; `twinkeep backup rehearse` \
+                 checks the contents",
+                report.hashed_snapshots
+            )?;
         }
         report.gaps.iter().try_for_each(|gap| writeln!(out, "declared gap: {}", plain(gap)))?;
         report.tail.iter().try_for_each(|object| writeln!(out, "tail: {object}"))?;
@@ -89,7 +93,12 @@ impl Show for Verified<'_> {
             )?;
         }
         match report.findings.len() {
-            0 => writeln!(out, "intact"),
+            0 if report.intact => writeln!(out, "intact"),
+            0 => writeln!(
+                out,
+                "not verified: run this again after the next snapshot, or check this one with \
+                 `twinkeep backup rehearse`"
+            ),
             findings => writeln!(out, "not intact: {findings} findings"),
         }
     }

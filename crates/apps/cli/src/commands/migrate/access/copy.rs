@@ -11,10 +11,12 @@ use super::identity::Identity;
 use super::method::Method;
 use super::policies::Policies;
 use super::role::Role;
+use super::written::{Written, origin};
 use super::{MARK, role_path};
-use crate::commands::migrate::Migration;
 use crate::commands::migrate::deleted::DELETED;
+use crate::commands::migrate::record::Kind;
 use crate::commands::migrate::report::{Findings, Outcome, Report, Status};
+use crate::commands::migrate::{Migration, digest};
 
 const POLICY_NAME: &str = "vault";
 const PENDING: &str = "an unreachable node may still apply the earlier settings";
@@ -59,7 +61,8 @@ impl Copier<'_> {
         }
         // A deleted role leaves its caller's policy.
         if stored.is_none() && !options.copy_missing {
-            ensure!(!self.is_new_policy(&role.caller, None).await?, DELETED);
+            let is_recorded = self.migration.record.has(Kind::Role, &path);
+            ensure!(!is_recorded && self.stored_policy(&role.caller).await?.is_none(), DELETED);
         }
         let role_id = role.app_role.as_ref().map(|login| login.role_id.as_str());
         let earlier_login = stored.and_then(|role| role.app_role.as_ref());
@@ -96,6 +99,16 @@ impl Copier<'_> {
                  or --exclude to keep it deleted"
             );
         }
+        if new_policy {
+            self.policies.check_reach(&access, self.migration)?;
+        }
+        let wanted = Written::of(&role, access.document.as_ref());
+        let new_settings =
+            stored.is_none_or(|old| Written::of(old, None).settings != wanted.settings);
+        if let Some(stored) = stored.filter(|_| !options.logins.replace_changed) {
+            self.check_unchanged(stored, &wanted).await?;
+        }
+        wanted.record_in(&mut role);
         let writes_policy = new_policy && !options.dry_run;
         let proofs = |role: &v1::LoginRole| {
             (role.jwt.clone(), role.app_role.clone(), role.token_cidrs.clone())
@@ -105,10 +118,11 @@ impl Copier<'_> {
             self.put_policy(&role.caller, None, &mut findings).await?;
         }
         let new_role = self.put_role(&role, stored, &mut findings).await?;
+        self.migration.record.add(Kind::Role, &path)?;
         if writes_policy {
             self.put_policy(&role.caller, access.document, &mut findings).await?;
         }
-        for (is_new, part) in [(new_policy, "policy"), (new_role, "settings")] {
+        for (is_new, part) in [(new_policy, "policy"), (new_settings, "settings")] {
             findings.notes.extend(
                 stored.filter(|_| is_new).map(|_| format!("replaces the earlier copy's {part}")),
             );
@@ -126,6 +140,30 @@ impl Copier<'_> {
         let policy_status = status(new_policy || new_names);
         self.policies.report_used(&role.policy_names, policy_status, &path, report);
         Ok(findings.outcome(status(new_policy || new_role), options.accept_losses))
+    }
+
+    /// Fails if writing `wanted` would undo a change that was made in Twinkeep.
+    async fn check_unchanged(
+        &self,
+        stored: &v1::LoginRole,
+        wanted: &Written,
+    ) -> anyhow::Result<()> {
+        let policy = self.stored_policy(&stored.caller).await?;
+        let (now, recorded) = (Written::of(stored, policy.as_ref()), Written::recorded(stored));
+        let is_undone = |part: fn(&Written) -> &String| {
+            part(&now) != part(&recorded) && part(&now) != part(wanted)
+        };
+        // A deleted policy needs --copy-missing.
+        let (settings, policy) =
+            (is_undone(|one| &one.settings), policy.is_some() && is_undone(|one| &one.policy));
+        ensure!(
+            !settings && !policy,
+            "its {} may have been changed in Twinkeep since it was copied, so the role is left as \
+             it is; make the same change in Vault, pass --exclude to keep it, or pass \
+             --replace-changed to undo it",
+            if settings { "configuration" } else { "policy" }
+        );
+        Ok(())
     }
 
     /// Adds the names, the description, and the role id or issuer.
@@ -162,7 +200,7 @@ impl Copier<'_> {
         self.check_issuer(method, login).await?;
         role.description = format!("{MARK}; auth config {}", digest(&method.trust()));
         if let Some(stored) = self.existing.get(&path)
-            && stored.description != role.description
+            && origin(stored) != role.description
             && !self.migration.options.logins.issuers_updated
         {
             findings.differences.push(format!(
@@ -170,7 +208,7 @@ impl Copier<'_> {
                  JWTs, and pass --issuers-updated once",
                 login.issuer
             ));
-            role.description.clone_from(&stored.description);
+            origin(stored).clone_into(&mut role.description);
         }
         if method.setting("default_role") == Some(name) {
             findings
@@ -225,14 +263,17 @@ impl Copier<'_> {
         }
     }
 
+    async fn stored_policy(&self, caller: &str) -> anyhow::Result<Option<Value>> {
+        let filter = Some(self.target(caller));
+        let request = v1::ListPoliciesRequest { filter, ..Default::default() };
+        let stored = self.migration.client.list_policies(request).await?.policies.pop();
+        Ok(stored.map(|policy| serde_json::from_str(&policy.document)).transpose()?)
+    }
+
     /// Tells whether the caller has another policy. Fails if the wanted one would be refused.
     async fn is_new_policy(&self, caller: &str, wanted: Option<&Value>) -> anyhow::Result<bool> {
         let (client, target) = (&self.migration.client, Some(self.target(caller)));
-        let request = v1::ListPoliciesRequest { filter: target.clone(), ..Default::default() };
-        let stored = client.list_policies(request).await?.policies.pop();
-        let stored: Option<Value> =
-            stored.map(|policy| serde_json::from_str(&policy.document)).transpose()?;
-        let is_new = stored.as_ref() != wanted;
+        let is_new = self.stored_policy(caller).await?.as_ref() != wanted;
         if let Some(document) = wanted.filter(|_| is_new).map(Value::to_string) {
             let request = v1::ValidatePolicyRequest { target, document, ..Default::default() };
             let problem = client.validate_policy(request).await?.problem;
@@ -251,7 +292,8 @@ impl Copier<'_> {
         let (client, target) = (&self.migration.client, Some(self.target(caller)));
         let is_effective = match wanted.map(|json| json.to_string()) {
             Some(document) => {
-                let request = v1::PutPolicyRequest { target, document, ..Default::default() };
+                let request =
+                    v1::PutPolicyRequest { target, document, replace: true, ..Default::default() };
                 client.put_policy(request).await?.effective_everywhere
             }
             None if self.is_new_policy(caller, None).await? => {
@@ -260,7 +302,7 @@ impl Copier<'_> {
             }
             None => true,
         };
-        findings.notes.extend((!is_effective).then(|| PENDING.to_owned()));
+        findings.differences.extend((!is_effective).then(|| PENDING.to_owned()));
         Ok(())
     }
 
@@ -287,6 +329,7 @@ impl Copier<'_> {
             let request = v1::PutLoginRoleRequest {
                 role: Some(role.clone()),
                 create_only: stored.is_none(),
+                replace: true,
                 ..Default::default()
             };
             let response = self.migration.client.put_login_role(request).await?;
@@ -295,7 +338,9 @@ impl Copier<'_> {
                 .filter(is_same)
                 .context("the role was stored with other settings")?
                 .needs_instance;
-            findings.notes.extend((!response.effective_everywhere).then(|| PENDING.to_owned()));
+            findings
+                .differences
+                .extend((!response.effective_everywhere).then(|| PENDING.to_owned()));
         }
         findings.losses.extend(needs_instance.then(|| NEEDS_INSTANCE.to_owned()));
         Ok(differs)
@@ -307,8 +352,4 @@ fn caller_name(instance_id: &str, mount: &str, role: &str) -> String {
     let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !"._".contains(c);
     let readable = format!("vault.{mount}.{role}").to_ascii_lowercase().replace(is_foreign, "-");
     format!("{readable:.47}.{}", digest(&format!("{instance_id}\n{mount}\n{role}")))
-}
-
-fn digest(text: &str) -> String {
-    hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..8])
 }

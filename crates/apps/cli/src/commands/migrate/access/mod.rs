@@ -9,10 +9,11 @@ mod method;
 mod policies;
 mod role;
 mod tokens;
+mod written;
 
 use std::collections::BTreeMap;
 
-use twinkeep_client::v1;
+use twinkeep_client::{Client, v1};
 
 use self::method::Method;
 use self::policies::Policies;
@@ -22,7 +23,8 @@ use super::{Migration, failure};
 const ROOT: &str = "auth/";
 /// Starts the description of a copied role. Only such a role is ever replaced.
 const MARK: &str = "Copied from Vault";
-const MAY_RETURN: &str = "A later run can then copy it again, unless you pass --exclude";
+const MAY_RETURN: &str =
+    "A run with --copy-missing can then copy it again, unless you pass --exclude";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginOptions {
@@ -38,6 +40,13 @@ pub(super) struct LoginOptions {
     /// than Vault does.
     #[arg(long)]
     ignore_identity: bool,
+    /// Copy roles although their policies also cover this key, secret, folder or mount, which did
+    /// not come from Vault. Repeatable.
+    #[arg(long, value_name = "PATH")]
+    allow_access_to: Vec<String>,
+    /// Replace copied roles and their policies although they were changed in Twinkeep.
+    #[arg(long)]
+    replace_changed: bool,
 }
 
 fn mount_and_issuer(text: &str) -> Result<(String, String), &'static str> {
@@ -71,7 +80,7 @@ impl Logins {
 
     async fn list(migration: &Migration, report: &mut Report) -> anyhow::Result<Self> {
         let methods = method::discover(migration, report).await?;
-        let existing = match existing_roles(migration).await {
+        let existing = match existing_roles(&migration.client, migration.instance_id()).await {
             // A caller that moves only keys or secrets need not be an admin.
             Err(error) if methods.is_empty() && !error.is_retryable() => BTreeMap::new(),
             listed => listed?,
@@ -125,7 +134,6 @@ impl Logins {
                 let earlier =
                     self.existing.get(&path).filter(|role| role.description.starts_with(MARK));
                 if let Some((status, earlier)) = refusal.zip(earlier) {
-                    // A role without a policy leaves no trace when it is deleted.
                     let note = format!("{}. {MAY_RETURN}", still_open(earlier));
                     report.add(path, status.because(note));
                 }
@@ -163,15 +171,24 @@ fn still_open(role: &v1::LoginRole) -> String {
     )
 }
 
+/// Tells whether the instance has a copied role that the caller may list.
+pub(super) async fn has_copies(client: &Client, instance_id: &str) -> anyhow::Result<bool> {
+    match existing_roles(client, instance_id.to_owned()).await {
+        Ok(roles) => Ok(roles.values().any(|role| role.description.starts_with(MARK))),
+        Err(error) if error.reason() == Some(v1::ErrorReason::PermissionDenied) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn existing_roles(
-    migration: &Migration,
+    client: &Client,
+    instance_id: String,
 ) -> Result<BTreeMap<String, v1::LoginRole>, twinkeep_client::Error> {
-    let filter =
-        Some(v1::LoginRoleName { instance_id: migration.instance_id(), ..Default::default() });
+    let filter = Some(v1::LoginRoleName { instance_id, ..Default::default() });
     let mut request = v1::ListLoginRolesRequest { filter, ..Default::default() };
     let mut roles = BTreeMap::new();
     loop {
-        let page = migration.client.list_login_roles(request.clone()).await?;
+        let page = client.list_login_roles(request.clone()).await?;
         for role in page.roles {
             let name = role.name.clone().unwrap_or_default();
             roles.insert(role_path(&name.mount, &name.name), role);

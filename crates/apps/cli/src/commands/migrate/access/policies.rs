@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_client::v1;
@@ -13,11 +13,14 @@ use crate::commands::access::vault_policy::{Mounts, Rules};
 use crate::commands::migrate::Migration;
 use crate::commands::migrate::mounts::{Engine, Listed};
 use crate::commands::migrate::report::{Findings, Report, Status};
+use crate::commands::migrate::selection::contains;
 
 const FOLDER: &str = "sys/policies/acl/";
 const BUILT_IN: [&str; 3] = ["root", "default", "default-ceiling"];
 /// `default` opens paths here to every token, so they say nothing about what an application uses.
 const HOUSEKEEPING: [&str; 3] = ["sys/", "identity/", "cubbyhole/"];
+/// Most keys and secrets that a refusal names.
+const NAMED_MAX: usize = 5;
 
 pub(super) struct Policies {
     texts: BTreeMap<String, String>,
@@ -40,6 +43,7 @@ pub(super) struct Access {
     pub(super) document: Option<Value>,
     pub(super) creates_tokens: bool,
     pub(super) renews_tokens: bool,
+    rules: Rules,
 }
 
 impl Policies {
@@ -126,7 +130,43 @@ impl Policies {
             document: translation.document,
             creates_tokens: rules.allows_update("auth/token/create"),
             renews_tokens: rules.allows_update("auth/token/renew-self"),
+            rules,
         })
+    }
+
+    /// Fails if the rules would open a key or secret of the instance that no migration has created.
+    pub(super) fn check_reach(&self, access: &Access, migration: &Migration) -> anyhow::Result<()> {
+        let (contents, allowed) = (&migration.contents, &migration.options.logins.allow_access_to);
+        let is_allowed = |path: &str| allowed.iter().any(|outer| contains(outer, path));
+        let mut opened = Vec::new();
+        for (mount, &engine) in &self.mounts {
+            let own = Mounts::from([(mount.clone(), engine)]);
+            if is_allowed(mount.as_str()) || access.rules.translate(&own).document.is_none() {
+                continue;
+            }
+            let (listed, prefix) = match engine {
+                Engine::Transit => (&contents.keys, mount.alias_prefix()),
+                Engine::Kv | Engine::Kv1 => (&contents.secrets, mount.secret_prefix()),
+            };
+            let listed = listed.as_ref().with_context(|| {
+                format!(
+                    "the caller may not list what else the role's policies open in {mount}; allow \
+                     that list, or pass `--allow-access-to {mount}`"
+                )
+            })?;
+            let opens = access.rules.opens_in(mount, engine);
+            let names = listed.others.iter().filter_map(|name| name.strip_prefix(&prefix));
+            let names = names.filter(|name| !is_allowed(&format!("{mount}/{name}")) && opens(name));
+            opened.extend(names.take(NAMED_MAX).map(|name| format!("{mount}/{name}")));
+        }
+        ensure!(
+            opened.is_empty(),
+            "its policies would open keys or secrets that did not come from Vault, such as {}; \
+             narrow the policies in Vault, migrate into another instance, or pass \
+             `--allow-access-to PATH`",
+            opened.join(", ")
+        );
+        Ok(())
     }
 
     /// Adds the restrictions of the temporary policies, and reports that the rest is left out.

@@ -225,10 +225,9 @@ impl Role {
             );
         }
         findings.notes.push(
-            "there is no TokenReview: a deleted pod's JWT works until it expires, which can take a \
-             year, and its tokens stay valid and renewable even after that. `twinkeep access \
-             login-role update` limits both with --max-jwt-age and --expire-with-jwt. A JWT \
-             without an expiry is refused"
+            "there is no TokenReview: a deleted pod's JWT works until it expires. A pod's default \
+             JWT and its tokens expire after an hour; for other JWTs, `twinkeep access login-role \
+             update` has --max-jwt-age and --expire-with-jwt. A JWT without an expiry is refused"
                 .to_owned(),
         );
         Ok(v1::JwtLogin {

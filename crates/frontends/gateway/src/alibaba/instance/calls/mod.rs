@@ -106,7 +106,6 @@ impl Call<'_> {
         let client = LocalClient::new(self.operations, Arc::clone(&self.peer))
             .with_timeout(Some(CALL_TIMEOUT))
             .with_report(self.extensions)
-            .with_earlier_versions()
             .with_symmetric_data_keys()
             .with_trace(trace)
             .with_details([("instance-api", header(self.headers, API_NAME).to_owned())]);

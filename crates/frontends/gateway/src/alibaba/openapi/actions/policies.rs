@@ -17,7 +17,8 @@ fn target(params: &Params<'_>) -> Result<v1::PolicyTarget, Error> {
 
 pub(super) async fn set(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (target, document) = (Some(target(params)?), params.required("Policy")?);
-    Ok(revoked(rpc!(session, PutPolicyRequest { target, document })?.effective_everywhere))
+    let out = rpc!(session, PutPolicyRequest { target, document, replace: true })?;
+    Ok(revoked(out.effective_everywhere))
 }
 
 pub(super) async fn get(session: &Session<'_>, params: &Params<'_>) -> Reply {

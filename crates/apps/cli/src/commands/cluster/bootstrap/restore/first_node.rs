@@ -106,11 +106,7 @@ pub(super) async fn check_old_nodes(
     };
     let text = out.read(FORMER_NODES)?.unwrap_or_default();
     let old = text.lines().filter_map(|line| line.parse().ok()).filter(|one| !is_new(one));
-    let probe = async |address: SocketAddr| {
-        timeout(CONNECT_MAX, TcpStream::connect(address)).await.ok()?.ok()?;
-        Some(address.to_string())
-    };
-    let open: Vec<_> = join_all(old.map(probe)).await.into_iter().flatten().collect();
+    let open = responding(old).await;
     ensure!(
         open.is_empty(),
         "an old node responds at {}. Stop it permanently. The restored cluster lacks any writes \
@@ -120,4 +116,15 @@ pub(super) async fn check_old_nodes(
         open.join(", ")
     );
     Ok(())
+}
+
+/// Returns the addresses that accept a connection.
+pub(in super::super) async fn responding(
+    addresses: impl Iterator<Item = SocketAddr>,
+) -> Vec<String> {
+    let probe = async |address: SocketAddr| {
+        timeout(CONNECT_MAX, TcpStream::connect(address)).await.ok()?.ok()?;
+        Some(address.to_string())
+    };
+    join_all(addresses.map(probe)).await.into_iter().flatten().collect()
 }

@@ -7,8 +7,8 @@ use anyhow::{Context as _, ensure};
 use twinkeep_core::clock::parse_time;
 use twinkeep_delivery::BucketUrl;
 use twinkeep_files::input;
-use twinkeep_keyring::Bundle;
 use twinkeep_keyring::recovery::Identity;
+use twinkeep_keyring::{Bundle, recovery_file};
 
 use super::super::output_dir::OutputDir;
 use super::Waiting;
@@ -57,7 +57,10 @@ pub(in super::super) struct RestoreFlags {
     /// An old node's address that now belongs to another service, and may therefore respond. Can be
     /// repeated.
     #[arg(long = "reused-address", value_name = "IP")]
-    pub(super) reused_addresses: Vec<IpAddr>,
+    pub(in super::super) reused_addresses: Vec<IpAddr>,
+    /// The file with the passphrase of encrypted keys and shares.
+    #[arg(skip)]
+    pub(in super::super) key_file: Option<PathBuf>,
 }
 
 /// Returns the option of `twinkeepd` for `--until`.
@@ -129,8 +132,8 @@ impl RestoreFlags {
     pub(in super::super) fn keys(&self) -> anyhow::Result<Keys> {
         let mut identities = Vec::new();
         for path in &self.identities {
-            let text =
-                input::secret(path).with_context(|| format!("cannot read {}", shown(path)))?;
+            let text = recovery_file::read(path, self.key_file.as_deref())
+                .with_context(|| format!("cannot read {}", shown(path)))?;
             let identity = Identity::parse(&text);
             identities
                 .push(identity.with_context(|| format!("{} has no operator key", shown(path)))?);

@@ -30,6 +30,7 @@ use anyhow::ensure;
 use twinkeep_client::Error;
 use twinkeep_delivery::{Access, BucketUrl};
 
+pub(super) use self::first_node::responding;
 pub(super) use self::flags::{Keys, RestoreFlags};
 pub(super) use self::report::{Outcome, Restored, Waiting};
 use super::cluster_file::ClusterFile;
@@ -117,7 +118,7 @@ impl Bootstrap {
         let has_admin = out.caller(ADMIN).path("pem").exists();
         let admin = client(if has_admin { ADMIN } else { self.first_admin() })?;
         for node in joined() {
-            unseal::unseal(&admin, node, &self.restore.shares, wait).await?;
+            unseal::unseal(&admin, node, &self.restore, wait).await?;
         }
         callers::issue_missing(&admin, out).await?;
 

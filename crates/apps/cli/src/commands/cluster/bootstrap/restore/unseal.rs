@@ -1,18 +1,18 @@
 //! Starts a restored node, and gives it the shares that this machine has.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::Client;
 use twinkeep_console::formats::unseal_secret::Secret;
-use twinkeep_files::input;
+use twinkeep_keyring::recovery_file;
 
 use super::super::host::{Host, retry};
 use super::super::membership::wait_until_serving;
 use super::super::prepare::Prepared;
 use super::super::reconfigure::at;
-use super::Waiting;
+use super::{RestoreFlags, Waiting};
 use crate::ui::output::{plain, shown};
 
 /// How long a node gets to unseal itself, before the share holders are asked.
@@ -22,7 +22,7 @@ const AUTO_UNSEAL_MAX: Duration = Duration::from_secs(2);
 pub(super) async fn unseal(
     admin: &Client,
     node: &Prepared<'_>,
-    shares: &[PathBuf],
+    flags: &RestoreFlags,
     wait: Duration,
 ) -> anyhow::Result<()> {
     let host = node.host;
@@ -33,8 +33,8 @@ pub(super) async fn unseal(
     };
     host.wait_until("start", wait, is_up).await?;
     let mut progress = None;
-    for path in shares {
-        match offer(host, path).await {
+    for path in &flags.shares {
+        match offer(host, path, flags).await {
             Ok(result) if result == "unsealed" => {
                 return wait_until_serving(admin, node, wait).await;
             }
@@ -53,8 +53,9 @@ pub(super) async fn unseal(
 }
 
 /// Submits a share through the node's socket, and returns the node's progress.
-async fn offer(host: Host<'_>, path: &Path) -> anyhow::Result<String> {
-    let secret = Secret::parse(input::secret(path)?).map_err(anyhow::Error::msg)?;
+async fn offer(host: Host<'_>, path: &Path, flags: &RestoreFlags) -> anyhow::Result<String> {
+    let text = recovery_file::read(path, flags.key_file.as_deref())?;
+    let secret = Secret::parse(text).map_err(anyhow::Error::msg)?;
     let share = secret.share().context("it has no share")?;
     Ok(host.run("unseal", &[share]).await?.require("progress")?.trim().to_owned())
 }

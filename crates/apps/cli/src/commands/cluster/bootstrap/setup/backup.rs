@@ -1,51 +1,78 @@
 //! Chooses the backup's location, allows the node to use it, and waits for the first snapshot.
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use toml_edit::{Array, DocumentMut, InlineTable, value};
-use twinkeep_cli_base::view::schedule::ScheduleView;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::Client;
 use twinkeep_delivery::{Access, Bucket, BucketUrl, snapshots};
 use twinkeep_outbound::{AllowList, Denied};
 
-use super::super::host::retry;
+use super::super::backup::{NONE, parse, set, wait_until_working};
 use super::layout::Layout;
 use super::{WAIT_MAX, ask};
 use crate::commands::audit::bucket::Credential;
-use crate::commands::cluster::snapshot::schedule::{TEST_CALL, test_and_set};
 use crate::ui::exit::Usage;
 use crate::ui::output::shown;
 
-pub(super) fn choose(
-    given: Option<String>,
-    default: Option<String>,
-    mut credential: Credential,
-) -> anyhow::Result<Access> {
-    let usage = |text: &str| Usage(format!("--backup: {text}"));
+/// What a run does with the backup.
+pub(super) enum Change {
+    Keep,
+    Disable,
+    Set(Access),
+}
+
+impl Change {
+    pub(super) fn access(&self) -> Option<&Access> {
+        match self {
+            Self::Set(access) => Some(access),
+            Self::Keep | Self::Disable => None,
+        }
+    }
+}
+
+fn usage(text: &str) -> Usage {
+    Usage(format!("--backup: {text}"))
+}
+
+/// Returns the given location, or asks for one. No default is safe: a directory on this host is
+/// lost with the host.
+pub(super) fn choose(given: Option<String>, mut credential: Credential) -> anyhow::Result<Change> {
     let location = match given {
         Some(location) => location,
-        None => ask("Directory or bucket URL for backups", default)?
-            .ok_or_else(|| usage("repeat the directory or bucket of the unfinished run"))?,
+        None => ask("Bucket URL or mounted directory for backups, or `none`", None)?.ok_or_else(
+            || {
+                usage(
+                    "choose where backups go, as in `twinkeep setup --backup /mnt/backups/kms`; \
+                 `--backup none` loses every key with this host's disk",
+                )
+            },
+        )?,
     };
-    let url = match location.starts_with('/') {
-        true => BucketUrl::Directory(location.into()).to_string(),
-        false => location,
+    let Some(url) = parse(&location).map_err(|error| usage(&error))? else {
+        ensure!(credential.access_key_id.is_none(), usage("`none` takes no --access-key-id"));
+        return Ok(Change::Disable);
     };
-    ensure!(url.contains("://"), usage("give an absolute path or a bucket's URL"));
-    let parsed = url.parse::<BucketUrl>().map_err(|error| usage(&error.to_string()))?;
-    if matches!(parsed, BucketUrl::Remote(_)) && credential.access_key_id.is_none() {
+    if matches!(url, BucketUrl::Remote(_)) && credential.access_key_id.is_none() {
         let id = ask("The bucket's access key id", None)?;
         credential.access_key_id = Some(id.ok_or_else(|| usage("a bucket needs --access-key-id"))?);
     }
-    credential.read(&url)
+    credential.read(&url.to_string()).map(Change::Set)
 }
 
-/// As [`choose`], for an unattended start, which must not wait at a prompt.
+/// Returns the backup that a restore reads.
+pub(super) fn source(given: Option<String>, credential: Credential) -> anyhow::Result<Access> {
+    match choose(given, credential)? {
+        Change::Set(access) => Ok(access),
+        Change::Keep | Change::Disable => Err(usage("give the backup to restore").into()),
+    }
+}
+
+/// As [`source`], for an unattended start, which must not wait at a prompt.
 pub(super) fn without_asking(
     given: Option<String>,
     credential: Credential,
 ) -> anyhow::Result<Access> {
     ensure!(is_complete(given.as_deref(), &credential), "--backup or its secret file is not given");
-    choose(given, None, credential)
+    source(given, credential)
 }
 
 fn is_complete(location: Option<&str>, credential: &Credential) -> bool {
@@ -102,34 +129,27 @@ async fn rules(endpoint: &http::Uri) -> anyhow::Result<Vec<String>> {
     Ok(rules)
 }
 
-pub(super) fn request(access: &Access) -> v1::SetSnapshotScheduleRequest {
-    v1::SetSnapshotScheduleRequest {
-        bucket: access.url.to_string(),
-        access_key_id: access.access_key_id.clone(),
-        secret_access_key: access.secret.to_string(),
-        ca_pem: access.ca_pem.clone(),
-        continuous: Some(true),
-        ..Default::default()
-    }
-}
-
-/// Sets the schedule if a location is given. Returns the schedule's URL once the backup works.
+/// Makes the change. Returns the schedule's URL once the backup works, or `none`.
 pub(super) async fn enable(
     ops: &Client,
     cluster_id: &str,
-    access: Option<Access>,
+    change: Change,
 ) -> anyhow::Result<String> {
-    if let Some(access) = access {
-        eprintln!("enabling the backup");
-        test_and_set(ops.clone(), request(&access), |client| client.with_deadline(TEST_CALL))
-            .await?;
+    match change {
+        Change::Keep => {}
+        Change::Set(access) => set(ops, &access).await?,
+        Change::Disable => {
+            ops.disable_snapshot_schedule(Default::default()).await?;
+            return Ok(NONE.to_owned());
+        }
     }
-    let current = async || {
-        let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
-        let active = schedule.filter(|schedule| !schedule.paused);
-        active.context("the backup is disabled or paused; run setup again with --backup")
-    };
-    let schedule = current().await?;
+    if ops.get_status(Default::default()).await?.backup_disabled {
+        return Ok(NONE.to_owned());
+    }
+    let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
+    let schedule = schedule
+        .filter(|schedule| !schedule.paused)
+        .context("the backup is disabled or paused; run setup again with --backup")?;
     // The node reports its last upload, even if the file has since been deleted.
     if let (Ok(BucketUrl::Directory(path)), Some(last)) =
         (schedule.bucket.parse(), schedule.last_success)
@@ -142,16 +162,5 @@ pub(super) async fn enable(
             shown(&path)
         );
     }
-    let works = async || {
-        let schedule = current().await?;
-        let awaits_snapshot = schedule.last_success.is_none()
-            || schedule.log.as_ref().is_some_and(|log| log.awaits_snapshot);
-        let (url, view) = (schedule.bucket.clone(), ScheduleView::of(schedule));
-        ensure!(!awaits_snapshot && !view.is_failing(), "snapshots: {}", view.summary());
-        if let Some(log) = view.log.filter(|log| log.is_failing()) {
-            bail!("continuous backup: {}", log.summary());
-        }
-        Ok(url)
-    };
-    retry("the backup", WAIT_MAX, works).await
+    wait_until_working(ops, WAIT_MAX).await.map(|()| schedule.bucket)
 }

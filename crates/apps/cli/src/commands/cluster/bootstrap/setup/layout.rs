@@ -42,8 +42,6 @@ pub(super) struct Layout {
     /// The directory of the unseal credential, unless systemd provides it.
     credentials: PathBuf,
     pub(super) setup: PathBuf,
-    /// The default location of the backup.
-    pub(super) backup: PathBuf,
 }
 
 impl Layout {
@@ -70,7 +68,6 @@ impl Layout {
             data: volume.join("data"),
             credentials: absolute(credentials.unwrap_or_else(|| "/run/secrets".into()))?,
             setup: volume.join("setup"),
-            backup: volume.join("backup"),
             config: volume,
         })
     }
@@ -93,7 +90,6 @@ impl Layout {
             data: data_dir.into(),
             credentials: config.clone(),
             setup: config.join("setup"),
-            backup: "/var/backups/twinkeep".into(),
             config,
         })
     }
@@ -150,6 +146,41 @@ impl Layout {
                 rustix::process::geteuid().as_raw()
             )
         })
+    }
+
+    /// Refuses to create an unseal credential that a copy of the disk would include.
+    pub(super) fn check_credential_is_protected(&self) -> anyhow::Result<()> {
+        let has_tpm = || shell("echo test | systemd-creds encrypt --with-key=tpm2 - -").is_ok();
+        let is_safe = match self.mode {
+            // The user supplies it from outside the volume.
+            Mode::Volume { .. } => true,
+            Mode::Systemd => self.config.join(format!("{CREDENTIAL}.cred")).exists() || has_tpm(),
+            Mode::Package => self.credentials.join(CREDENTIAL).exists(),
+        };
+        ensure!(
+            is_safe,
+            Usage(
+                "this host has no TPM that systemd 250 or later can use, so a copy of its disk \
+                 would include the credential that unseals the node, and open every key. To accept \
+                 that, add `--allow-credential-on-disk`. To unseal with shares instead, see \
+                 docs/operations/install-cluster.md"
+                    .to_owned()
+            )
+        );
+        Ok(())
+    }
+
+    /// Refuses a passphrase file that a copy of the volume would include.
+    pub(super) fn check_outside(&self, passphrase_file: &Path) -> anyhow::Result<()> {
+        let file = resolved(&absolute(passphrase_file)?);
+        ensure!(
+            [&self.config, &self.data].iter().all(|own| !file.starts_with(resolved(own))),
+            Usage(format!(
+                "--recovery-passphrase-file: the file must be outside {}, whose keys it protects",
+                shown(&self.config)
+            ))
+        );
+        Ok(())
     }
 
     fn check_credential(&self, path: &Path) -> anyhow::Result<()> {
@@ -261,15 +292,22 @@ impl Layout {
         tested.map(drop).with_context(|| format!("give the user {user} write access to {path}"))
     }
 
-    /// Gives the node a backup that root has copied to this host. Changes nothing else in that
-    /// directory, and nothing at all if the node can already write there.
-    pub(super) fn adopt_backup(&self, path: &Path) {
-        let (user, path, as_user) = (quote(&self.user), word(path), self.as_user());
+    /// Returns the id of the user who owns a backup, unless the node can already write there.
+    pub(super) fn foreign_owner(&self, backup: &Path) -> Option<String> {
+        let (path, as_user) = (word(backup), self.as_user());
+        let found = shell(&format!(
+            "cd {path} && ! {{ {as_user}test -w snapshots && \
+             {{ test ! -e snapshot-log || {as_user}test -w snapshot-log; }}; }} && stat -c %u ."
+        ));
+        found.ok()
+    }
+
+    /// Gives a backup to a user, by default the node's. Changes nothing else in that directory.
+    pub(super) fn give_backup(&self, backup: &Path, user: Option<&str>) {
+        let (user, path) = (quote(user.unwrap_or(&self.user)), word(backup));
         // A network mount may refuse this. The checks that follow then name the directory.
         let _ = shell(&format!(
-            "cd {path} && ! {{ {as_user}test -w snapshots && \
-             {{ test ! -e snapshot-log || {as_user}test -w snapshot-log; }}; }} && \
-             chown {user} . && chown -hR {user} snapshots snapshot-log"
+            "cd {path} && chown {user} . && chown -hR {user} snapshots snapshot-log"
         ));
     }
 
@@ -297,7 +335,12 @@ impl Layout {
         exec().map_or_else(|error| error, Into::into).context("cannot run the node")
     }
 
-    pub(super) fn cluster_file(&self, address: &Address, operators: &[String; 2]) -> String {
+    pub(super) fn cluster_file(
+        &self,
+        address: &Address,
+        operators: &[String; 2],
+        allow_credential_on_disk: bool,
+    ) -> String {
         let listen = if address.host.contains(':') { "[{address}]" } else { "{address}" };
         format!(
             include_str!("cluster.toml.in"),
@@ -305,6 +348,10 @@ impl Layout {
             operator_2 = operators[1],
             credential = CREDENTIAL,
             create_credential = self.mode == Mode::Systemd,
+            on_disk = match allow_credential_on_disk && self.mode == Mode::Systemd {
+                true => "allow-credential-on-disk = true\n",
+                false => "",
+            },
             zone = ZONE,
             cidr = address.cidr,
             node = NODE,

@@ -10,6 +10,7 @@ mod console;
 mod first_use;
 mod layout;
 mod new_admin;
+mod owner;
 mod recovery;
 mod renewal;
 mod replaced;
@@ -19,19 +20,20 @@ mod summary;
 
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::arn::Region;
-use twinkeep_delivery::Access;
+use twinkeep_keyring::recovery::Identity;
+use twinkeep_keyring::recovery_file::Lock;
 
 use self::address::Address;
 use self::layout::Layout;
 use self::summary::Summary;
 use super::cluster_file::{ClusterFile, Node};
+use super::lock::LockFlags;
 use super::output_dir::OutputDir;
 use super::prepare::Prepared;
 use super::restore::RestoreFlags;
@@ -40,8 +42,9 @@ use crate::commands::audit::bucket::Credential;
 use crate::commands::cluster::admission::LIFETIME_S;
 use crate::commands::cluster::names::label;
 use crate::context::{Context, Endpoint, Unmatched};
-use crate::system::work_dir::{EXIT_WAITING, WorkDir};
+use crate::system::work_dir::WorkDir;
 use crate::ui::exit::Usage;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{plain, show, shown};
 use crate::ui::prompt::is_interactive;
 
@@ -56,9 +59,11 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Set up this host as a production cluster of one node, with a backup and a first key.
 ///
-/// On a terminal, asks for the address, the backup's location and the AWS region. Run it again to
-/// continue after an error, or to change the backup. To add nodes later, edit the cluster file that
-/// it writes. Its certificates, `admin` and `ops`, are renewed automatically.
+/// On a terminal, asks for the address, the backup's location and the AWS region, and shows the
+/// passphrase of the recovery files. A script needs --backup, and --recovery-public-key or
+/// --recovery-passphrase-file. Run it again to continue after an error, or to change the backup. To
+/// add nodes later, edit the cluster file that it writes. Its certificates, `admin` and `ops`, are
+/// renewed automatically.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Setup {
     /// The IP address or host name that callers connect to. Default: this host's private IPv4
@@ -68,18 +73,25 @@ pub(crate) struct Setup {
     /// The address range of this zone, for nodes that you add later. Default: the address's subnet.
     #[arg(long)]
     cidr: Option<IpNet>,
-    /// A directory, or a bucket such as `s3://BUCKET/PREFIX?region=REGION`. Default:
-    /// /var/backups/twinkeep, or `backup` in the volume.
+    /// A bucket such as `s3://BUCKET/PREFIX?region=REGION`, a directory, or `none` for no backup.
+    /// The first run needs it.
     #[arg(long = "backup", value_name = "FOLDER|URL")]
     bucket: Option<String>,
     #[command(flatten)]
     credential: Credential,
+    #[command(flatten)]
+    lock: LockFlags,
+    /// On a host without a TPM, store the credential that unseals the node on the disk. A copy of
+    /// that disk then opens every software key.
+    #[arg(long, conflicts_with_all = ["volume", "renew"])]
+    allow_credential_on_disk: bool,
     /// The region that applications written for AWS KMS are configured for. It is part of the first
     /// instance's ARNs, and cannot be changed later. Default: us-east-1.
     #[arg(long, value_name = "REGION")]
     aws_region: Option<Region>,
     /// Keep all files in this directory, and run the node as the current user, without systemd. The
-    /// unseal credential is then `twinkeep-unseal` in $CREDENTIALS_DIRECTORY or /run/secrets.
+    /// unseal credential is then `twinkeep-unseal` in $CREDENTIALS_DIRECTORY or /run/secrets. Root
+    /// first becomes the user who owns the directory.
     #[arg(long, value_name = "FOLDER")]
     volume: Option<PathBuf>,
     /// Then run the node in this process, as a container's command. Later starts only run the node.
@@ -88,10 +100,11 @@ pub(crate) struct Setup {
     /// Start the console and print its sign-in link, even if the output is not a terminal.
     #[arg(long)]
     console: bool,
-    /// Only check the certificates of `admin` and `ops`, and renew those that are 30 days old.
-    /// Setup schedules this command itself.
+    /// Only check the certificates of `admin` and `ops`: renew those that are 30 days old, and
+    /// follow a CA rotation. Setup schedules this command itself.
     #[arg(long, conflicts_with_all = ["foreground", "console"])]
     #[arg(conflicts_with_all = ["address", "cidr", "bucket", "aws_region"])]
+    #[arg(conflicts_with_all = ["recovery_public_key", "recovery_passphrase_file"])]
     renew: bool,
     /// Repeat --renew while the node runs. The value is the node's process id if it is the parent,
     /// or else 0.
@@ -106,14 +119,26 @@ pub(crate) struct Setup {
     restore_flags: RestoreFlags,
 }
 
+/// The cluster file, and what a run has decided with it.
+struct Plan {
+    cluster: ClusterFile,
+    backup: backup::Change,
+    /// What the recovery files are encrypted to, if this run needs that.
+    lock: Option<Lock>,
+    /// The operator keys, if this run has generated them.
+    operators: Option<[Identity; 2]>,
+}
+
 impl Setup {
-    pub(crate) async fn run(mut self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(mut self, context: &Context) -> anyhow::Result<Outcome> {
         let layout = Layout::new(self.volume.as_deref(), self.foreground, self.renew)?;
+        owner::become_owner(&layout)?;
+        self.restore_flags.key_file.clone_from(&self.lock.recovery_passphrase_file);
         let mut restored = None;
         if let Some(saved) = &self.restore {
             restored = Box::pin(self.restore(context, &layout, saved)).await?;
             if restored.is_none() {
-                return Ok(EXIT_WAITING.into());
+                return Ok(Outcome::Pending);
             }
             // The restore has resumed the backup there.
             self.bucket = None;
@@ -124,7 +149,7 @@ impl Setup {
                 Some(parent) => Box::pin(schedule::watch(&layout, parent)).await?,
                 None => Box::pin(renewal::run(context, &layout)).await?,
             }
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Outcome::Done);
         }
         // The node would start without a backup, and without the check for old nodes.
         ensure!(
@@ -143,7 +168,8 @@ impl Setup {
         first_use::check_context(context, &layout.setup.join(OUTPUT))?;
         let dir = layout.open()?;
         replaced::put_back(&dir)?;
-        let (cluster, access) = self.write_cluster_file(&layout, &dir).await?;
+        let Plan { cluster, backup, lock, operators } =
+            Box::pin(self.write_cluster_file(&layout, &dir, is_complete)).await?;
         let region = first_use::choose_region(self.aws_region.clone(), &dir, is_complete)?;
 
         if layout.has_node() {
@@ -166,7 +192,8 @@ impl Setup {
             file: dir.path(CLUSTER_FILE),
             // The restore has rewritten the node's configuration too.
             apply_changes: is_restore_cancelled,
-            next_backup: access.as_ref().map(backup::request).map(Box::new),
+            next_backup: backup.access().map(super::backup::request).map(Box::new),
+            lock,
             ..Bootstrap::default()
         };
         let report = Box::pin(bootstrap.advance(context, &cluster, &out)).await?;
@@ -174,7 +201,7 @@ impl Setup {
             show(context.format(), &report)?;
             let file = shown(&dir.path(CLUSTER_FILE));
             eprintln!("finish with `twinkeep cluster bootstrap {file}`, then repeat this command");
-            return Ok(EXIT_WAITING.into());
+            return Ok(Outcome::Pending);
         }
         if is_restore_cancelled {
             replaced::finish_cancel(&dir)?;
@@ -195,9 +222,12 @@ impl Setup {
         if !is_complete {
             let admin = out.caller(ADMIN).client(endpoints(&cluster))?;
             key = Some(first_use::create_key(&admin, &region).await?);
-            recovery::collect(&dir, &out, &admin).await?;
+            recovery::collect(&dir, &out, &admin, &cluster, operators.as_ref()).await?;
         }
-        let backup = backup::enable(&ops, &cluster_id, access).await?;
+        if let Some(lock) = &bootstrap.lock {
+            recovery::encrypt_plain_files(&dir, lock)?;
+        }
+        let backup = backup::enable(&ops, &cluster_id, backup).await?;
         let context_file =
             first_use::save_context(context, &out, endpoints(&cluster), is_complete)?;
         dir.write(&dir.path(COMPLETE), "")?;
@@ -231,6 +261,7 @@ impl Setup {
             context_file,
             directory: layout.setup.clone(),
             recovery_directory: Some(dir.path(recovery::FOLDER)).filter(|path| path.exists()),
+            plain_recovery_files: recovery::has_plain_files(&dir)?,
             outdated_recovery_files: recovery::is_outdated(&dir, &ops).await?,
             restore: restored,
             supervised: layout.is_supervised(),
@@ -241,15 +272,17 @@ impl Setup {
             layout.stop(&cluster)?;
             return Err(layout.exec_node());
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::Done)
     }
 
-    /// Creates or updates the cluster file. Also returns the backup's location, if one must be set.
+    /// Creates or updates the cluster file, and the operator keys that it names.
     async fn write_cluster_file(
         &self,
         layout: &Layout,
         dir: &WorkDir,
-    ) -> anyhow::Result<(ClusterFile, Option<Access>)> {
+        is_complete: bool,
+    ) -> anyhow::Result<Plan> {
+        let mut operators = None;
         let path = dir.path(CLUSTER_FILE);
         let parse = |text: &str| {
             ClusterFile::parse(text).with_context(|| format!("{} is not valid", shown(&path)))
@@ -262,21 +295,34 @@ impl Setup {
             None => {
                 layout.check_unused()?;
                 let address = Address::choose(self.address.clone(), self.cidr)?;
-                layout.cluster_file(&address, &recovery::operator_keys(dir)?)
+                self.check_credential_is_protected(layout)?;
+                let keys = operators.insert([Identity::generate(), Identity::generate()]);
+                let keys = keys.each_ref().map(|key| key.public_key().to_string());
+                layout.cluster_file(&address, &keys, self.allow_credential_on_disk)
             }
         };
-        let mut access = None;
-        if self.bucket.is_some() || !dir.path(COMPLETE).exists() {
-            // A run that continues must not replace the chosen location with the default.
-            let default = (!path.exists() || text.contains(&*layout.backup.to_string_lossy()))
-                .then(|| layout.backup.to_string_lossy().into_owned());
-            let chosen = backup::choose(self.bucket.clone(), default, self.credential.clone())?;
-            text = backup::allow(&text, &chosen, layout).await.context("--backup")?;
-            access = Some(chosen);
+        let backup = match self.bucket.is_some() || !is_complete {
+            true => backup::choose(self.bucket.clone(), self.credential.clone())?,
+            false => backup::Change::Keep,
+        };
+        if let Some(access) = backup.access() {
+            text = backup::allow(&text, access, layout).await.context("--backup")?;
         }
         let cluster = parse(&text)?;
+        self.lock
+            .recovery_passphrase_file
+            .iter()
+            .try_for_each(|file| layout.check_outside(file))?;
+        let lock = match &operators {
+            Some(operators) => Some(recovery::create(dir, operators, &self.lock)?),
+            None => recovery::lock(dir, &self.lock, is_complete)?,
+        };
         dir.write(&path, &text)?;
-        Ok((cluster, access))
+        Ok(Plan { cluster, backup, lock, operators })
+    }
+
+    fn check_credential_is_protected(&self, layout: &Layout) -> anyhow::Result<()> {
+        if self.allow_credential_on_disk { Ok(()) } else { layout.check_credential_is_protected() }
     }
 
     fn check_unchanged(&self, cluster: &ClusterFile, file: &str) -> anyhow::Result<()> {

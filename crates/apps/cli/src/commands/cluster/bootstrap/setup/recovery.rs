@@ -1,22 +1,31 @@
 //! The directory that must leave the host: operator keys, unseal shares and the recovery bundle.
+//!
+//! The keys and shares are encrypted before they reach the disk. The bundle is encrypted to the
+//! operator keys.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use twinkeep_client::Client;
 use twinkeep_files::input;
 use twinkeep_keyring::Bundle;
+use twinkeep_keyring::recovery::Identity;
+use twinkeep_keyring::recovery_file::{Lock, is_encrypted};
 
+use super::super::cluster_file::ClusterFile;
+use super::super::lock::{LockFlags, MISSING};
 use super::super::output_dir::OutputDir;
-use super::layout::output_of;
+use super::OUTPUT;
 use crate::system::private::private_folder;
-use crate::system::programs::beside;
 use crate::system::work_dir::{WorkDir, signature_files};
+use crate::ui::exit::Usage;
 use crate::ui::output::shown;
+use crate::ui::prompt::{is_interactive, read_line};
 
+/// The public key that the files are encrypted to. Absent for a passphrase.
+const PUBLIC_KEY: &str = "recovery/encrypted-to";
 pub(super) const FOLDER: &str = "recovery";
 /// Lets the node see whether the keys are still there, for `doctor`. The files are private.
 pub(super) const FOLDER_MODE: u32 = 0o711;
@@ -45,20 +54,111 @@ pub(super) async fn is_outdated(dir: &WorkDir, ops: &Client) -> anyhow::Result<b
     Ok(epochs.is_some_and(|newest| newest.get() < current))
 }
 
-/// Creates the operator keys that are missing, and returns the public keys.
-pub(super) fn operator_keys(dir: &WorkDir) -> anyhow::Result<[String; 2]> {
-    private_folder(&dir.path(FOLDER))?;
-    fs::set_permissions(dir.path(FOLDER), Permissions::from_mode(FOLDER_MODE))?;
-    let [first, second] = key_files(&dir.path("")).map(|path| {
-        let flag = if path.exists() { "--public" } else { "--out" };
-        output_of(Command::new(beside("twinkeepd")?).args(["operator-key", flag]).arg(path))
-    });
-    Ok([first?, second?])
+/// Saves the operator keys of a new cluster, and returns what they are encrypted to.
+pub(super) fn create(
+    dir: &WorkDir,
+    operators: &[Identity; 2],
+    flags: &LockFlags,
+) -> anyhow::Result<Lock> {
+    let folder = dir.path(FOLDER);
+    private_folder(&folder)?;
+    fs::set_permissions(&folder, Permissions::from_mode(FOLDER_MODE))?;
+    // Keys without a bundle are left from a run that created no cluster.
+    ensure!(
+        bundles(&folder)?.is_empty() && !dir.path(OUTPUT).join(OutputDir::BUNDLE).exists(),
+        "{} is from another cluster; move it away, or restore that cluster with --restore",
+        shown(&folder)
+    );
+    let lock = flags.given_or_generated()?;
+    record(dir, &lock)?;
+    for (path, identity) in key_files(&dir.path("")).iter().zip(operators) {
+        dir.write(path, &lock.encrypt(&identity.danger_to_text())?)?;
+    }
+    Ok(lock)
 }
 
-/// Moves bootstrap's one-time output beside the operator keys, and checks that they open the
-/// bundle.
-pub(super) async fn collect(dir: &WorkDir, out: &OutputDir, admin: &Client) -> anyhow::Result<()> {
+fn record(dir: &WorkDir, lock: &Lock) -> anyhow::Result<()> {
+    match lock.recipient() {
+        Some(key) => dir.write(&dir.path(PUBLIC_KEY), &format!("{key}\n")),
+        None if dir.path(PUBLIC_KEY).exists() => Ok(fs::remove_file(dir.path(PUBLIC_KEY))?),
+        None => Ok(()),
+    }
+}
+
+/// Returns what a later run encrypts to, which must be what the first run has used. Once setup is
+/// complete, that is needed only if the flags give it.
+pub(super) fn lock(
+    dir: &WorkDir,
+    flags: &LockFlags,
+    is_complete: bool,
+) -> anyhow::Result<Option<Lock>> {
+    if is_complete && !dir.path(FOLDER).exists() {
+        return Ok(None);
+    }
+    let Some(sample) = files(dir)?.iter().find_map(|path| encrypted_text(path)) else {
+        return if is_complete { flags.given() } else { flags.given_or_generated().map(Some) };
+    };
+    let recorded = dir.read(PUBLIC_KEY)?;
+    let recorded = recorded.as_deref().map(str::trim);
+    let lock = match (flags.given()?, recorded) {
+        (Some(lock), _) => lock,
+        (None, _) if is_complete => return Ok(None),
+        (None, Some(key)) => Lock::public_key(key)?,
+        (None, None) => {
+            ensure!(is_interactive(), Usage(MISSING.to_owned()));
+            Lock::passphrase(&read_line(None, "passphrase of the recovery files")?)?
+        }
+    };
+    ensure!(
+        lock.recipient().as_deref() == recorded
+            && lock.decrypt(&sample).is_none_or(|plain| plain.is_ok()),
+        Usage(format!(
+            "{} is encrypted to another public key or passphrase; give that of the first run",
+            shown(&dir.path(FOLDER))
+        ))
+    );
+    Ok(Some(lock))
+}
+
+/// Lists the operator keys and shares in the directory.
+fn files(dir: &WorkDir) -> anyhow::Result<Vec<PathBuf>> {
+    let shares = dir.path(FOLDER).join(OutputDir::SHARES);
+    let mut files = if shares.is_dir() { signature_files(&shares)? } else { Vec::new() };
+    files.extend(key_files(&dir.path("")));
+    files.retain(|path| path.is_file());
+    Ok(files)
+}
+
+fn encrypted_text(path: &Path) -> Option<String> {
+    input::secret(path).ok().filter(|text| is_encrypted(text)).map(|text| text.to_string())
+}
+
+/// Tells whether the directory has a key or share that is not encrypted.
+pub(super) fn has_plain_files(dir: &WorkDir) -> anyhow::Result<bool> {
+    Ok(files(dir)?.iter().any(|path| encrypted_text(path).is_none()))
+}
+
+/// Encrypts the keys and shares that an earlier release has written, or a person has put there.
+pub(super) fn encrypt_plain_files(dir: &WorkDir, lock: &Lock) -> anyhow::Result<()> {
+    for path in files(dir)? {
+        let text = input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))?;
+        if !is_encrypted(&text) {
+            record(dir, lock)?;
+            dir.write(&path, &lock.encrypt(&text)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves bootstrap's one-time output beside the operator keys, and checks that the bundle is for
+/// them. Only the run that has generated the keys has them as `operators`, and can decrypt it.
+pub(super) async fn collect(
+    dir: &WorkDir,
+    out: &OutputDir,
+    admin: &Client,
+    cluster: &ClusterFile,
+    operators: Option<&[Identity; 2]>,
+) -> anyhow::Result<()> {
     let folder = dir.path(FOLDER);
     let audit = admin.describe_audit(Default::default()).await?;
     dir.write(&dir.path("audit.pem"), &audit.public_key_pem)?;
@@ -68,10 +168,19 @@ pub(super) async fn collect(dir: &WorkDir, out: &OutputDir, admin: &Client) -> a
                 .with_context(|| format!("cannot move {name} into {}", shown(&folder)))?;
         }
     }
-    let mut verify = Command::new(beside("twinkeepd")?);
-    verify.arg("recovery-verify").arg(folder.join(OutputDir::BUNDLE));
-    for path in key_files(&dir.path("")) {
-        verify.arg("--identity").arg(path);
-    }
-    output_of(&mut verify).map(drop).context("cannot verify the recovery bundle")
+    let verify = || {
+        let bundle = Bundle::parse(&input::text(folder.join(OutputDir::BUNDLE))?)?;
+        for key in cluster.operators.values() {
+            let is_holder = bundle.shares.iter().any(|share| key.starts_with(&share.recipient));
+            ensure!(is_holder, "it is for other operators");
+        }
+        for path in key_files(&dir.path("")) {
+            ensure!(path.exists(), "{} is missing", shown(&path));
+        }
+        if let Some(operators) = operators {
+            bundle.verify(operators)?;
+        }
+        Ok(())
+    };
+    verify().context("cannot verify the recovery bundle")
 }

@@ -6,9 +6,7 @@
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -29,7 +27,6 @@ use crate::ui::output::{Show, plain, replace, replace_with, show, shown, time};
 /// The age at which a certificate is renewed, unless half of its lifetime is less.
 const AGE_MAX_S: u64 = 30 * 24 * 3600;
 const CALL_MAX: Duration = Duration::from_secs(10);
-const NO_GROUP: u32 = 65534;
 
 #[derive(Serialize)]
 pub(super) struct Certificate {
@@ -56,7 +53,6 @@ impl Show for Report {
 
 /// Runs `setup --renew`.
 pub(super) async fn run(context: &Context, layout: &Layout) -> anyhow::Result<()> {
-    become_owner(layout)?;
     let path = layout.setup.join(CLUSTER_FILE);
     let text = input::text(&path).with_context(|| {
         format!("cannot read {}; run setup without --renew first", shown(&path))
@@ -67,26 +63,6 @@ pub(super) async fn run(context: &Context, layout: &Layout) -> anyhow::Result<()
     let Some(last) = report.failures.pop() else { return show(context.format(), &report) };
     report.failures.iter().for_each(|error| eprintln!("{}", plain(&format!("{error:#}"))));
     Err(new_admin::explain(last, layout, &cluster))
-}
-
-/// Replaces root's process with one of the user who owns a volume's files. That user controls every
-/// path there, so links could otherwise make root write anywhere.
-fn become_owner(layout: &Layout) -> anyhow::Result<()> {
-    if layout.volume().is_none() || !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    let both = layout.setup.symlink_metadata().and_then(|own| Ok([own, layout.setup.metadata()?]));
-    let both = both.with_context(|| {
-        format!("cannot read {}; run setup without --renew first", shown(&layout.setup))
-    })?;
-    let Some(owner) = both.into_iter().find(|entry| entry.uid() != 0) else { return Ok(()) };
-    // This path works even if the user cannot enter the program's directory.
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0("twinkeep").args(std::env::args_os().skip(1)).env_clear().stdin(Stdio::null());
-    let group = if owner.gid() == 0 { NO_GROUP } else { owner.gid() };
-    Err(command.uid(owner.uid()).gid(group).exec()).with_context(|| {
-        format!("run the command as user {}, who owns {}", owner.uid(), shown(&layout.setup))
-    })
 }
 
 /// Renews what is due. A failure is also saved beside the certificate, where `doctor` finds it.
@@ -139,7 +115,8 @@ async fn renew_one(
         current = older;
     }
     let client = check(files, cluster).await?;
-    let renewed = is_due(&current);
+    let issuing = follow_cas(&client, files).await?;
+    let renewed = is_due(&current) || issuing.is_some_and(|one| one != current.generation);
     if renewed {
         // First, so that a full disk does not use up the caller's certificates.
         write_like(&path, &previous, &chain_text(&path)?)?;
@@ -150,13 +127,29 @@ async fn renew_one(
         write_like(&path, &path, &chain)?;
         let old = std::mem::replace(&mut current, facts(&path)?);
         ensure!(
-            current.not_after_unix > old.not_after_unix,
+            current.not_after_unix > old.not_after_unix || current.generation != old.generation,
             "it cannot outlast its CA, which expires at {}; see docs/operations/cas.md",
             time(current.not_after_unix.saturating_mul(1000))
         );
     }
     let valid_until = time(current.not_after_unix.saturating_mul(1000));
     Ok(Certificate { caller: files.caller, valid_until, renewed })
+}
+
+/// Gives the caller the endpoint roots that the cluster trusts. Returns the generation of the CAs
+/// that issue certificates, unless the caller has lost the role that can ask for it.
+async fn follow_cas(client: &Client, files: &CallerFiles<'_>) -> anyhow::Result<Option<u32>> {
+    let cas = match client.describe_cas(Default::default()).await {
+        Err(Error::Denied(_)) => return Ok(None),
+        described => described?,
+    };
+    let roots = pem::certificates(&pem::read_certificates(cas.endpoint_roots_pem.as_bytes())?);
+    let path = files.folder.join(CallerFiles::ROOT);
+    if chain_text(&path)? != roots {
+        write_like(&path, &path, &roots)?;
+        eprintln!("{} now has the cluster's current CAs", shown(&path));
+    }
+    Ok(cas.issuing.map(|issuing| issuing.generation))
 }
 
 /// Writes a file with the owner, group and mode of `certificate`, which root may renew for a user.

@@ -11,7 +11,9 @@ use twinkeep_files::input;
 
 use super::super::cluster_file::ClusterFile;
 use super::super::output_dir::OutputDir;
-use super::super::restore::{Keys, Outcome, RestoreFlags, Restored, is_finished, later_writes};
+use super::super::restore::{
+    Keys, Outcome, RestoreFlags, Restored, is_finished, later_writes, responding,
+};
 use super::super::{Bootstrap, local};
 use super::address::Address;
 use super::layout::Layout;
@@ -65,7 +67,7 @@ impl Setup {
         }
         layout.check(false)?;
         first_use::check_context(context, &layout.setup.join(OUTPUT))?;
-        let source = backup::choose(self.bucket.clone(), None, self.credential.clone())?;
+        let source = backup::source(self.bucket.clone(), self.credential.clone())?;
         let dir = layout.open()?;
         if layout.has_node() && !is_restoring {
             let out = OutputDir::open(dir.path(OUTPUT))?;
@@ -78,8 +80,9 @@ impl Setup {
         }
         let saved = Saved::find(saved)?;
         let flags = saved.add_to(self.restore_flags.clone())?;
+        let mut adopted = None;
         if !layout.has_node() {
-            self.prepare_host(layout, &dir, &saved, &flags, &source).await?;
+            adopted = Box::pin(self.prepare_host(layout, &dir, &saved, &flags, &source)).await?;
         }
         let path = dir.path(CLUSTER_FILE);
         let cluster = ClusterFile::parse(&dir.read(CLUSTER_FILE)?.unwrap_or_default())
@@ -94,7 +97,9 @@ impl Setup {
             restore: flags,
             ..Bootstrap::default()
         };
-        Ok(match bootstrap.restore(context, &cluster, &out, &source).await? {
+        let outcome = bootstrap.restore(context, &cluster, &out, &source).await;
+        drop(adopted);
+        Ok(match outcome? {
             Outcome::Bootstrapped { restore: Some(restored), .. } => {
                 first_use::save_context(context, &out, endpoints(&cluster), false)?;
                 Ok(restored)
@@ -104,14 +109,14 @@ impl Setup {
     }
 
     /// Writes the cluster file, and sets the files of an earlier node aside.
-    async fn prepare_host(
+    async fn prepare_host<'a>(
         &self,
-        layout: &Layout,
+        layout: &'a Layout,
         dir: &WorkDir,
         saved: &Saved,
         flags: &RestoreFlags,
         source: &Access,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<Adopted<'a>>> {
         ensure!(
             !flags.bundles.is_empty(),
             Usage(format!(
@@ -120,6 +125,7 @@ impl Setup {
                 OutputDir::BUNDLE
             ))
         );
+        self.check_credential_is_protected(layout)?;
         let keys = flags.keys()?;
         if let BucketUrl::Directory(path) = &source.url {
             let cluster = keys.bundles[0].cluster.to_string();
@@ -128,7 +134,6 @@ impl Setup {
                 "--backup: {} has no snapshots of cluster {cluster}; copy or mount it there",
                 shown(path)
             );
-            layout.adopt_backup(path);
         }
         // A node that was started without its data is waiting for `init`, and has the ports.
         if layout.socket().exists()
@@ -137,6 +142,7 @@ impl Setup {
             layout.stop(&own)?;
         }
         let text = self.cluster_file(layout, saved, &keys, flags)?;
+        let adopted = Adopted::take(layout, source, saved, flags).await?;
         let text = backup::allow(&text, source, layout).await.context("--backup")?;
         ClusterFile::parse(&text).context("the saved cluster file does not suit this host")?;
 
@@ -165,7 +171,8 @@ impl Setup {
         }
         dir.write(&dir.path(CLUSTER_FILE), &text)?;
         // No later run may create the first key, or grant the admin's first roles again.
-        dir.write(&dir.path(COMPLETE), "")
+        dir.write(&dir.path(COMPLETE), "")?;
+        Ok(adopted)
     }
 
     /// Returns the saved cluster file with this host's address, paths and way to run the node.
@@ -185,7 +192,9 @@ impl Setup {
             "{name} has several nodes; restore them with `twinkeep cluster bootstrap --restore`"
         );
         let address = self.new_address(old.as_ref())?;
-        let fresh: DocumentMut = layout.cluster_file(&address, &Default::default()).parse()?;
+        let fresh =
+            layout.cluster_file(&address, &Default::default(), self.allow_credential_on_disk);
+        let fresh: DocumentMut = fresh.parse()?;
         let mut file = match &text {
             // The parser's error would quote the file.
             Some(text) => text.replace("\r\n", "\n").parse().ok().context("it is not TOML")?,
@@ -195,8 +204,12 @@ impl Setup {
         if let Some(hosts) = fresh.get("hosts") {
             file["hosts"] = hosts.clone();
         }
-        for key in ["credential", "create-credential"] {
-            file["unseal"][key] = fresh["unseal"][key].clone();
+        for key in ["credential", "create-credential", "allow-credential-on-disk"] {
+            if let Some(setting) = fresh["unseal"].get(key) {
+                file["unseal"][key] = setting.clone();
+            } else if let Some(unseal) = file["unseal"].as_table_like_mut() {
+                unseal.remove(key);
+            }
         }
         let zone = file["nodes"][NODE]["zone"].as_str().unwrap_or_default().to_owned();
         file["zones"][&zone]["cidr"] = value(address.cidr.to_string());
@@ -236,6 +249,49 @@ impl Setup {
             address.cidr = range;
         }
         Ok(address)
+    }
+}
+
+/// A backup directory that was given to the node's user, who must be able to read it for the
+/// restore. Its owner gets it back unless a node has been restored.
+struct Adopted<'a> {
+    layout: &'a Layout,
+    path: PathBuf,
+    owner: String,
+}
+
+impl<'a> Adopted<'a> {
+    /// Refuses while the old host runs: on a shared mount, a new owner would stop its backup.
+    async fn take(
+        layout: &'a Layout,
+        source: &Access,
+        saved: &Saved,
+        flags: &RestoreFlags,
+    ) -> anyhow::Result<Option<Self>> {
+        let BucketUrl::Directory(path) = &source.url else { return Ok(None) };
+        let Some(owner) = layout.foreign_owner(path) else { return Ok(None) };
+        if let Some(text) = saved.read(CLUSTER_FILE)? {
+            let address = own_node(&ClusterFile::parse(&text)?)?.client_address();
+            let found = tokio::net::lookup_host(address).await.into_iter().flatten();
+            let open = responding(found.filter(|one| !flags.reused_addresses.contains(&one.ip())));
+            let open = open.await;
+            ensure!(
+                open.is_empty(),
+                "nothing was restored: an old node still responds at {}. Stop it permanently. If \
+                 another service now has that address, pass --reused-address IP",
+                open.join(", ")
+            );
+        }
+        layout.give_backup(path, None);
+        Ok(Some(Self { layout, path: path.clone(), owner }))
+    }
+}
+
+impl Drop for Adopted<'_> {
+    fn drop(&mut self) {
+        if !self.layout.has_node() {
+            self.layout.give_backup(&self.path, Some(&self.owner));
+        }
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) struct Summary {
     pub(super) directory: PathBuf,
     /// Absent once it has been moved away.
     pub(super) recovery_directory: Option<PathBuf>,
+    /// Whether that directory has an operator key or a share that is not encrypted.
+    pub(super) plain_recovery_files: bool,
     /// Whether that directory lacks the bundle of the current root key.
     pub(super) outdated_recovery_files: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,11 +80,17 @@ impl Summary {
                 shown(&self.directory)
             )?;
         } else if let Some(recovery) = &self.recovery_directory {
+            let state = match self.plain_recovery_files {
+                true => {
+                    "Its operator keys and shares are not encrypted, and unlock every key; setup \
+                     with --recovery-public-key encrypts them."
+                }
+                false => "It is encrypted; keep the passphrase or private key apart from it.",
+            };
             writeln!(
                 out,
                 "\nBefore you store real data:\n  1. Copy {} to a safe place off this host. No \
-                 backup can be restored without it.\n  2. Delete {} here. Its operator keys and \
-                 shares unlock every key.",
+                 backup can be restored without it.\n  2. Delete {} here. {state}",
                 shown(&self.directory),
                 shown(recovery)
             )?;

@@ -1,0 +1,75 @@
+//! The part of `access revoke --all` that concerns policies.
+
+use serde_json::Value;
+use twinkeep_client::{Client, Error, v1};
+
+use super::policies::{self, Holder, Policy};
+
+/// Whether the last change is effective everywhere, and where it is not.
+type Reach = (bool, Vec<v1::PendingZone>);
+
+/// Removes the Allow statements from a caller's own policies, and keeps their Denies. Returns the
+/// reach of the last change, which includes the earlier ones.
+pub(super) async fn remove(client: &Client, caller: &str) -> anyhow::Result<Option<Reach>> {
+    let mut reach = None;
+    for mut policy in own(client, caller).await? {
+        if !policy.statements().iter().any(allows) {
+            continue;
+        }
+        let denies: Vec<_> =
+            policy.statements().iter().filter(|one| !allows(one)).cloned().collect();
+        let target = Some(policy.target.wire());
+        reach = Some(if denies.is_empty() {
+            let request = v1::DeletePolicyRequest { target, ..Default::default() };
+            let response = client.delete_policy(request).await?;
+            (response.effective_everywhere, response.pending_in)
+        } else {
+            policy.document["Statement"] = denies.into();
+            let document = policy.document.to_string();
+            let request =
+                v1::PutPolicyRequest { target, document, replace: true, ..Default::default() };
+            let response = client.put_policy(request).await?;
+            (response.effective_everywhere, response.pending_in)
+        });
+    }
+    Ok(reach)
+}
+
+/// Fails while any policy allows the caller something. `policy_count` is that of its binding.
+pub(super) async fn check_none_left(
+    client: &Client,
+    caller: &str,
+    policy_count: u32,
+) -> anyhow::Result<()> {
+    let own = own(client, caller).await?;
+    let only_deny = own.iter().filter(|one| !one.statements().iter().any(allows)).count();
+    if policy_count as usize <= only_deny {
+        return Ok(());
+    }
+    // An AWS key policy names the caller at the end of an ARN.
+    let names_caller = |statement: &Value| {
+        let text = format!("{}{}", statement["Principal"], statement["Condition"]).to_lowercase();
+        allows(statement) && ["\"", "/"].iter().any(|c| text.contains(&format!("{c}{caller}\"")))
+    };
+    let all = policies::all(client, v1::PolicyTarget::default()).await?;
+    let others = all.iter().filter(|one| one.statements().iter().any(names_caller));
+    let others: Vec<_> = others.map(|one| Holder::describe(&one.target)).collect();
+    let cause = match others.is_empty() {
+        true => "another policy or its access point still allows it".to_owned(),
+        false => format!("it is still allowed by the policy {}", others.join(", and the policy ")),
+    };
+    let text = format!(
+        "{caller} has lost its roles and its own Allows, but {cause}; remove it there with \
+         `twinkeep access put-policy --replace`, and run this command again"
+    );
+    Err(Error::Precondition(text.into()).into())
+}
+
+async fn own(client: &Client, caller: &str) -> anyhow::Result<Vec<Policy>> {
+    policies::all(client, v1::PolicyTarget { caller: caller.to_owned(), ..Default::default() })
+        .await
+}
+
+fn allows(statement: &Value) -> bool {
+    statement["Effect"] == "Allow"
+}

@@ -1,0 +1,112 @@
+//! Access writes through the CLI keep what they do not name, and stay in the context's instance.
+
+use anyhow::ensure;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use twinkeep_testkit::tier::sized;
+use twinkeep_tests::Cluster;
+
+const TOOLS: &str = r#"
+access() { twinkeep --as admin access "$@"; }
+trust() {
+    access put-jwt-issuer github --issuer idp --audience kms --jwks-file jwks.json \
+        --claim "repository_id=$1" --caller "$2" "${@:3}"
+}
+"#;
+
+const SETUP: &str = r#"
+twinkeep --as admin instance create staging
+twinkeep context set dev --instance staging
+printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' \
+    $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json
+policy() { echo "{\"Statement\": [{\"Action\": \"kms:*\", $1}]}"; }
+policy '"Effect": "Deny", "Principal": "intern"' >deny.json
+policy '"Effect": "Allow", "Principal": "ann"' >allow.json
+policy '"Effect": "Deny", "Resource": "secret/payroll"' >own-deny.json
+policy '"Effect": "Allow", "Resource": "*"' >own-allow.json
+for instance in main staging; do
+    printf value | twinkeep secret create db --instance $instance
+    access put-policy --secret-name db --instance $instance --file deny.json
+    access put-policy --caller ann --instance $instance --file own-deny.json
+    access grant ann --role AUDITOR --instance $instance
+    access login-role put approle/web --caller web --instance $instance --cidr 10.0.0.0/8
+done
+access grant ann --role AUDITOR --cluster-wide
+access put-policy --caller ann --cluster-wide --file own-deny.json
+trust 101 shop-ci --claim ref=main
+"#;
+
+/// Prints every Deny and restriction, and all access outside the instance `staging`.
+const PROTECTED: &str = r#"
+access list-policies --output json | jq -c --arg staging "$(<staging)" '.policies[] |
+    .target as $target | .document.Statement[] |
+    select(.Effect == "Deny" or $target.instance_id != $staging) | [$target, .]'
+access list --output json | jq -c --arg staging "$(<staging)" '.bindings[] |
+    .caller as $caller | .grants[] | select(.instance_id != $staging) | [$caller, .]'
+access login-role list --instance main --output json
+access login-role list --cluster-wide --output json
+access login-role describe approle/web --output json | jq -c '[.caller, .cidrs]'
+access list-jwt-issuers --output json | jq -c '.issuers[0].rules[0]'
+"#;
+
+/// Writes without a scope and without `--replace`, each with whether it must succeed.
+const WRITES: [(&str, bool); 14] = [
+    ("access grant $who --role KEY_USER", true),
+    ("access grant ann --role AUDITOR; access revoke ann --role AUDITOR", true),
+    ("access put-policy --caller $who --template secret-reader", true),
+    ("access put-policy --caller ann --name default --template decrypt-only", true),
+    ("access put-policy --caller ann --file own-allow.json", false),
+    ("access put-policy --secret-name db --template secret-reader --principal $who", true),
+    ("access put-policy --secret-name db --file allow.json", false),
+    ("access put-policy --secret-name db --file allow.json --dry-run", false),
+    ("access login-role put approle/web --caller web", false),
+    ("access login-role put approle/web --caller $who --cidr 10.0.0.0/8", false),
+    ("access login-role update approle/web --description $who", true),
+    ("trust 10$RANDOM $who-ci", true),
+    ("trust 101 shop-ci", false),
+    ("trust 101 $who-ci --claim ref=main", false),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn access_writes_remove_nothing_unasked_and_stay_in_their_instance() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let run = |script: &str| cluster.succeeds(&format!("{TOOLS}{script}"));
+    let fails = |script: &str, code, words| cluster.fails(&format!("{TOOLS}{script}"), code, words);
+    fails("access grant ann --role ADMIN", 2, "access grant … --cluster-wide")?;
+    run(SETUP)?;
+    run("access login-role describe approle/web --output json | jq -j .instance_id >staging")?;
+    let before = run(PROTECTED)?;
+    for seed in 0..sized(1, 5) {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut writes = WRITES.to_vec();
+        while !writes.is_empty() {
+            let (write, succeeds) = writes.swap_remove(random.random_range(0..writes.len()));
+            let who = ["ann", "bob", "intern"][random.random_range(0..3)];
+            let script = format!("who={who}; RANDOM={seed}; {write}");
+            match succeeds {
+                true => drop(run(&script)?),
+                false => drop(fails(&script, 4, "--replace")?),
+            }
+            assert_eq!(run(PROTECTED)?, before, "seed {seed}: {script}");
+        }
+    }
+    ensure!(run("access list-jwt-issuers")?.matches("-ci if").count() > 1);
+
+    // `revoke --all` ends all access, or fails and names the policy that is left.
+    run("access put-policy --secret-name db --template secret-reader --principal ann
+         access put-policy --caller ann --instance main --template secret-reader
+         access create-token ann -o ann.token")?;
+    let read = "twinkeep --token-file ann.token secret get db --instance";
+    ensure!(run(&format!("{read} main"))? == "value");
+    fails("access revoke ann --all", 4, "policy of secret db")?;
+    run("access put-policy --secret-name db --file deny.json --replace; access revoke ann --all")?;
+    for instance in ["main", "staging"] {
+        fails(&format!("{read} {instance}"), 3, "PERMISSION_DENIED")?;
+    }
+    ensure!(run("access get-policy --caller ann")?.contains("secret/payroll"));
+    fails("access revoke anne --role AUDITOR", 4, "check the name")?;
+
+    run("twinkeep --as admin audit enable --bucket file://$PWD/buckets/one")?;
+    fails("twinkeep --as admin audit enable --bucket file://$PWD/buckets/two", 4, "buckets/one")?;
+    Ok(())
+}
