@@ -22,6 +22,7 @@ mod partitions;
 mod predictions;
 mod profile;
 mod resizing;
+mod slow_disks;
 mod world;
 mod zone_loss;
 
@@ -96,6 +97,7 @@ fn main() -> ExitCode {
                 first(liveness::OVERLAP_SEEDS.start, 2, 96),
                 first(hung_disks::SEEDS.start, 4, 96),
                 first(predictions::SEEDS.start, 4, 240),
+                first(slow_disks::SEEDS.start, 6, 240),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
@@ -182,6 +184,8 @@ fn run_scenario(
         hung_disks::run(scenario, seed)?;
     } else if predictions::SEEDS.contains(&seed) {
         predictions::run(scenario, faults, seed)?;
+    } else if slow_disks::SEEDS.contains(&seed) {
+        slow_disks::run(scenario, seed)?;
     } else if seed >= liveness::SEEDS.start {
         liveness::run(scenario, faults, seed)?;
     } else if let Some(case) = Case::of(seed) {

@@ -2,10 +2,10 @@
 //!
 //! Requests and responses are delivered frame by frame, each after the link's latency. A frame in
 //! flight on a cut link arrives if the link heals in time, as TCP would retransmit it. A connection
-//! that stays cut for longer than its [`KeepAlive`] allows is closed on both sides, with its calls.
+//! that stays cut for longer than its keep-alive allows is closed on both sides, with its calls.
 //!
 //! A link can also have a [`Defect`], which delays some frames. Pings queue behind such a frame, so
-//! a call fails once the delay exceeds what its [`KeepAlive`] allows.
+//! a call fails once the delay exceeds what its keep-alive allows.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,7 +29,7 @@ use tonic::{ConnectError, Extensions, Status};
 use tower::util::BoxCloneService;
 use tower::{Service, ServiceExt};
 use twinkeep_core::id::NodeId;
-use twinkeep_raft::transport::{CallError, Channel, InvalidAddress, KeepAlive};
+use twinkeep_raft::transport::{CallError, Channel, InvalidAddress};
 use twinkeep_raft::{Timing, Transport};
 
 use crate::clock::{now, sleep_to};
@@ -371,17 +371,9 @@ pub(crate) struct Port {
 }
 
 impl Transport for Port {
-    fn channel(
-        &self,
-        node: NodeId,
-        _: &str,
-        keep_alive: KeepAlive,
-    ) -> Result<Channel, InvalidAddress> {
+    fn channel(&self, node: NodeId, _: &str) -> Result<Channel, InvalidAddress> {
         let (net, from) = (Arc::clone(&self.net), self.node);
-        let silence = match keep_alive {
-            KeepAlive::Quick => 2 * self.timing.voter_ping,
-            KeepAlive::Relaxed => 2 * self.timing.learner_ping,
-        };
+        let silence = self.timing.dead_connection();
         Ok(BoxCloneService::new(Caller {
             net,
             from,

@@ -160,6 +160,8 @@ pub(crate) enum SyncTime {
     UpTo(u64),
     /// This many milliseconds.
     Fixed(u64),
+    /// This many milliseconds, after up to as many for a sync that was in progress.
+    Busy(u64),
     /// No sync completes until the setting changes.
     Hung,
 }
@@ -171,6 +173,7 @@ impl SyncTime {
             Self::Fast | Self::Hung => random.random_range(0..=1),
             Self::UpTo(ms) => random.random_range(0..=ms),
             Self::Fixed(ms) => ms,
+            Self::Busy(ms) => random.random_range(ms..=2 * ms),
         };
         tokio::time::sleep(Duration::from_millis(ms)).await;
         setting.wait_for(|time| *time != Self::Hung).await.expect("machines are never dropped");

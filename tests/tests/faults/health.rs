@@ -169,7 +169,7 @@ async fn removal_that_needs_a_hung_disk_is_refused() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_removal_that_needs_a_faulty_disk_is_refused() -> anyhow::Result<()> {
+async fn slow_removal_is_refused_for_a_hung_disk_and_not_for_a_slow_one() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     cluster.twinkeep(&["zone", "drain", "b"])?;
     let at = cluster.node("a1")?.client_address;
@@ -181,7 +181,7 @@ async fn slow_removal_that_needs_a_faulty_disk_is_refused() -> anyhow::Result<()
 
     let _delay = delay_syncs(&cluster, "b1", 300)?;
     until_status(&cluster, &["the disk of node 2 is too slow"])?;
-    cluster.fails(&remove(3), 4, "the disk of node 2 is too slow").map(drop)
+    eventually(|| cluster.succeeds(&remove(3))).map(drop)
 }
 
 #[test]
@@ -217,47 +217,27 @@ async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_promotion_that_makes_elections_need_a_slow_disk_is_refused() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
-    let learner = cluster.add_node("a2", "a")?;
-    cluster.until_caught_up().await?;
-    let at = cluster.node("a1")?.client_address;
-    let promote = format!("twinkeep --as admin --endpoint {at} cluster promote {learner}");
-    let delay = delay_syncs(&cluster, "a2", 300)?;
-    until_status(&cluster, &["the disk of node 2 is too slow"])?;
-    until_known(&cluster, cluster.node("a1")?, |of| of.node_id == 2 && of.disk_slow).await?;
-    cluster.fails(&promote, 4, "its disk is too slow")?;
-    drop(delay);
-    eventually(|| cluster.succeeds(&promote)).map(drop)
+async fn leader_is_kept_and_elected_when_syncs_take_200_ms() -> anyhow::Result<()> {
+    leader_is_kept_and_elected(200).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_leader_is_not_removed_while_all_disks_are_slow() -> anyhow::Result<()> {
+async fn slow_leader_is_kept_and_elected_when_syncs_take_a_second() -> anyhow::Result<()> {
+    leader_is_kept_and_elected(1_000).await
+}
+
+/// Slow disks used to lose a healthy leader, and then to elect none.
+async fn leader_is_kept_and_elected(sync_ms: u32) -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
-    cluster.twinkeep(&["zone", "drain", "b"])?;
-    let delays = ["a1", "b1", "w"].map(|node| delay_syncs(&cluster, node, 200));
+    let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    let term = cluster.status().await?.term;
+    let create = "twinkeep --timeout 30 key create";
+    let delays = ["a1", "b1", "w"].map(|node| delay_syncs(&cluster, node, sync_ms));
     let _delays = delays.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
-    until_status(&cluster, &["the disk of node 1 is too slow", "the disk of node 2 is too slow"])?;
-    let at = cluster.node("a1")?.client_address;
-    let remove = format!("twinkeep --as admin --endpoint {at} cluster remove 1 --yes");
-    cluster.fails(&remove, 4, "do not stop this leader")?;
-    eventually(|| cluster.create_key()).map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_disks_elect_a_leader_once_the_nodes_override_the_timing() -> anyhow::Result<()> {
-    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
-    cluster.kill(cluster.nodes())?;
-    // `dev up` would undo this edit.
-    let start = r#"sed -i 's/^\[node\]$/&\ntiming-profile = "wide-area"/' "$0"
-                   exec twinkeep-sync-delay "${0%/*}/sync-delay" twinkeepd run --config "$0""#;
-    let mut delays = Vec::new();
-    for node in cluster.nodes() {
-        delays.push(delay_syncs(&cluster, &node.name, 200)?);
-        cluster.restart_after(node, start)?;
-    }
-    let set = "twinkeep --as admin cluster set-timing wide-area --force";
-    eventually(|| cluster.succeeds(set)).map(drop)
+    cluster.succeeds(create)?;
+    ensure!(cluster.status().await?.term == term, "there was an election");
+    cluster.kill([leader])?;
+    eventually(|| cluster.succeeds(create)).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -153,8 +153,6 @@ pub struct NodeReport {
     pub callers_without_default_instance: Vec<String>,
     /// The Raft heartbeat interval.
     pub heartbeat_ms: u64,
-    /// The minimum Raft election timeout.
-    pub election_min_ms: u64,
     /// The profile that it started with.
     pub timing_profile: TimingProfile,
     /// The node's disk and certificates.

@@ -29,9 +29,9 @@ use twinkeep_core::state::Fault;
 use twinkeep_storage::{LogDb, StateDb};
 
 use self::file::File;
-pub(crate) use self::read::read_committed;
+use self::read::applied_in_log;
 pub use self::read::{Committed, is_change};
-use self::read::{applied_in_log, holds};
+pub(crate) use self::read::{holds, read_committed};
 use crate::metrics;
 use crate::types::LogId;
 
@@ -41,7 +41,7 @@ const BYTES_MAX: u64 = 256 << 20;
 const AGE_MAX_MS: u64 = 24 * 3_600_000;
 /// Bytes of entries after which a file is full.
 const FILE_BYTES: usize = 4 << 20;
-/// Most files that one purge writes. Raft waits for them.
+/// Most files that one purge writes.
 const PURGE_FILES_MAX: usize = 16;
 /// Entries that are this far behind the applied index are copied before a purge needs them.
 const COPY_AHEAD_BEHIND: u64 = 5_000;

@@ -94,14 +94,8 @@ impl Config {
             enable_leader_restore: Some(false),
             // A follower whose log reverted has lost replicas that the leader counted.
             allow_log_reversion: Some(false),
-            // No node campaigns before its boot handshake. Afterwards a data node may, and the
-            // watchdog decides when the witness does.
+            // `node::campaign` starts elections, and silences a leader without a majority.
             enable_elect: false,
-            // A leader without a quorum pauses its heartbeats. Otherwise a voter that still hears
-            // it, such as the witness during a partition between the zones, keeps its lease and
-            // refuses to vote for the connected majority. The pause outlasts the lease, an
-            // election, and the witness's wait before it calls one itself.
-            quorum_loss_probe_interval: Some(6 * millis(self.timing.election_max)),
             // openraft transfers the leadership of a removed node without asking. That node's sync
             // leases must have expired by then.
             removed_leader_step_down: StepDownPolicy::After(millis(SYNC_LEASE + HEARTBEAT)),

@@ -18,6 +18,7 @@ pub mod codec;
 pub mod config;
 mod confirmations;
 pub mod decisions;
+mod election;
 mod epoch_purge;
 mod eraser;
 mod freshness;

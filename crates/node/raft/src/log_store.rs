@@ -1,33 +1,42 @@
 //! The Raft log on [`LogDb`].
 //!
-//! Votes are on disk before [`RaftLogStorage::save_vote`] returns; entries are readable at once and
-//! acknowledged when they are on disk. One writer thread keeps votes and entries in order: were an
-//! entry to survive a crash and the vote of its term not, an older leader could overwrite it.
+//! A vote is on disk before it counts; entries are readable at once and acknowledged when they are
+//! on disk. One writer thread keeps votes and entries in order: were an entry to survive a crash
+//! and the vote of its term not, an older leader could overwrite it.
+//!
+//! openraft sends and answers no heartbeat while it waits for this store. So a running node purges
+//! in the background, and syncs its vote for itself while it asks for the others' (ADR 122).
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep};
 use twinkeep_storage::log::{Done, WriteError};
 use twinkeep_storage::{LogDb, Note, StateDb};
 
-use crate::backlog::Backlog;
+use crate::backlog::{Backlog, holds};
 use crate::blocking::blocking;
 use crate::boot::{Boot, DiskState};
 use crate::codec::{decode_entry, decode_log_id, decode_vote};
 use crate::codec::{encode_entry, encode_log_id, encode_vote};
 use crate::config::ENTRY_BYTES_PER_MESSAGE;
+use crate::election::Election;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// Attempts to read the last entry while it is concurrently removed, before that is an error.
 const LAST_READS_MAX: usize = 100;
+/// Pause after a purge has failed.
+const PURGE_RETRY: Duration = Duration::from_secs(10);
 
 /// The log as openraft uses it. Clones share one database.
 #[derive(Clone)]
@@ -35,25 +44,34 @@ pub struct LogStore {
     db: Arc<LogDb>,
     /// Flushed before the entries that it reflects are purged.
     state: Arc<StateDb>,
-    /// The source of peers' acknowledgements, which are persisted with the next entries.
-    boot: Option<Weak<Boot>>,
     /// Gets the entries that the continuous backup still needs, before they are purged.
     backlog: Option<Arc<Backlog>>,
+    /// `None` outside a running node.
+    node: Option<Arc<OfNode>>,
     /// The leader that is known to have won the election of the stored vote.
     elected: Arc<Mutex<Option<LeaderId>>>,
+    /// This node's newest vote for itself, which may not be on the disk yet.
+    candidacy: Arc<Mutex<Option<LeaderId>>>,
+}
+
+/// What the log of a running node reports to.
+struct OfNode {
+    id: u64,
+    /// The source of peers' acknowledgements, which are persisted with the next entries.
+    boot: Weak<Boot>,
+    election: Arc<Election>,
+    /// The last entry that [`LogStore::purge_in_background`] must purge.
+    purge_upto: watch::Sender<Option<LogId>>,
+    /// Completes once this node's newest vote for itself is on the disk, or has failed.
+    own_vote: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
 impl LogStore {
     /// Takes an open log and the state that its entries are applied to.
     #[must_use]
     pub fn new(db: Arc<LogDb>, state: Arc<StateDb>) -> Self {
-        Self { db, state, boot: None, backlog: None, elected: Arc::default() }
-    }
-
-    /// Makes appends also persist the acknowledgements in the boot handshake's ledger.
-    pub(crate) fn remembering(mut self, boot: &Arc<Boot>) -> Self {
-        self.boot = Some(Arc::downgrade(boot));
-        self
+        let (backlog, node, elected, candidacy) = Default::default();
+        Self { db, state, backlog, node, elected, candidacy }
     }
 
     /// Makes purges copy unshipped entries to the backlog first.
@@ -61,10 +79,63 @@ impl LogStore {
         Self { backlog, ..self }
     }
 
-    /// Returns the last durable vote and the last readable entry. The entry may not be synced yet,
+    /// Connects the log to a node, which must run [`Self::purge_in_background`].
+    pub(crate) fn of_node(self, boot: &Arc<Boot>, election: Arc<Election>) -> Self {
+        let (id, boot) = (boot.ledger.me(), Arc::downgrade(boot));
+        let (purge_upto, own_vote) = Default::default();
+        let node = OfNode { id, boot, election, purge_upto, own_vote };
+        Self { node: Some(Arc::new(node)), ..self }
+    }
+
+    /// Removes the entries that openraft no longer needs; never returns in a running node.
+    pub(crate) async fn purge_in_background(self) {
+        let Some(node) = &self.node else { return };
+        let mut upto = node.purge_upto.subscribe();
+        loop {
+            let due = *upto.borrow_and_update();
+            if let Some(Err(error)) = due.map(|log_id| self.purge_now(log_id)) {
+                // Erasures wait for the purge.
+                tracing::error!(%error, "the log cannot be purged");
+                sleep(PURGE_RETRY).await;
+            } else if upto.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn purge_now(&self, log_id: LogId) -> io::Result<()> {
+        // Commits to the state are not synced, but the purge is. Without the flush, a power cut
+        // could leave the state behind the purged log. The entries in between would be lost, and
+        // the node would not start.
+        blocking(|| {
+            self.state.flush().map_err(io::Error::other)?;
+            if let Some(backlog) = &self.backlog {
+                backlog.before_purge(log_id);
+            }
+            self.db.purge(log_id.index, marker(&log_id)).map_err(io::Error::other)
+        })
+    }
+
+    /// Hands a vote to the disk, and stops the election timer until `done` is called.
+    fn write_vote(&self, vote: &Vote, done: Done) -> Result<(), WriteError> {
+        let bytes = encode_vote(vote).into();
+        let Some(node) = &self.node else { return self.db.save_vote_then(bytes, done) };
+        let (election, runtime) = (Arc::clone(&node.election), Handle::current());
+        let began = Instant::now();
+        election.begin_vote();
+        let done = move |result| {
+            // The disk's thread must read the same clock.
+            let _runtime = runtime.enter();
+            election.end_vote(began.elapsed(), Instant::now());
+            done(result);
+        };
+        self.db.save_vote_then(bytes, Box::new(done))
+    }
+
+    /// Returns the last vote and entry that other nodes may know of. They may not be synced yet,
     /// which is safe: overstating the disk state only makes peers stricter.
     pub(crate) fn disk_state(&self) -> io::Result<DiskState> {
-        let vote = self.vote()?.map(|vote| vote.leader_id);
+        let vote = self.vote()?.map(|vote| vote.leader_id).max(*self.candidacy.lock());
         for _ in 0..LAST_READS_MAX {
             let last = self.last_log_id()?;
             // No last entry although the log is not empty: it was removed between the two reads.
@@ -100,7 +171,7 @@ impl LogStore {
 
     /// Returns the ledger's acknowledgements if they have changed since they were last persisted.
     fn unwritten(&self) -> Option<(Note, Bytes)> {
-        let boot = self.boot.as_ref().and_then(Weak::upgrade)?;
+        let boot = self.node.as_ref()?.boot.upgrade()?;
         Some((Note::Acknowledged, boot.ledger.take_unpersisted()?))
     }
 
@@ -184,6 +255,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        if let Some(node) = self.node.as_ref().filter(|node| node.id == vote.leader_id.node_id) {
+            if !vote.committed {
+                let (writing, written) = oneshot::channel();
+                *self.candidacy.lock() = Some(vote.leader_id);
+                *node.own_vote.lock() = Some(written);
+                self.write_vote(vote, Box::new(|_| drop(writing))).map_err(io::Error::other)?;
+                // openraft acknowledges all earlier entries when this returns.
+                let Some(last) = self.db.appended().0 else { return Ok(()) };
+                return entries_synced(&self.db, last).await;
+            }
+            // This node has won. It does nothing as leader before its vote is on the disk: if that
+            // write has failed, so does the one below.
+            let written = node.own_vote.lock().take();
+            if let Some(written) = written {
+                let _ = written.await;
+            }
+        }
         // The committed flag binds this node to nothing that the vote itself does not, so a restart
         // may forget it. Syncing it would make a new leader's first entry wait for two more syncs,
         // the leader's and the followers'.
@@ -192,7 +280,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             *self.elected.lock() = Some(vote.leader_id);
             return Ok(());
         }
-        synced(|done| self.db.save_vote_then(encode_vote(vote).into(), done)).await
+        synced(|done| self.write_vote(vote, done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -233,21 +321,28 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        // Commits to the state are not synced, but the purge is. Without the flush, a power cut
-        // could leave the state behind the purged log. The entries in between would be lost, and
-        // the node would not start.
-        blocking(|| {
-            self.state.flush().map_err(io::Error::other)?;
-            if let Some(backlog) = &self.backlog {
-                backlog.before_purge(log_id);
+        // A snapshot that replaces the log must take effect before the next entries are appended.
+        match &self.node {
+            Some(node) if blocking(|| holds(&self.db, log_id))? => {
+                node.purge_upto.send_replace(Some(log_id));
+                Ok(())
             }
-            self.db.purge(log_id.index, marker(&log_id)).map_err(io::Error::other)
-        })
+            _ => self.purge_now(log_id),
+        }
     }
 }
 
+/// Waits until every entry up to `index` is on disk.
+pub(crate) async fn entries_synced(log: &LogDb, index: u64) -> io::Result<()> {
+    synced(|done| {
+        log.when_synced(index, done);
+        Ok(())
+    })
+    .await
+}
+
 /// Starts a write and waits until it is on disk.
-pub(crate) async fn synced(start: impl FnOnce(Done) -> Result<(), WriteError>) -> io::Result<()> {
+async fn synced(start: impl FnOnce(Done) -> Result<(), WriteError>) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     let done: Done = Box::new(move |result| {
         // The receiver is gone when Raft is stopping.

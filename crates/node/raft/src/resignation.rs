@@ -4,7 +4,7 @@
 //! as after a crash. That needs no disk, no log entry and no help from openraft's core, which may
 //! be blocked on the disk and keep reporting that it leads.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
@@ -13,6 +13,8 @@ use tokio::sync::watch;
 pub(crate) struct Resignation {
     /// The term in which this node is silent.
     term: watch::Sender<Option<u64>>,
+    /// The term in which this node is silent because it has no majority, or zero. It still leads.
+    paused: AtomicU64,
     is_on_probation: AtomicBool,
 }
 
@@ -30,6 +32,16 @@ impl Resignation {
     /// Returns whether this node has resigned in a term.
     pub(crate) fn covers(&self, term: u64) -> bool {
         *self.term.borrow() == Some(term)
+    }
+
+    /// Stops the messages of a term's leadership, or with `None` allows them again.
+    pub(crate) fn pause(&self, term: Option<u64>) {
+        self.paused.store(term.unwrap_or(0), Ordering::SeqCst);
+    }
+
+    /// Returns whether the leadership of a term must send nothing.
+    pub(crate) fn is_silent(&self, term: u64) -> bool {
+        self.covers(term) || self.paused.load(Ordering::SeqCst) == term
     }
 
     /// Returns a receiver that is notified when this node resigns or withdraws its resignation.

@@ -25,7 +25,7 @@ use twinkeep_storage::{LogDb, StateDb};
 use crate::blocking::blocking;
 use crate::changes::{Changes, Touched};
 use crate::codec::Applied;
-use crate::log_store::synced;
+use crate::log_store::entries_synced;
 use crate::replication::Replication;
 use crate::roster::Roster;
 use crate::signing::{CommandSigner, current_key};
@@ -163,12 +163,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 run.push(entry?);
             }
             let Some((last, _)) = run.last() else { return Ok(()) };
-            let last = last.log_id.index;
-            let wait = |done| {
-                self.log.when_synced(last, done);
-                Ok(())
-            };
-            synced(wait).await?;
+            entries_synced(&self.log, last.log_id.index).await?;
             blocking(|| self.apply_run(run)).map_err(io::Error::other)?;
         }
     }

@@ -18,6 +18,8 @@ pub const HEARTBEAT: Duration = ms(50);
 /// The same for a learner that responds. Below an election lease, since a voter that is recorded as
 /// a learner counts in quorums until the membership has followed.
 pub(crate) const LEARNER_HEARTBEAT: Duration = ms(200);
+/// Time between the campaigns of two voters: enough for a message between data nodes.
+pub(crate) const CAMPAIGN_STEP: Duration = ms(40);
 /// Length of a sync lease, from the sending of a heartbeat that a majority acknowledged.
 pub const SYNC_LEASE: Duration = ms(250);
 /// Silence after which a voter, and a zone whose voters are all silent, is not waited for. Measured
@@ -32,16 +34,11 @@ pub(crate) const TRANSFER_WINDOW: Duration = ms(2_000);
 pub struct Timing {
     /// The profile that they derive from.
     pub profile: TimingProfile,
-    /// Shortest wait for an election after the election lease, and the limit for a vote request.
+    /// How long the target of a transfer waits until it has synced the leader's log.
     pub election_min: Duration,
-    /// Longest wait for an election, and the election lease: a voter that hears a leader refuses
-    /// candidates for this long.
+    /// The election lease: a voter that hears a leader refuses candidates for this long.
     pub election_max: Duration,
-    /// Silence after which a voter gets an HTTP/2 ping, and its time to respond.
-    pub voter_ping: Duration,
-    /// The same for a learner.
-    pub learner_ping: Duration,
-    /// Limit for a new connection, including TLS, and for a `Hello`.
+    /// Limit for a new connection, including TLS, for a `Hello`, and for an HTTP/2 ping.
     pub connect: Duration,
     /// Time allowed for a request that a peer can respond to at once.
     pub(crate) exchange: Duration,
@@ -64,8 +61,6 @@ impl Timing {
         profile: TimingProfile::Default,
         election_min: ms(150),
         election_max: ms(300),
-        voter_ping: ms(60),
-        learner_ping: ms(500),
         connect: ms(1_000),
         exchange: ms(100),
         first_response: ms(50),
@@ -79,9 +74,6 @@ impl Timing {
         profile: TimingProfile::WideArea,
         election_min: ms(500),
         election_max: ms(900),
-        // A ping may queue behind several round trips' worth of entries or snapshot data.
-        voter_ping: ms(1_000),
-        learner_ping: ms(2_000),
         connect: ms(2_000),
         exchange: ms(300),
         first_response: ms(300),
@@ -116,9 +108,16 @@ impl Timing {
         2 * self.exchange
     }
 
-    /// How long the witness remembers that it refused a candidate with a shorter log.
-    pub(crate) fn refusal_memory(&self) -> Duration {
-        2 * self.failover
+    /// Silence after which a connection with a call in flight gets an HTTP/2 ping.
+    pub(crate) fn ping_interval(&self) -> Duration {
+        self.connect / 2
+    }
+
+    /// Time within which a call on a dead connection fails. A shorter time would close the
+    /// connections of a starved process, which would then spend its share on TLS handshakes.
+    #[must_use]
+    pub fn dead_connection(&self) -> Duration {
+        self.ping_interval() + self.connect
     }
 
     /// How long a node that is catching up goes without a leader before it repeats its boot
@@ -161,16 +160,14 @@ impl Timing {
     }
 
     /// Without these, a node at the profile's longest round trip would count as down.
-    fn liveness(&self) -> [Rule; 11] {
+    fn liveness(&self) -> [Rule; 9] {
         let trip = self.profile.round_trip_max();
         // The age of the newest acknowledged heartbeat, just before the next acknowledgement.
         let age = HEARTBEAT + 2 * trip;
-        // The election lease and timeout, then pre-vote, vote, first commit and a read index.
-        let failover = 2 * self.election_max + 5 * trip;
+        // The election lease and four turns, then pre-vote, vote, first commit and a read index.
+        let failover = self.election_max + 4 * CAMPAIGN_STEP + 5 * trip;
         let freshness = self.profile.freshness_lease_min();
         [
-            (self.election_min * 3 / 4, trip, "a vote needs a round trip"),
-            (self.voter_ping.min(self.learner_ping), trip, "a ping needs a round trip"),
             (self.exchange.min(self.first_response), trip, "a response needs a round trip"),
             (SYNC_LEASE, trip, "a sync lease must outlast a round trip"),
             (self.connect, 3 * trip, "TCP, TLS and a request need three round trips"),
@@ -220,6 +217,6 @@ mod tests {
     #[test]
     fn default_timers_do_not_support_wide_area_round_trips() {
         let timing = Timing { profile: TimingProfile::WideArea, ..Timing::DEFAULT };
-        assert_eq!(timing.violation(), Some("a vote needs a round trip"));
+        assert_eq!(timing.violation(), Some("a response needs a round trip"));
     }
 }

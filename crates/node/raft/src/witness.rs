@@ -1,130 +1,38 @@
-//! The witness's watchdog: decides when the witness, which normally never leads, must campaign.
+//! What the witness does when it leads.
 //!
-//! The witness votes and stores the log, but its election timer is disabled. However, if the two
-//! zones are partitioned and the witness reaches both, it may be the only node with the newest
-//! entries after the leader's zone fails. No other node can win then. So the witness campaigns
-//!
-//! - as soon as its election lease has expired, if it recently rejected a data node whose log was
-//!   shorter than its own: that node cannot win, and the witness can;
-//! - otherwise after twice the sum of the lease and the longest election timeout, by which time any
-//!   data node that can win has won.
-//!
-//! It uses pre-vote, so it never disrupts a healthy leader. As leader it serves no clients: it
-//! brings a data node up to date and transfers leadership.
+//! The witness votes and stores the log. If the two zones are partitioned and it reaches both, it
+//! may be the only node with the newest entries after the leader's zone fails. No other node can
+//! win then, so data nodes vote for a witness that has a longer log than theirs. As leader it
+//! serves no clients: it brings a data node up to date and transfers leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until, timeout_at};
-use twinkeep_core::control::{Guarantee, is_off};
+use tokio::time::{Instant, timeout_at};
 use twinkeep_core::name::ZoneName;
 
-use crate::boot::Boot;
-use crate::observe::{observe, raft_leads};
+use crate::observe::{observe, raft_leads, until_raft_leads};
 use crate::roster::Roster;
 use crate::state_machine::Raft;
 use crate::timing::Timing;
 use crate::transport::PeerLinks;
-use crate::types::TypeConfig;
 
-/// When this node last rejected a candidate for a shorter log.
-#[derive(Default)]
-pub(crate) struct Refusals {
-    last: Mutex<Option<Instant>>,
-    fresh: Notify,
-}
-
-impl Refusals {
-    /// Inspects this node's response to a data node's vote or pre-vote request.
-    pub(crate) fn note(
-        &self,
-        request: &VoteRequest<TypeConfig>,
-        response: &VoteResponse<TypeConfig>,
-    ) {
-        if !response.vote_granted && request.last_log_id < response.last_log_id {
-            *self.last.lock() = Some(Instant::now());
-            self.fresh.notify_one();
-        }
-    }
-
-    fn is_fresh(&self, now: Instant, timing: &Timing) -> bool {
-        self.last
-            .lock()
-            .is_some_and(|at| now.saturating_duration_since(at) <= timing.refusal_memory())
-    }
-}
-
-/// Starts elections and transfers leadership on the witness.
-pub(crate) struct Watchdog {
+/// Transfers each leadership of the witness to a data node.
+pub(crate) struct Handover {
     pub(crate) raft: Raft,
     pub(crate) roster: Arc<Roster>,
-    pub(crate) refusals: Arc<Refusals>,
-    pub(crate) boot: Arc<Boot>,
     pub(crate) links: Arc<PeerLinks>,
     pub(crate) timing: Timing,
 }
 
-impl Watchdog {
+impl Handover {
     /// Runs until Raft stops.
     pub(crate) async fn run(self) {
-        while let Some(last_heard) = self.last_heard().await {
-            if raft_leads(&self.raft) {
-                self.transfer_leadership().await;
-                continue;
-            }
-            let now = Instant::now();
-            let refused_shorter = self.refusals.is_fresh(now, &self.timing);
-            let due = match self.links.resignation.is_on_probation() {
-                true => last_heard + self.timing.last_resort(),
-                false => due(last_heard, self.timing.election_max, refused_shorter),
-            };
-            if due > now {
-                self.wait(due).await;
-                continue;
-            }
-            if self.may_campaign() {
-                tracing::info!("the witness is starting an election");
-                if self.raft.trigger().elect(true).await.is_err() {
-                    return;
-                }
-            }
-            // One round of pre-vote and vote fits into a lease. No writes are served while the
-            // witness leads, so it transfers leadership at once.
-            tokio::select! {
-                () = self.wait(now + self.timing.election_max) => {}
-                () = self.until_leader() => {}
-            }
+        while until_raft_leads(&self.raft).await {
+            self.transfer_leadership().await;
         }
-    }
-
-    /// Returns when this node last heard from a leader or voted; `None` once Raft has stopped.
-    async fn last_heard(&self) -> Option<Instant> {
-        let silence = self
-            .raft
-            .with_raft_state(|state| state.vote_last_modified().map(|at| at.elapsed()))
-            .await
-            .ok()?;
-        Some(Instant::now() - silence.unwrap_or_default())
-    }
-
-    /// Waits until `until`, or until a new rejection may have moved the election earlier.
-    async fn wait(&self, until: Instant) {
-        tokio::select! {
-            () = sleep_until(until) => {}
-            () = self.refusals.fresh.notified() => {}
-        }
-    }
-
-    fn may_campaign(&self) -> bool {
-        let is_voter = observe(&self.raft, |metrics| {
-            metrics.membership_config.voter_ids().any(|node| node == metrics.id)
-        });
-        is_voter && self.boot.may_campaign() && !is_off(Guarantee::Watchdog)
     }
 
     /// Brings a data node up to date and transfers leadership to it.
@@ -144,11 +52,6 @@ impl Watchdog {
                 return;
             }
         }
-    }
-
-    async fn until_leader(&self) {
-        let mut metrics = self.raft.metrics();
-        while !raft_leads(&self.raft) && metrics.changed().await.is_ok() {}
     }
 
     async fn until_not_leader(&self) {
@@ -217,46 +120,9 @@ fn choose(
     ready.next().filter(|_| led_for >= wait).map(|voter| voter.node)
 }
 
-/// Returns when the witness may campaign.
-fn due(last_heard: Instant, lease: Duration, refused_shorter: bool) -> Instant {
-    // The longest election timeout equals the lease.
-    last_heard + if refused_shorter { lease } else { 2 * (lease + lease) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LeaderId, LogId, Vote};
-
-    fn id(index: u64) -> Option<LogId> {
-        Some(LogId::new(LeaderId { term: 1, node_id: 1 }, index))
-    }
-
-    fn noted(asked: Option<LogId>, own: Option<LogId>, granted: bool) -> bool {
-        let refusals = Refusals::default();
-        let request = VoteRequest::new(Vote::new(2, 1), asked);
-        refusals.note(&request, &VoteResponse::new(Vote::new(1, 1), own, granted));
-        refusals.is_fresh(Instant::now(), &Timing::DEFAULT)
-    }
-
-    #[test]
-    fn only_a_refusal_for_a_shorter_log_counts() {
-        assert!(noted(id(3), id(4), false));
-        assert!(noted(None, id(4), false));
-        assert!(!noted(id(4), id(4), false));
-        assert!(!noted(id(5), id(4), false));
-        assert!(!noted(id(3), id(4), true));
-    }
-
-    #[test]
-    fn a_refusal_is_forgotten_after_two_seconds() {
-        let refusals = Refusals::default();
-        let request = VoteRequest::new(Vote::new(2, 1), id(3));
-        refusals.note(&request, &VoteResponse::new(Vote::new(1, 1), id(4), false));
-        let now = Instant::now();
-        assert!(refusals.is_fresh(now + Duration::from_millis(1_900), &Timing::DEFAULT));
-        assert!(!refusals.is_fresh(now + Duration::from_millis(2_100), &Timing::DEFAULT));
-    }
 
     #[test]
     fn leadership_goes_to_the_zone_that_forms_a_majority_with_the_witness() {
@@ -278,12 +144,5 @@ mod tests {
         // One node is left in each zone: they can only win together.
         assert_eq!(chosen([ready, down, ready, down], 0), None);
         assert_eq!(chosen([ready, down, ready, down], 150), Some(1));
-    }
-
-    #[test]
-    fn the_witness_waits_for_the_lease_or_for_every_data_node_to_have_tried() {
-        let (now, lease) = (Instant::now(), Duration::from_millis(300));
-        assert_eq!(due(now, lease, true), now + Duration::from_millis(300));
-        assert_eq!(due(now, lease, false), now + Duration::from_millis(1_200));
     }
 }

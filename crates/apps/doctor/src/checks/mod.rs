@@ -287,14 +287,12 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
 /// Judges a disk by the timers of any node: the heartbeat interval is the same on all.
 fn disk_findings(id: u64, machine: &Machine, timers: &NodeReport) -> Vec<Finding> {
     let mut found = Vec::new();
-    // A vote response waits for one sync, and a write for two.
     let sync_max_us = 2 * timers.heartbeat_ms * 1000;
     if machine.log_syncs >= P99_SAMPLES_MIN && machine.log_sync_p99_us > sync_max_us {
-        let (p99, max, election) =
-            (machine.log_sync_p99_us / 1000, sync_max_us / 1000, timers.election_min_ms);
+        let (p99, max) = (machine.log_sync_p99_us / 1000, sync_max_us / 1000);
         let text = format!(
-            "the disk of node {id} is too slow for the Raft timeouts: p99 log sync latency is \
-             {p99} ms or more, over the limit of {max} ms; the election timeout is {election} ms"
+            "the disk of node {id} is slow, which delays writes: p99 log sync latency is {p99} ms \
+             or more, over the limit of {max} ms"
         );
         found.push(
             warning(

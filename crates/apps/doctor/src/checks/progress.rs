@@ -8,14 +8,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Survey { disks, lagging, .. } = &facts.survey;
     let disks = disks.iter().map(|(node, disk)| match disk {
         Disk::Hung => (node, "has a disk that hangs, so it cannot store writes or serve calls"),
-        _ => (node, "has a disk that is too slow for the Raft timeouts"),
+        _ => (node, "has a slow disk, which delays writes and elections"),
     });
     let is_up = |id: &&u64| facts.nodes.iter().any(|node| node.id == **id && node.counts());
     let lagging = lagging.iter().filter(is_up).map(|node| (node, "does not keep up with writes"));
     let slow = disks.chain(lagging).map(|(node, text)| {
-        let action = "check its disk, CPU and network; if most disks stay slow, `twinkeep cluster \
-                      set-timing wide-area` gives elections more time";
-        let remedy = Remedy::from(action).see("runbook.md", "node-slow");
+        let remedy = Remedy::from("check its disk, CPU and network").see("runbook.md", "node-slow");
         warning("node-slow", text, remedy).with_subject(*node)
     });
     links(facts).into_iter().chain(slow).collect()

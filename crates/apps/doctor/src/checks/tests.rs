@@ -57,7 +57,6 @@ fn own() -> NodeReport {
         audit_unlimited: false,
         callers_without_default_instance: Vec::new(),
         heartbeat_ms: 50,
-        election_min_ms: 150,
         timing_profile: TimingProfile::Default,
         machine: healthy_machine(),
         peers: (1..=5).map(|id| peer(id, "1.0.0")).collect(),

@@ -25,7 +25,7 @@ fn pending_restart(facts: &Facts, node: &Node) -> Option<Finding> {
         warning(
             "timing-restart",
             format!("still runs the {running} timing profile, but the cluster's is {wanted}"),
-            "remove any `node.timing-profile` and restart the node; with several, wait until each \
+            "restart the node; with several, wait until each \
              is unsealed before restarting the next, and restart the leader last",
         )
         .with_subject(id),

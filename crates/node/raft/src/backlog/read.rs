@@ -81,7 +81,7 @@ pub(super) fn applied_in_log(log: &LogDb, state: &StateDb) -> io::Result<Option<
 }
 
 /// Tells whether the log holds the entry with exactly this id.
-pub(super) fn holds(log: &LogDb, id: LogId) -> io::Result<bool> {
+pub(crate) fn holds(log: &LogDb, id: LogId) -> io::Result<bool> {
     Ok(log_entries(log, id.index, id.index, 1)?.first().is_some_and(|entry| entry.log_id == id))
 }
 

@@ -25,8 +25,6 @@ use crate::types::{Contact, StoredMembership};
 
 /// Pause between two attempts to reach a peer that does not respond.
 const RETRY: Duration = Duration::from_millis(20);
-/// Time without a response after which every other attempt uses [`Purpose::Distant`].
-const DISTANT_AFTER: Duration = Duration::from_secs(2);
 /// How often the handshake re-evaluates its progress, such as whether the log has reached the
 /// floor.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -318,7 +316,6 @@ impl Shared {
         if self.boot.enter(phase.clone()) {
             tracing::info!(?phase, after = ?self.opened.elapsed(), "boot handshake");
         }
-        self.update_campaigning();
     }
 
     /// Returns the newest membership in this node's log; `None` once Raft has stopped.
@@ -338,27 +335,18 @@ impl Shared {
     ) -> PeerResponse {
         sleep(after).await;
         let peer = self.links.peer(node, contact.as_ref());
-        let (began, limit) = (Instant::now(), self.config.timing.handshake_attempt());
-        let mut purpose = Purpose::Votes;
+        let limit = self.config.timing.handshake_attempt();
         loop {
-            if let Ok(Some(response)) = timeout(limit, self.announce(&peer, purpose)).await {
+            if let Ok(Some(response)) = timeout(limit, self.announce(&peer)).await {
                 return response;
             }
-            purpose = match purpose {
-                Purpose::Votes if began.elapsed() > DISTANT_AFTER => Purpose::Distant,
-                _ => Purpose::Votes,
-            };
             sleep(RETRY).await;
         }
     }
 
     /// Announces this start to a peer. Returns `None` if the response is missing or malformed.
-    async fn announce(
-        &self,
-        peer: &crate::transport::Peer,
-        purpose: Purpose,
-    ) -> Option<PeerResponse> {
-        let (mut client, header) = peer.client(purpose).ok()?;
+    async fn announce(&self, peer: &crate::transport::Peer) -> Option<PeerResponse> {
+        let (mut client, header) = peer.client(Purpose::Votes).ok()?;
         let (node, me) = (peer.node(), self.me.node.get());
         let start = start_out(me, &self.boot.ledger.own());
         let request = pb::AnnounceStartRequest { header: Some(header), start: Some(start) };

@@ -119,7 +119,7 @@ impl Ledger {
         Self { me, inner: Mutex::new(inner), generation, encoded_starts, halted: Notify::new() }
     }
 
-    pub(super) fn me(&self) -> u64 {
+    pub(crate) fn me(&self) -> u64 {
         self.me
     }
 

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use twinkeep_core::topology::NodeRole;
 
 use super::Shared;
 use super::visibility::Stored;
@@ -74,19 +73,7 @@ impl Shared {
             let _ = timeout_at(deadline, self.end_sync_leases()).await;
         }
         self.draining.store(true, Ordering::SeqCst);
-        self.update_campaigning();
         timeout_at(deadline, self.transfer_leadership()).await.map_err(|_| StillLeader)
-    }
-
-    /// Enables or disables campaigning according to this node's role and state. Called after each
-    /// change of those; the lock ensures that the last call sees all changes.
-    pub(crate) fn update_campaigning(&self) {
-        let _turn = self.campaigning_lock.lock();
-        let may_campaign = self.role == NodeRole::Data
-            && !self.draining()
-            && !self.defers_elections.load(Ordering::SeqCst)
-            && self.boot.may_campaign();
-        self.raft.runtime_config().elect(may_campaign);
     }
 
     /// Resigns each halted leadership of this node, one that counted entries which a voter has

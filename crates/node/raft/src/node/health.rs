@@ -56,8 +56,6 @@ impl DiskHistory {
 impl Shared {
     /// Times a sync of the log at intervals, until the log fails.
     pub(super) async fn probe_disk(self: Arc<Self>) {
-        // A vote is synced before it is sent, and needs the rest of its limit for the round trip.
-        let vote_timeout = self.config.timing.election_min * 3 / 4;
         loop {
             sleep(PROBE_INTERVAL).await;
             let began = Instant::now();
@@ -72,7 +70,7 @@ impl Shared {
             if self.disk.save_notes_then(Vec::new(), done).is_err() || synced.await.is_err() {
                 return;
             }
-            self.disk_history.lock().note_sync(began.elapsed() > vote_timeout);
+            self.disk_history.lock().note_sync(began.elapsed() > self.config.timing.exchange);
         }
     }
 

@@ -1,10 +1,9 @@
 //! Leader placement: keeps leadership out of a drained zone and returns it to the preferred zone.
 //!
-//! Leadership moves only by transfer, to a data node that has the log and responds. Election timers
-//! are the same in all zones: a shorter timer would favor a node by disrupting healthy leaders.
+//! Leadership moves only by transfer, to a data node that has the log and responds. The election
+//! timeout is the same in all zones: a shorter one would favor a node by disrupting healthy leaders.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -17,7 +16,7 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use super::Shared;
 use crate::observe::{observe, while_learner};
 use crate::replication::Applied;
-use crate::zones::{CampaignPolicy, Candidate, FailBack, Observation, Progress, ready};
+use crate::zones::{Candidate, FailBack, Observation, Progress, ready};
 
 /// How often a data node compares the current leader with the desired placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +27,6 @@ impl Shared {
     /// Enforces the leader placement for as long as Raft runs.
     pub(super) async fn manage_leadership(self: Arc<Self>) {
         let mut fail_back = FailBack::new(self.config.fail_back_after);
-        let mut campaign_policy = CampaignPolicy::default();
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             sleep(POLL_INTERVAL).await;
             // A learner neither leads nor campaigns, and polling would only wake it.
@@ -42,14 +40,6 @@ impl Shared {
             let Applied { leadership, mode, .. } = applied;
             let leader = self.leader();
             let is_drained = self.own_zone().is_some_and(|zone| leadership.is_drained(&zone));
-            let defers_for = match self.links.resignation.is_on_probation() {
-                true => Some(self.config.timing.last_resort()),
-                false => is_drained.then_some(self.config.timing.failover),
-            };
-            let may_campaign = campaign_policy.poll(defers_for, leader.is_some(), Instant::now());
-            if self.defers_elections.swap(!may_campaign, Ordering::SeqCst) == may_campaign {
-                self.update_campaigning();
-            }
             let leader_zone = leader.and_then(|leader| self.zone_of(leader));
             let successor = self.preferred_successor(&leadership, &mode);
             let observation = Observation {
@@ -102,7 +92,7 @@ impl Shared {
         let handed_over = async { while self.leads() && metrics.changed().await.is_ok() {} };
         // No heartbeats are sent meanwhile: if the successor does not take over, others call an
         // election.
-        timeout(self.config.timing.failover, handed_over).await.is_ok()
+        timeout(self.config.timing.failover, handed_over).await.is_ok() || !self.leads()
     }
 
     /// Returns the other voting data nodes, as this leader sees them; empty on a follower.
@@ -140,7 +130,7 @@ impl Shared {
         self.zone_of(self.me.node.get())
     }
 
-    fn zone_of(&self, node: u64) -> Option<ZoneName> {
+    pub(super) fn zone_of(&self, node: u64) -> Option<ZoneName> {
         Some(self.roster.active(node)?.placement.zone)
     }
 

@@ -5,6 +5,7 @@
 //! the [`zone_gate`].
 
 mod barrier;
+mod campaign;
 mod clock;
 mod drain;
 mod fatal;
@@ -65,8 +66,10 @@ use crate::boot::Boot;
 use crate::changes::Changes;
 use crate::config::Config;
 use crate::confirmations::{Confirmations, SyncedIndex};
+use crate::election::Election;
 use crate::freshness::{self, Freshness, Granted};
 use crate::lease::{Lease, Leases};
+use crate::log_store::LogStore;
 use crate::observe::{observe, raft_leads, until_raft_leads};
 use crate::recovery::LogEnd;
 use crate::replication::Replication;
@@ -76,7 +79,6 @@ use crate::snapshot::{Snapshots, UnusableSnapshot};
 use crate::state_machine::Raft;
 use crate::timing::LEARNER_HEARTBEAT;
 use crate::transport::{NodeIdentity, Peer, PeerLinks, PeerServer, Transport, membership_out};
-use crate::witness::Refusals;
 use crate::zones::ProgressMonitor;
 
 /// How long the leader works on a batch that a peer forwarded; the peer's own deadline is shorter.
@@ -122,8 +124,9 @@ pub(crate) struct Shared {
     pub(crate) verifier: Arc<dyn SignatureVerifier>,
     /// What this node trusts before it has any state.
     pub(crate) trust: Trust,
-    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) election: Arc<Election>,
     pub(crate) boot: Arc<Boot>,
+    log: LogStore,
     /// The last applied entry; closes when the state machine is gone.
     applied: watch::Receiver<Option<u64>>,
     changes: Arc<Changes>,
@@ -150,7 +153,6 @@ pub(crate) struct Shared {
     pub(crate) report: Mutex<bytes::Bytes>,
     /// When clock skew was last logged, by this node's wall clock.
     skew_logged_ms: AtomicU64,
-    heard: Mutex<Option<(u64, Instant)>>,
     /// When this learner last asked the leader to flush new entries. Locked during the request.
     last_flush_request: tokio::sync::Mutex<Option<Instant>>,
     /// The successor that was prepared for a leadership transfer.
@@ -158,10 +160,6 @@ pub(crate) struct Shared {
     draining: AtomicBool,
     /// Whether Raft is being stopped, or has been.
     stopping: AtomicBool,
-    /// Whether this node leaves elections to others, since it is drained or on probation.
-    defers_elections: AtomicBool,
-    /// Held while campaigning is enabled or disabled.
-    campaigning_lock: Mutex<()>,
 }
 
 impl Shared {
@@ -171,23 +169,18 @@ impl Shared {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Records that a message from the leader `node` has arrived.
-    pub(crate) fn note_leader(&self, node: u64) {
-        *self.heard.lock() = Some((node, Instant::now()));
-    }
-
     /// Returns the current leader, which may be this node.
     ///
     /// openraft keeps naming a leader that has died, so the leader must also have been heard
     /// recently.
     pub(crate) fn leader(&self) -> Option<u64> {
-        self.leader_heard_within(2 * self.config.timing.election_max)
+        self.leader_heard_within(self.election.timeout() + self.config.timing.election_max)
     }
 
     /// Returns the leader to send requests to. A leader that has been silent for an election lease
     /// would not respond, and will soon be replaced.
     fn responsive_leader(&self) -> Option<u64> {
-        self.leader_heard_within(self.config.timing.election_max)
+        self.leader_heard_within(self.election.timeout())
     }
 
     fn leader_heard_within(&self, silence_max: Duration) -> Option<u64> {
@@ -195,20 +188,21 @@ impl Shared {
         // A healthy leader sends a learner heartbeats less often (ADR 15).
         let is_learner = self.roster.is_learner(self.me.node.get());
         let silence_max = if is_learner { silence_max + LEARNER_HEARTBEAT } else { silence_max };
-        let heard = *self.heard.lock();
+        let heard = self.election.heard();
         let is_heard =
             heard.is_some_and(|(node, at)| node == leader && at.elapsed() <= silence_max);
         let is_current = if leader == self.me.node.get() { self.leads() } else { is_heard };
         is_current.then_some(leader)
     }
 
-    /// Returns the term that this node leads in, unless it has resigned.
+    /// Returns the term that this node leads in, unless it has resigned. openraft reports a deposed
+    /// leader only once its next vote is synced.
     pub(crate) fn led_term(&self) -> Option<u64> {
         let term = observe(&self.raft, |metrics| {
             let leads = metrics.state.is_leader() && metrics.running_state.is_ok();
             leads.then_some(metrics.current_term)
         });
-        term.filter(|term| !self.links.resignation.covers(*term))
+        term.filter(|term| !self.links.resignation.covers(*term) && !self.election.is_voting())
     }
 
     /// Returns whether this node is on probation, and openraft counts it as the leader.

@@ -16,12 +16,13 @@ use crate::backlog::Backlog;
 use crate::boot::{Boot, Ledger, Start};
 use crate::config::{Config, InvalidConfig};
 use crate::confirmations::{Confirmations, SyncedIndex};
+use crate::election::Election;
 use crate::freshness::{self, Granted};
 use crate::lease::{Awake, Holder, Leases};
 use crate::snapshot_keeper;
 use crate::stores::{Opened, Stores, StoresError};
 use crate::transport::{Network, PeerLinks, Transport};
-use crate::witness::Watchdog;
+use crate::witness::Handover;
 
 /// The dependencies of a node.
 pub struct Parts {
@@ -89,7 +90,9 @@ impl Node {
             let (disk, state) = (Arc::clone(&disk), Arc::clone(&state));
             Arc::new(Backlog::open(folder, disk, state, Arc::clone(&clock)))
         });
-        let log = log.remembering(&boot).with_backlog(backlog.clone());
+        let election = Arc::new(Election::new(config.timing.election_max));
+        let log = log.of_node(&boot, Arc::clone(&election)).with_backlog(backlog.clone());
+        let purger = log.clone();
         let links = PeerLinks::new(
             me,
             Arc::clone(&wire),
@@ -115,7 +118,8 @@ impl Node {
             signer,
             verifier,
             trust,
-            refusals: Arc::default(),
+            election,
+            log: purger,
             boot,
             applied,
             changes,
@@ -135,13 +139,10 @@ impl Node {
             machine: Mutex::default(),
             report: Mutex::default(),
             skew_logged_ms: AtomicU64::new(0),
-            heard: Mutex::default(),
             last_flush_request: tokio::sync::Mutex::default(),
             successor: Mutex::default(),
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            defers_elections: AtomicBool::new(false),
-            campaigning_lock: Mutex::default(),
         });
         let granting = Arc::downgrade(&shared);
         shared.links.grant_by(move |node, response| granting.upgrade()?.grant(node, response));
@@ -161,6 +162,8 @@ impl Node {
         let meeting = Arc::clone(shared);
         tasks.spawn(async move { meeting.maintain_peer_links().await });
         tasks.spawn(Arc::clone(shared).run_boot_handshake());
+        tasks.spawn(Arc::clone(shared).campaign());
+        tasks.spawn(shared.log.clone().purge_in_background());
         tasks.spawn(Arc::clone(shared).resign_halted_leaderships());
         tasks.spawn(Arc::clone(shared).watch_progress());
         tasks.spawn(Arc::clone(shared).persist_notes());
@@ -179,10 +182,8 @@ impl Node {
             }
             NodeRole::Witness => {
                 let (raft, roster) = (shared.raft.clone(), Arc::clone(&shared.roster));
-                let refusals = Arc::clone(&shared.refusals);
-                let (boot, links) = (Arc::clone(&shared.boot), Arc::clone(&shared.links));
-                let timing = shared.config.timing;
-                tasks.spawn(Watchdog { raft, roster, refusals, boot, links, timing }.run());
+                let (links, timing) = (Arc::clone(&shared.links), shared.config.timing);
+                tasks.spawn(Handover { raft, roster, links, timing }.run());
             }
         }
     }

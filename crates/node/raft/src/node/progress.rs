@@ -22,10 +22,6 @@ use crate::zones::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// How often a voter gets a `Hello` while its disk may delay its other responses.
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// A voter whose last `Hello` response is older than this gets only the regular ones.
-const PROBE_UNTIL: Duration = Duration::from_secs(2);
 /// After a resignation that elected nobody, a leader waits this long before the next. The wait
 /// doubles up to the maximum, since no freshness lease is renewed during a resignation.
 const RETRY_MIN: Duration = Duration::from_secs(8);
@@ -52,7 +48,7 @@ impl Shared {
     pub(super) async fn watch_progress(self: Arc<Self>) {
         let (probation, commits) = (Probation::of_leader(), Timeline::default());
         let mut recovery = Recovery { probation, commits, well_since: None };
-        let (mut probed_at, mut withdrawal) = (Instant::now(), None::<Withdrawal>);
+        let mut withdrawal = None::<Withdrawal>;
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             if self.links.resignation.is_on_probation() {
                 self.poll_recovery(&mut recovery);
@@ -60,10 +56,6 @@ impl Shared {
                 return;
             }
             if let Some((term, sample)) = self.led_term().zip(self.sample()) {
-                if probed_at.elapsed() >= PROBE_INTERVAL {
-                    probed_at = Instant::now();
-                    self.probe(&sample);
-                }
                 withdrawal.take_if(|last| last.term != term);
                 let may_resign = || {
                     withdrawal.is_none_or(|last| last.at.elapsed() >= last.retry_after)
@@ -121,13 +113,12 @@ impl Shared {
         let data = peer_infos.iter().filter(|(node, _)| self.roster.is_data(**node));
         let applied_elsewhere = data.filter_map(|(_, info)| info.applied_index).max();
         // Any call that is older than this has a working connection.
-        let connected_after = self.config.timing.connect + 2 * self.config.timing.voter_ping;
+        let connected_after = self.config.timing.dead_connection();
         observe(&self.raft, |metrics| {
             let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
             let voter = |node: u64| VoterSample {
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
                 silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
-                greeted_at: peer_infos.get(&node).map(|info| info.at),
                 gets_snapshot: self.links.snapshot_call_age(node) >= Some(connected_after),
             };
             let others = metrics.membership_config.voter_ids().filter(|node| *node != metrics.id);
@@ -145,19 +136,6 @@ impl Shared {
                 voters: others.map(|node| (node, voter(node))).collect(),
             })
         })
-    }
-
-    /// Greets the voters whose responses are overdue. A voter responds to a heartbeat only after it
-    /// has synced its entries, so a slow disk would otherwise look like silence.
-    fn probe(&self, sample: &Sample) {
-        for (node, voter) in &sample.voters {
-            if voter.matched < sample.appended
-                && voter.silent_for >= Some(PROBE_INTERVAL)
-                && voter.greeted_at.is_some_and(|at| at.elapsed() < PROBE_UNTIL)
-            {
-                self.peer(*node).greet();
-            }
-        }
     }
 
     /// Returns whether the other voters are a majority with a data node that may be unsealed. They

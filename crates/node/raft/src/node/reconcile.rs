@@ -230,7 +230,6 @@ impl Shared {
                     self.links.peer(*node, None);
                 }
             }
-            self.links.redial_promoted();
             self.links.close_removed();
             sleep(POLL_INTERVAL).await;
         }

@@ -11,7 +11,6 @@ use twinkeep_core::timing::TimingProfile;
 
 use super::Shared;
 use crate::observe::observe;
-use crate::resignation::Resignation;
 use crate::timing::SILENCE_MAX;
 use crate::transport::PeerInfo;
 use crate::types::TypeConfig;
@@ -115,18 +114,26 @@ impl Shared {
     pub(super) fn status(&self) -> Status {
         let peer_infos = self.links.peer_infos();
         let leader = self.leader();
-        let assessments = self.led_term().map(|term| self.assessments(term)).unwrap_or_default();
-        let resignation = &self.links.resignation;
-        observe(&self.raft, |m| build_status(m, &peer_infos, &assessments, resignation, leader))
+        let led = self.led_term();
+        let assessments = led.map(|term| self.assessments(term)).unwrap_or_default();
+        let own = Own { led, leader, is_on_probation: self.links.resignation.is_on_probation() };
+        observe(&self.raft, |metrics| build_status(metrics, &peer_infos, &assessments, own))
     }
+}
+
+/// What this node knows of its own role, beyond openraft's metrics.
+#[derive(Clone, Copy)]
+struct Own {
+    led: Option<u64>,
+    leader: Option<u64>,
+    is_on_probation: bool,
 }
 
 fn build_status(
     metrics: &RaftMetrics<TypeConfig>,
     peer_infos: &BTreeMap<u64, PeerInfo>,
     assessments: &BTreeMap<u64, Assessment>,
-    resignation: &Resignation,
-    leader: Option<u64>,
+    Own { led, leader, is_on_probation }: Own,
 ) -> Status {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
@@ -159,10 +166,10 @@ fn build_status(
     };
     Status {
         role: match role(metrics.state) {
-            RaftRole::Leader if resignation.covers(metrics.current_term) => RaftRole::Follower,
+            RaftRole::Leader if led != Some(metrics.current_term) => RaftRole::Follower,
             role => role,
         },
-        is_on_probation: resignation.is_on_probation(),
+        is_on_probation,
         term: metrics.current_term,
         leader,
         last_index: metrics.last_log_index,

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use twinkeep_core::id::Revision;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::{Durability, Mode};
@@ -346,18 +346,24 @@ impl Shared {
             sleep(SEALED_PAUSE).await;
             return false;
         };
-        // A repeat after the timeout does no harm: a mode is proposed for a revision, and a marker
-        // only moves forward.
-        let limit = self.config.timing.failover;
-        match timeout(limit, self.write([signed])).await {
-            Ok(Ok(done)) if matches!(done.response.outcomes.as_slice(), [Outcome::Applied(_)]) => {
+        // No time limit would suit every disk, and a repeat could not overtake this entry.
+        let (term, mut status) = (self.led_term(), self.gate.status.subscribe());
+        let written = tokio::select! {
+            biased;
+            written = self.write([signed]) => Some(written),
+            _ = status.wait_for(|state| state.map(|state| state.led.term) != term) => None,
+        };
+        match written {
+            Some(Ok(done))
+                if matches!(done.response.outcomes.as_slice(), [Outcome::Applied(_)]) =>
+            {
                 return true;
             }
-            Ok(Ok(done)) => {
+            Some(Ok(done)) => {
                 tracing::debug!(outcomes = ?done.response.outcomes, "outdated internal proposal")
             }
-            Ok(Err(error)) => tracing::debug!(%error, "the internal proposal failed"),
-            Err(_) => tracing::debug!("the internal proposal timed out"),
+            Some(Err(error)) => tracing::debug!(%error, "the internal proposal failed"),
+            None => tracing::debug!("the leadership ended before the internal proposal"),
         }
         sleep(RETRY_PAUSE).await;
         false
@@ -390,8 +396,10 @@ impl Shared {
         if led.map(|led| led.term) == term {
             return false;
         }
-        let by_transfer = self.leases.was_asked_to_lead();
-        *led = term.map(|term| LeaderTerm { term, since: Instant::now(), by_transfer });
+        // A voter responds only once it has synced its vote.
+        let first_response_timeout = self.election.vote_time()
+            + self.config.timing.first_response_timeout(self.leases.was_asked_to_lead());
+        *led = term.map(|term| LeaderTerm { term, since: Instant::now(), first_response_timeout });
         true
     }
 
@@ -410,7 +418,7 @@ impl Shared {
             if is_halted {
                 None
             } else {
-                View::read(metrics, &self.roster, applied, led, &assessments, &self.config.timing)
+                View::read(metrics, &self.roster, applied, led, &assessments)
             }
         })?;
         Some(View { leased: self.leases.grants.lock().leased(Instant::now()), ..view })

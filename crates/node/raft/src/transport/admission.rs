@@ -45,7 +45,7 @@ impl Admission {
     }
 
     /// Returns the node that the certificate of a connection names.
-    pub(super) fn proven(&self, connection: &Extensions) -> Option<u64> {
+    fn proven(&self, connection: &Extensions) -> Option<u64> {
         self.wire.peer(connection).map(|node| node.get())
     }
 

@@ -20,6 +20,7 @@ use super::admission::{self, malformed};
 use super::backpressure::InFlight;
 use super::boot_checks::StartsGeneration;
 use super::{server::PeerServer, wire};
+use crate::observe::observe;
 use crate::types::{Payload, TypeConfig, Vote};
 
 /// Pause before a response that accepts no entries.
@@ -29,7 +30,6 @@ const RESPONSES_MAX: usize = 64;
 
 /// A run of entries that passed the checks.
 struct Admitted {
-    from: u64,
     request: AppendEntriesRequest<TypeConfig>,
     /// Whether the request was truncated.
     is_truncated: bool,
@@ -49,9 +49,6 @@ impl PeerServer {
             return Err(stopping());
         }
         let from = self.admission.admit(connection, message.header.as_ref())?;
-        if self.streams.is_stuck(Instant::now()) {
-            return Err(Status::unavailable("this node has not written earlier entries yet"));
-        }
         let lease = message.sync_lease;
         let header = message.header.take();
         let acknowledged = std::mem::take(&mut message.acknowledged);
@@ -62,12 +59,16 @@ impl PeerServer {
         let below = self.leader_below(&request.vote)?;
         self.check_genesis(&request)?;
         let is_truncated = self.check_memberships(&mut request)?;
+        // Now, since a response may wait for the disk. A refused leader must not delay elections.
+        if below.is_none() && observe(&self.shared.raft, |metrics| request.vote >= metrics.vote) {
+            self.shared.election.note_leader(from, Instant::now());
+        }
         // Ignore a lease from the witness, which does not know what is acknowledged. A promise that
         // a deposed leader made while it led remains valid.
         if let Some(lease) = lease.filter(|_| self.shared.roster.is_data(from)) {
             self.shared.take_lease(wire::lease_in(lease));
         }
-        Ok(Admitted { from, request, is_truncated, starts_generation, below })
+        Ok(Admitted { request, is_truncated, starts_generation, below })
     }
 
     /// Refuses a log whose first command was not signed by the key that this node pinned.
@@ -111,13 +112,6 @@ impl PeerServer {
         Ok(wire::append_response_out(response, self.shared.clock.elapsed(), start))
     }
 
-    /// Records the sender as the leader, unless this node has a higher vote.
-    fn note_leader(&self, from: u64, response: &AppendResult<TypeConfig>) {
-        if !matches!(response, Err(AppendError::HigherVote(_))) {
-            self.shared.note_leader(from);
-        }
-    }
-
     /// Handles one `AppendEntries` request.
     pub(super) async fn append(
         &self,
@@ -125,7 +119,7 @@ impl PeerServer {
         message: pb::AppendEntriesRequest,
     ) -> Result<pb::AppendEntriesResponse, Status> {
         let admitted = self.admit_append(connection, message)?;
-        let Admitted { from, request, is_truncated, starts_generation, below } = admitted;
+        let Admitted { request, is_truncated, starts_generation, below } = admitted;
         if let Some(greater) = below {
             return self.response(&Err(AppendError::HigherVote(greater)), starts_generation);
         }
@@ -135,7 +129,6 @@ impl PeerServer {
             Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
             Err(RaftError::APIError(never)) => match never {},
         };
-        self.note_leader(from, &response);
         self.response(&response, starts_generation)
     }
 
@@ -151,7 +144,6 @@ impl PeerServer {
             let raft = self.shared.raft.clone();
             // Why the request stream ended, unless the leader closed it.
             let refusal = Arc::new(Mutex::new(None));
-            let from = self.admission.proven(&connection);
             let in_flight = self.streams.open();
             let in_flight_requests = Arc::downgrade(&in_flight);
             let refused = Arc::clone(&refusal);
@@ -163,7 +155,6 @@ impl PeerServer {
                     in_flight.lock().pop_front().map(|(generation, _)| generation);
                 let response = match (response, starts_generation) {
                     (Ok(response), Some(starts_generation)) => {
-                        self.note_leader(from.unwrap_or(0), &response);
                         self.response(&response, starts_generation)
                     }
                     (Ok(_), None) => Err(Status::internal("a response without a request")),
@@ -197,7 +188,11 @@ impl PeerServer {
             async move {
                 let (server, connection, mut messages) = state?;
                 let message = messages.message().await.ok()??;
-                match server.admit_append(&connection, message) {
+                let admitted = match server.streams.is_stuck(Instant::now()) {
+                    true => Err(Status::unavailable("this node has not written earlier entries")),
+                    false => server.admit_append(&connection, message),
+                };
+                match admitted {
                     Ok(Admitted { below: Some(_), .. }) => {
                         // The response to the next heartbeat tells the leader the higher vote.
                         let status =

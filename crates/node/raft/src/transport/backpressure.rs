@@ -1,4 +1,4 @@
-//! Refuses the leader's messages while Raft has left an earlier one unanswered for too long.
+//! Refuses the leader's entries while Raft has left an earlier one unanswered for too long.
 //!
 //! A node whose disk hangs keeps running. The leader retries for as long as that lasts, and
 //! openraft would keep every attempt in memory.

@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -37,6 +36,9 @@ type Error = RPCError<TypeConfig>;
 ///
 /// Keep-alive detects dead connections much sooner; this detects a peer that is alive but stuck.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a voter may take to sync its vote. Waiting costs nothing: the next campaign does not
+/// depend on it.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl coalesce::Request for AppendEntriesRequest<TypeConfig> {
     fn has_entries(&self) -> bool {
@@ -103,8 +105,8 @@ impl Client {
 
     /// Fails while the leadership `vote` must be silent, so that the voters elect another leader.
     fn check_may_send(&self, vote: &Vote) -> Result<(), Error> {
-        if self.peer.has_resigned(vote) {
-            return Err(Unreachable::from_string("this leader has resigned").into());
+        if self.peer.is_silent(vote) {
+            return Err(Unreachable::from_string("this leader is silent").into());
         }
         Ok(self.peer.check_may_send(vote)?)
     }
@@ -117,13 +119,12 @@ impl Client {
         &self,
         kind: pb::VoteKind,
         request: VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        limit: Duration,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
         let (mut client, _) = self.peer.client(Purpose::Votes)?;
         let header = self.peer.raft_header()?;
         let call = client.request_vote(wire::vote_request_out(header, kind, &request));
-        // The voter syncs its vote first, so a slow disk needs all the time that openraft allows.
-        let response = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?.into_inner();
+        let response = self.within(RPCTypes::Vote, limit, call).await?.into_inner();
         let start = response.start;
         self.peer.count(start, &request.vote, None)?;
         let response = wire::vote_response_in(response)?;
@@ -162,7 +163,6 @@ impl Client {
                     let peer = Arc::clone(&self.peer);
                     let wakeup = peer.begin_session();
                     let rest = Coalescing::new(input, move || peer.is_learner(), wakeup);
-                    let rest = until_promoted(Arc::clone(&self.peer), rest);
                     let input = futures::stream::once(std::future::ready(first)).chain(rest);
                     self.open_session(vote, input).await?
                 }
@@ -181,11 +181,11 @@ impl Client {
         let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
         let peer = Arc::clone(&self.peer);
-        // Ends when this node is stopping or has resigned.
+        // Ends when this node is stopping or must be silent.
         let requests = input.scan((), move |(), mut request| {
             counter.fetch_add(1, Ordering::Relaxed);
             peer.raise_leader_commit(&mut request);
-            let header = peer.raft_header().ok().filter(|_| !peer.has_resigned(&vote));
+            let header = peer.raft_header().ok().filter(|_| !peer.is_silent(&vote));
             let lease = peer.grant();
             let message = header.map(|h| wire::append_out(h, &request, lease, Vec::new()));
             std::future::ready(message)
@@ -301,7 +301,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Purpose::Votes if !self.peer.needs_heartbeat() => {
                 Box::pin(async { Ok(futures::stream::empty().boxed()) })
             }
-            Purpose::Votes | Purpose::Snapshots | Purpose::Distant | Purpose::Probes => {
+            Purpose::Votes | Purpose::Snapshots | Purpose::Probes => {
                 stream_append_sequential(self, input, option)
             }
         }
@@ -310,17 +310,17 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
-        self.ask_vote(pb::VoteKind::Vote, request, &option).await
+        self.ask_vote(pb::VoteKind::Vote, request, VOTE_TIMEOUT).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
-        self.ask_vote(pb::VoteKind::PreVote, request, &option).await
+        self.ask_vote(pb::VoteKind::PreVote, request, SILENCE_MAX).await
     }
 
     async fn full_snapshot(
@@ -361,28 +361,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Error> {
         let (mut client, _) = self.peer.client(Purpose::Votes)?;
         let header = self.peer.raft_header()?;
         let returned_leases = self.peer.hand_over_returned_leases(request.from_leader());
         let call = client.transfer_leader(wire::transfer_out(header, &request, returned_leases));
-        let response = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
+        let response = self.within(RPCTypes::TransferLeader, SILENCE_MAX, call).await?;
         Ok(wire::transfer_response_in(response.into_inner(), &request)?)
     }
-}
-
-/// Ends the request stream to a learner once it is promoted. openraft then opens another session,
-/// which gets a voter's connection.
-fn until_promoted<S: Stream + Unpin>(
-    peer: Arc<Peer>,
-    mut requests: S,
-) -> impl Stream<Item = S::Item> + Unpin {
-    let keep_alive = peer.keep_alive();
-    futures::stream::poll_fn(move |cx| match peer.needs_voter_connection(keep_alive) {
-        true => Poll::Ready(None),
-        false => requests.poll_next_unpin(cx),
-    })
 }
 
 /// Classifies a failure: openraft backs off after `Unreachable`, and retries at once after

@@ -54,32 +54,17 @@ pub type Channel = BoxCloneService<http::Request<Body>, http::Response<Body>, Ca
 #[error("the connection to the peer failed")]
 pub struct CallError(#[source] pub BoxError);
 
-/// How soon a dead connection must be detected while a call is in flight.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeepAlive {
-    /// Within twice [`Timing::voter_ping`]: quorums wait for the peer.
-    Quick,
-    /// Within twice [`Timing::learner_ping`]. Quick pings would be most of a learner's messages,
-    /// and a busy learner would lose its connections to them.
-    Relaxed,
-}
-
 /// Creates and authenticates connections between nodes.
 ///
 /// An implementation must authenticate both ends: a channel connects only to `node`, and `peer`
 /// returns the owner of the connection's certificate. While a call is in flight, it must detect a
-/// dead connection within the time that its [`KeepAlive`] sets.
+/// dead connection within [`Timing::dead_connection`].
 pub trait Transport: Send + Sync + 'static {
     /// Returns a channel to a node. It connects on first use and reconnects after a failure.
     ///
     /// # Errors
     /// [`InvalidAddress`] when the address is malformed.
-    fn channel(
-        &self,
-        node: NodeId,
-        address: &str,
-        keep_alive: KeepAlive,
-    ) -> Result<Channel, InvalidAddress>;
+    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress>;
 
     /// Returns the node at the other end of an incoming connection; `None` if it is not
     /// authenticated.
@@ -95,12 +80,8 @@ pub(crate) enum Purpose {
     Entries = 1,
     /// Snapshots.
     Snapshots = 2,
-    /// The boot handshake's fallback, always with [`KeepAlive::Relaxed`]. A distant node that
-    /// missed a change of the timing profile loses its other connections to its own pings, and gets
-    /// no entries before it has finished the handshake.
-    Distant = 3,
-    /// Padded calls that test the link, also always with [`KeepAlive::Relaxed`].
-    Probes = 4,
+    /// Padded calls that test the link.
+    Probes = 3,
 }
 
 impl Purpose {
@@ -279,12 +260,6 @@ impl PeerLinks {
         Some(self.peers.lock().get(&node)?.snapshot_call.lock().upgrade()?.elapsed())
     }
 
-    /// Opens a voter's channels to nodes that were promoted. Otherwise a vote might be the first to
-    /// need them, and wait for a TLS handshake.
-    pub(crate) fn redial_promoted(&self) {
-        self.peers.lock().values().for_each(Peer::redial_if_promoted);
-    }
-
     /// Closes the channels to nodes that were removed.
     pub(crate) fn close_removed(&self) {
         self.peers.lock().retain(|node, peer| {
@@ -311,7 +286,7 @@ pub(crate) struct Peer {
     links: Weak<PeerLinks>,
     pub(super) node: u64,
     contact: Mutex<Option<Contact>>,
-    channels: Mutex<[Option<Dialled>; 5]>,
+    channels: Mutex<[Option<Dialled>; 4]>,
     reading: Mutex<Option<PeerInfo>>,
     round_trips: Mutex<RoundTrips>,
     pub(super) history: Mutex<LinkHistory>,
@@ -325,10 +300,9 @@ pub(crate) struct Peer {
     snapshot_call: Mutex<Weak<Instant>>,
 }
 
-/// A channel, and the address and keep-alive that it was created with.
+/// A channel, and the address that it was created with.
 struct Dialled {
     address: String,
-    keep_alive: KeepAlive,
     channel: Channel,
 }
 
@@ -377,12 +351,6 @@ impl Peer {
         began
     }
 
-    /// Sends an extra `Hello` over the vote channel, without waiting for the response.
-    pub(crate) fn greet(self: Arc<Self>) {
-        // `keep_warm` logs a peer that does not respond.
-        tokio::spawn(async move { drop(self.hello(Purpose::Votes).await) });
-    }
-
     /// Returns the peer's id.
     pub(crate) fn node(&self) -> u64 {
         self.node
@@ -391,31 +359,6 @@ impl Peer {
     /// Returns whether the peer is recorded as a learner.
     pub(super) fn is_learner(&self) -> bool {
         self.links.upgrade().is_some_and(|links| links.roster.is_learner(self.node))
-    }
-
-    /// Returns the keep-alive for a new connection to the peer.
-    pub(super) fn keep_alive(&self) -> KeepAlive {
-        if self.is_learner() { KeepAlive::Relaxed } else { KeepAlive::Quick }
-    }
-
-    /// Returns whether the peer was promoted since a connection with `keep_alive` was opened. A
-    /// removed learner keeps its connections: it learns of its removal through them, and gets no
-    /// new ones.
-    pub(super) fn needs_voter_connection(&self, keep_alive: KeepAlive) -> bool {
-        keep_alive == KeepAlive::Relaxed
-            && self.links.upgrade().is_some_and(|links| links.roster.is_voter(self.node))
-    }
-
-    /// Sends `Hello` over each channel that predates the peer's promotion, which redials it.
-    fn redial_if_promoted(self: &Arc<Self>) {
-        for purpose in Purpose::KEPT_WARM {
-            let dialled = self.channels.lock()[purpose as usize].as_ref().map(|d| d.keep_alive);
-            if dialled.is_some_and(|keep_alive| self.needs_voter_connection(keep_alive)) {
-                let peer = Arc::clone(self);
-                // `keep_warm` logs a peer that does not respond.
-                tokio::spawn(async move { drop(peer.hello(purpose).await) });
-            }
-        }
     }
 
     /// Returns whether the peer must get the next heartbeat. A voter gets all of them, and so does
@@ -470,9 +413,9 @@ impl Peer {
         }
     }
 
-    /// Returns whether this node has resigned the leadership `vote`.
-    pub(super) fn has_resigned(&self, vote: &Vote) -> bool {
-        self.links.upgrade().is_some_and(|links| links.resignation.covers(vote.leader_id.term))
+    /// Returns whether the leadership `vote` has resigned, or is silent for lack of a majority.
+    pub(super) fn is_silent(&self, vote: &Vote) -> bool {
+        self.links.upgrade().is_some_and(|links| links.resignation.is_silent(vote.leader_id.term))
     }
 
     /// Fails during the silent phases of a halted leadership.
@@ -524,17 +467,14 @@ impl Peer {
     ) -> Result<Channel, NoChannel> {
         let mut channels = self.channels.lock();
         let slot = &mut channels[purpose as usize];
-        let is_relaxed = matches!(purpose, Purpose::Distant | Purpose::Probes);
         if let Some(dialled) = slot
             && dialled.address == address
-            && (is_relaxed || !self.needs_voter_connection(dialled.keep_alive))
         {
             return Ok(dialled.channel.clone());
         }
         let node = NodeId::new(self.node).map_err(|_| NoChannel::NoAddress(self.node))?;
-        let keep_alive = if is_relaxed { KeepAlive::Relaxed } else { self.keep_alive() };
-        let channel = links.wire.channel(node, &address, keep_alive)?;
-        *slot = Some(Dialled { address, keep_alive, channel: channel.clone() });
+        let channel = links.wire.channel(node, &address)?;
+        *slot = Some(Dialled { address, channel: channel.clone() });
         Ok(channel)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Heartbeats and votes, entries, and snapshots each have their own channel, so that a large
 //! message never delays a heartbeat. The first two are opened early and kept warm by one `Hello` a
-//! second. While a call is in flight, HTTP/2 keep-alive closes a dead connection ([`KeepAlive`]).
+//! second. While a call is in flight, HTTP/2 keep-alive closes a dead connection.
 //! Idle connections are not pinged, since that would load every idle node. A further channel tests
 //! the link for operators (`probe`).
 //!
@@ -33,7 +33,7 @@ use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_peer_proto::v1 as pb;
 
 pub(crate) use client::Network;
-pub use links::{CallError, Channel, InvalidAddress, KeepAlive, PeerInfo, Transport};
+pub use links::{CallError, Channel, InvalidAddress, PeerInfo, Transport};
 pub(crate) use links::{Peer, PeerLinks, Purpose};
 pub(crate) use server::PeerServer;
 pub(crate) use snapshot_in::fetch as fetch_snapshot;

@@ -154,7 +154,9 @@ impl PeerService for PeerServer {
     ) -> Result<Response<pb::RequestVoteResponse>, Status> {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
+        // Leadership is never transferred to the witness, so it cannot override an election lease.
         let followed = observe(&self.shared.raft, |metrics| metrics.vote);
+        let followed = self.shared.roster.is_data(from).then_some(followed);
         let asked =
             wire::vote_request_in(&message, followed).map_err(|e| malformed(e.to_string()))?;
         admission::vote(from, &asked)?;
@@ -166,11 +168,11 @@ impl PeerService for PeerServer {
         let starts_generation = self.check_starts(message.header.as_ref())?;
         let response = match self.candidate_below(&asked)? {
             Some(response) => response,
+            None if is_pre_vote && self.shared.refuses_pre_vote(from, &asked) => {
+                return Err(Status::unavailable("this node expects another leader"));
+            }
             None => self.ask_raft(is_pre_vote, &asked).await?,
         };
-        if self.shared.roster.is_data(from) {
-            self.shared.refusals.note(&asked, &response);
-        }
         self.recheck_starts(starts_generation)?;
         let start = self.shared.boot.ledger.own().number;
         Ok(Response::new(wire::vote_response_out(&response, start)))

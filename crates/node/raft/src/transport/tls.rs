@@ -12,7 +12,7 @@ use twinkeep_net::{ConnectInfo, Connector};
 use twinkeep_pki::Identity;
 use twinkeep_pki::tls::PeerTls;
 
-use super::links::{CallError, Channel, InvalidAddress, KeepAlive, Transport};
+use super::links::{CallError, Channel, InvalidAddress, Transport};
 use crate::config::Config;
 use crate::metrics;
 use crate::timing::Timing;
@@ -50,22 +50,13 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
-    fn channel(
-        &self,
-        node: NodeId,
-        address: &str,
-        keep_alive: KeepAlive,
-    ) -> Result<Channel, InvalidAddress> {
+    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
         let invalid = || InvalidAddress(address.to_owned());
         let tls = self.tls.client(Some(node)).map_err(|_| invalid())?;
-        let ping = match keep_alive {
-            KeepAlive::Quick => self.timing.voter_ping,
-            KeepAlive::Relaxed => self.timing.learner_ping,
-        };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| invalid())?
-            .http2_keep_alive_interval(ping)
-            .keep_alive_timeout(ping)
+            .http2_keep_alive_interval(self.timing.ping_interval())
+            .keep_alive_timeout(self.timing.connect)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .http2_max_header_list_size(HEADERS_BYTES);

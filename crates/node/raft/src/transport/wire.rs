@@ -280,12 +280,12 @@ pub(super) fn vote_request_out(
 /// only once a majority holds its first entry, and that majority refuses the candidate's log.
 pub(super) fn vote_request_in(
     request: &pb::RequestVoteRequest,
-    followed: Vote,
+    followed: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
     Ok(VoteRequest {
         vote: vote_in(request.vote)?,
         last_log_id: request.last_log_id.map(log_id_in).transpose()?,
-        leadership_transfer_from: request.leadership_transfer.then_some(followed),
+        leadership_transfer_from: followed.filter(|_| request.leadership_transfer),
     })
 }
 

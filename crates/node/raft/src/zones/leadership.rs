@@ -173,38 +173,12 @@ impl FailBack {
     }
 }
 
-/// Decides whether a data node campaigns. A node that is drained or on probation does so only when
-/// no other node has won for a while.
-#[derive(Debug, Default)]
-pub(crate) struct CampaignPolicy {
-    leaderless_since: Option<Instant>,
-}
-
-impl CampaignPolicy {
-    /// Returns whether this node may campaign now. `defers_for` is how long it leaves elections to
-    /// the others, if it does.
-    pub(crate) fn poll(
-        &mut self,
-        defers_for: Option<Duration>,
-        has_leader: bool,
-        now: Instant,
-    ) -> bool {
-        if has_leader {
-            self.leaderless_since = None;
-            return defers_for.is_none();
-        }
-        let since = *self.leaderless_since.get_or_insert(now);
-        defers_for.is_none_or(|time| now - since >= time)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::timing::Timing;
 
     const SILENCE_MAX: Duration = Timing::DEFAULT.successor_silence;
-    const LAST_RESORT: Duration = Timing::DEFAULT.failover;
     const FIRST: Duration = Duration::from_secs(30);
     const TICK: Duration = Duration::from_millis(50);
 
@@ -402,17 +376,5 @@ mod tests {
         driver.now += 2 * FIRST;
         assert!(!driver.poll(Some("b"), true));
         assert_eq!(driver.away(), 30);
-    }
-
-    #[test]
-    fn node_of_a_drained_zone_campaigns_as_a_last_resort() {
-        let (mut policy, now) = (CampaignPolicy::default(), Instant::now());
-        assert!(policy.poll(None, true, now) && policy.poll(None, false, now));
-        assert!(!policy.poll(Some(LAST_RESORT), true, now));
-        assert!(!policy.poll(Some(LAST_RESORT), false, now));
-        assert!(!policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT - TICK));
-        assert!(policy.poll(Some(LAST_RESORT), false, now + LAST_RESORT));
-        assert!(!policy.poll(Some(LAST_RESORT), true, now + LAST_RESORT));
-        assert!(!policy.poll(Some(LAST_RESORT), false, now + 2 * LAST_RESORT), "timer restarts");
     }
 }

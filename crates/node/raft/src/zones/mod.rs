@@ -25,7 +25,7 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
 
 pub use durability::{DurabilityStatus, evaluate_durability};
-pub(crate) use leadership::{CampaignPolicy, Candidate, FailBack, Observation, ready, successor};
+pub(crate) use leadership::{Candidate, FailBack, Observation, ready, successor};
 pub(crate) use mode::{Change, ModeMonitor};
 pub(crate) use probation::Probation;
 pub use progress::Progress;
@@ -33,7 +33,7 @@ pub(crate) use progress::{Assessment, BEHIND_MAX, ProgressMonitor, Sample, Stall
 pub(crate) use timeline::Timeline;
 
 use crate::roster::Roster;
-use crate::timing::{SILENCE_MAX, Timing};
+use crate::timing::SILENCE_MAX;
 use crate::types::TypeConfig;
 
 /// A gap between two polls that means this process was paused. The voters' silence then proves
@@ -45,8 +45,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub(crate) struct LeaderTerm {
     pub(crate) term: u64,
     pub(crate) since: Instant,
-    /// Whether the previous leader transferred leadership.
-    pub(crate) by_transfer: bool,
+    /// How long this leader waits for a voter's first response.
+    pub(crate) first_response_timeout: Duration,
 }
 
 /// What a leader knows of the voters.
@@ -112,7 +112,6 @@ impl View {
         applied: Option<u64>,
         led: &LeaderTerm,
         assessments: &BTreeMap<u64, Assessment>,
-        timing: &Timing,
     ) -> Option<Self> {
         let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let records = roster.records();
@@ -121,12 +120,11 @@ impl View {
         let others = others.map(|node| {
             let record = records.get(&node)?;
             let assessment = assessments.get(&node).copied().unwrap_or_default();
-            let silent_for = heard.get(&node).copied().flatten().map(|at| at.elapsed());
             Some(Voter {
                 zone: record.placement.zone.clone(),
                 is_data: record.role == NodeRole::Data,
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
-                silent_for: assessment.silence(silent_for, Instant::now()),
+                silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
                 progress: assessment.progress,
             })
         });
@@ -139,7 +137,7 @@ impl View {
                 .is_some_and(|last| last.leader_id.term == metrics.current_term),
             last_index: metrics.last_log_index.unwrap_or(0),
             led_for: led.since.elapsed(),
-            first_response_timeout: timing.first_response_timeout(led.by_transfer),
+            first_response_timeout: led.first_response_timeout,
             membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
             has_lost_quorum: has_quorum(metrics) == Some(false),
             leased: Vec::new(),

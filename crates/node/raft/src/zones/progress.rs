@@ -1,7 +1,8 @@
 //! Judges the voters, and the leader itself, by how long they have lacked an entry (ADR 107).
 //!
-//! Ages use a clock that stops while this process is paused, and while no majority responds.
-//! Nobody is therefore blamed when all disks stall together.
+//! Ages use a clock that stops while this process is paused, and while no majority responds. They
+//! count from when other nodes had the entry, and every limit grows with the time that a commit
+//! takes. Nobody is therefore blamed when all disks are slow or stall together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +26,8 @@ const COMMIT_GRACE: Duration = Duration::from_secs(3);
 /// How much longer again, while the quorum needs a voter that is catching up. A witness could
 /// pretend to do so forever.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+/// The most that slow commits add to a limit: two syncs of the slowest supported disk.
+const PACE_MAX: Duration = Duration::from_secs(4);
 /// Entries that take longer than this, plus a round trip, to reach a disk are late.
 const LATE_AFTER: Duration = Duration::from_millis(250);
 /// A node is reported as slow once it was late for this long. Time in which it is not late counts
@@ -91,8 +94,6 @@ pub(crate) struct VoterSample {
     pub(crate) matched: Option<u64>,
     /// Time since the last Raft message that it acknowledged was sent; `None` before the first.
     pub(crate) silent_for: Option<Duration>,
-    /// When it last responded to a `Hello`, which needs no disk.
-    pub(crate) greeted_at: Option<Instant>,
     /// Whether it is receiving or installing a snapshot.
     pub(crate) gets_snapshot: bool,
 }
@@ -101,8 +102,6 @@ pub(crate) struct VoterSample {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Assessment {
     pub(crate) progress: Progress,
-    /// When it last responded to a `Hello` while its disk could delay its other responses.
-    greeted_at: Option<Instant>,
     /// Since when it responds. Older entries were not late through its own fault.
     responds_since: Duration,
     /// When it was last [`BEHIND_MAX`] behind while it responded.
@@ -118,13 +117,6 @@ impl Assessment {
     /// Returns whether the node's disk or link has delayed entries for a while.
     pub(crate) fn is_slow(&self) -> bool {
         self.late_for >= SLOW_AFTER
-    }
-
-    /// Shortens a voter's silence by its last `Hello` response. That does not replace a first
-    /// response to this leader.
-    pub(crate) fn silence(&self, silent_for: Option<Duration>, now: Instant) -> Option<Duration> {
-        let greeted = self.greeted_at.map(|at| now.saturating_duration_since(at));
-        silent_for.map(|silence| greeted.map_or(silence, |ago| ago.min(silence)))
     }
 
     fn note_lateness(&mut self, is_late: bool, gap: Duration) {
@@ -143,7 +135,11 @@ pub(crate) struct ProgressMonitor {
     /// The clock of all ages.
     clock: Duration,
     appends: Timeline,
+    /// The last entry that any voter has on its disk.
+    syncs: Timeline,
     commits: Timeline,
+    /// The commit index at the last poll, and how long its entries took to commit.
+    pace: (Option<u64>, Duration),
     /// The first commit index that included an entry of this leader.
     first_commit: Option<u64>,
     /// The applied index, and since when it has not advanced although it could.
@@ -158,20 +154,22 @@ pub(crate) struct ProgressMonitor {
 
 impl ProgressMonitor {
     pub(crate) fn new(timing: Timing, now: Instant) -> Self {
-        let (clock, appends, commits, first_commit, applying, overdue_for, own, voters) =
+        let (clock, appends, syncs, commits, pace, first_commit, applying, overdue_for, own) =
             Default::default();
         Self {
             timing,
             last_poll: now,
             clock,
             appends,
+            syncs,
             commits,
+            pace,
             first_commit,
             applying,
             overdue_for,
             is_commit_late: false,
             own,
-            voters,
+            voters: BTreeMap::new(),
         }
     }
 
@@ -181,17 +179,21 @@ impl ProgressMonitor {
         let gap = if sample.has_quorum { gap.min(PAUSE_MIN) } else { Duration::ZERO };
         self.clock += gap;
         self.appends.record(sample.appended, sample.appended_bytes, self.clock);
+        let synced =
+            sample.voters.values().map(|voter| voter.matched).fold(sample.synced, Ord::max);
+        self.syncs.record(synced, 0, self.clock);
         self.commits.record(sample.committed, 0, self.clock);
+        if sample.committed > self.pace.0 {
+            let took = self.appends.age_after(self.pace.0, self.clock);
+            self.pace = (sample.committed, took.min(PACE_MAX));
+        }
         if sample.has_committed_own {
             self.first_commit = self.first_commit.or(sample.committed);
         }
         self.voters.retain(|node, _| sample.voters.contains_key(node));
         for (node, voter) in &sample.voters {
             let mut assessment = self.voters.get(node).copied().unwrap_or_default();
-            if voter.matched < sample.appended {
-                assessment.greeted_at = voter.greeted_at;
-            }
-            self.assess(&mut assessment, voter, gap, now);
+            self.assess(&mut assessment, voter, gap);
             self.voters.insert(*node, assessment);
         }
         let is_late = self.appends.age_after(sample.synced, self.clock) >= self.late_after();
@@ -199,28 +201,24 @@ impl ProgressMonitor {
         self.stall(sample, gap)
     }
 
-    fn assess(&self, of: &mut Assessment, voter: &VoterSample, gap: Duration, now: Instant) {
-        let silence = of.silence(voter.silent_for, now);
-        let is_silent = silence.is_some_and(|silence| silence >= SILENCE_MAX);
-        // A voter whose disk hung before this leader was elected responds to nothing but `Hello`.
-        let is_greeted = of.greeted_at.is_some_and(|at| now - at < SILENCE_MAX * 3 / 2);
-        if is_silent || (silence.is_none() && !is_greeted) {
+    fn assess(&self, of: &mut Assessment, voter: &VoterSample, gap: Duration) {
+        let is_silent = voter.silent_for >= Some(SILENCE_MAX);
+        if is_silent || voter.silent_for.is_none() {
             of.responds_since = self.clock;
         }
         let responds_for = self.clock - of.responds_since;
         let waited = self.appends.age_after(voter.matched, self.clock);
         of.note_lateness(waited.min(responds_for) >= self.late_after(), gap);
         let behind = self.commits.age_after(voter.matched, self.clock);
-        if behind.min(responds_for) >= BEHIND_MAX {
+        let behind_max = BEHIND_MAX + self.pace.1;
+        if behind.min(responds_for) >= behind_max {
             of.lagged_at = Some(self.clock);
         }
-        let keeps_up = behind < BEHIND_MAX
+        let keeps_up = behind < behind_max
             && self.first_commit.is_some_and(|first| voter.matched >= Some(first))
             && of.lagged_at.is_none_or(|at| self.clock - at >= LAG_MEMORY);
         of.progress = match of.progress {
             _ if is_silent || behind >= self.limit(voter.matched) => Progress::LeftOut,
-            // `Hello` alone does not show that it takes entries again.
-            Progress::LeftOut if voter.silent_for >= Some(SILENCE_MAX) => Progress::LeftOut,
             _ if keeps_up => Progress::KeepingUp,
             Progress::LeftOut if self.first_commit.is_some() => Progress::LeftOut,
             _ => Progress::Lagging,
@@ -269,7 +267,7 @@ impl ProgressMonitor {
             let catches_up = of.caught_up_at.is_some_and(|at| self.clock - at < limit);
             hopeful += usize::from(voter.matched > sample.committed || catches_up);
         }
-        if waited < limit {
+        if self.syncs.age_after(sample.committed, self.clock) < limit {
             self.overdue_for = Duration::ZERO;
             return false;
         }
@@ -280,7 +278,7 @@ impl ProgressMonitor {
     /// Returns for how long a node may lack the entries after `held`.
     fn limit(&self, held: Option<u64>) -> Duration {
         let bytes = self.appends.bytes_after(held).min(ENTRY_BYTES_PER_MESSAGE as u64);
-        self.timing.progress_limit + Duration::from_secs(bytes) / BYTES_PER_SECOND
+        self.timing.progress_limit + self.pace.1 + Duration::from_secs(bytes) / BYTES_PER_SECOND
     }
 
     fn late_after(&self) -> Duration {

@@ -2,11 +2,13 @@
 //! batches.
 
 use bytes::Bytes;
+use tokio::time::sleep;
 use tonic::Code;
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::topology::Standing;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_raft::codec::encode_entry;
+use twinkeep_raft::timing::HEARTBEAT;
 use twinkeep_raft::types::{Entry, LeaderId, LogId, Membership, Payload, SignedBytes};
 use twinkeep_raft::{Contact, ProposeError};
 use twinkeep_state::command::Command;
@@ -208,6 +210,36 @@ async fn a_witness_that_makes_itself_the_only_voter_is_no_longer_followed() {
     for number in 1..=5 {
         let members = cluster.node(number).status().members;
         assert_eq!(members.iter().filter(|member| member.is_voter).count(), 5);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_of_a_refused_witness_delay_no_election() {
+    let cluster = Cluster::five(config()).await;
+    cluster.all_applied(cluster.tick(1).await).await;
+    let nodes = std::collections::BTreeMap::from([(5, Contact::new("127.0.3.5:1"))]);
+    let alone = Payload::Membership(Membership::new(vec![[5].into()], nodes).unwrap());
+    let mut requests = Vec::new();
+    for to in 1..=4 {
+        let request = claim(&cluster, 5, to, vec![alone.clone()]);
+        requests.push((cluster.client(5, to), with_known_starts(&cluster, request).await));
+    }
+    let heartbeats = async {
+        loop {
+            for (client, request) in &mut requests {
+                let _ = client.append_entries(request.clone()).await;
+                request.entries.clear();
+            }
+            sleep(HEARTBEAT).await;
+        }
+    };
+    let write = async {
+        sleep(2 * HEARTBEAT).await;
+        cluster.tick(1).await
+    };
+    tokio::select! {
+        () = heartbeats => {}
+        index = write => assert!(index > 0),
     }
 }
 

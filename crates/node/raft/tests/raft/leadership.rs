@@ -7,6 +7,8 @@ use twinkeep_core::leadership::Leadership;
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{LeadershipRecord, Record};
 use twinkeep_core::replication::Mode;
+use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_raft::timing::{HEARTBEAT, SYNC_LEASE};
 use twinkeep_raft::{Config, ProposeError};
 use twinkeep_state::command::Command;
 
@@ -139,4 +141,25 @@ async fn leadership_goes_to_the_preferred_zone_once_it_is_stable() {
     led_by(&cluster, &others(old).0).await;
     set(&cluster, old, Some(zone(new)), None).await;
     led_by(&cluster, &preferred).await;
+}
+
+/// openraft keeps a leader in its transfer until another node is elected.
+#[tokio::test(start_paused = true)]
+async fn writes_resume_when_the_only_other_data_node_is_lost_during_a_transfer() {
+    let mut cluster = Cluster::new(config());
+    cluster.bootstrap().await;
+    cluster.join(2, "b", NodeRole::Data).await;
+    cluster.join(3, "w", NodeRole::Witness).await;
+    cluster.set_standings(&[2, 3], Standing::Voter).await;
+    cluster.wait_reconciled().await;
+    sleep(Duration::from_secs(5)).await;
+    let term = cluster.node(1).status().term;
+    // A draining node refuses the transfer.
+    cluster.node(2).drain(soon()).await.unwrap();
+    let leader = cluster.node(1).clone();
+    tokio::spawn(async move { leader.step_down("test").await });
+    sleep(SYNC_LEASE + HEARTBEAT).await;
+    cluster.kill(2);
+    cluster.tick(1).await;
+    assert!(cluster.node(1).status().term > term, "the transfer had not begun");
 }

@@ -29,7 +29,7 @@ use twinkeep_net::{Connector, Limits, incoming};
 use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{Authority, Credential, Nodes, PeerTrust, PrivateKey, Validity};
-use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
+use twinkeep_raft::transport::{Channel, InvalidAddress};
 use twinkeep_raft::{
     CommandSigner, Config, Contact, Node, NodeIdentity, OpenError, Parts, Pin, ProposeError,
     Proposed, Roster, Stores, TlsTransport, Transport,
@@ -218,13 +218,8 @@ struct PartitionedTransport {
 }
 
 impl Transport for PartitionedTransport {
-    fn channel(
-        &self,
-        node: NodeId,
-        address: &str,
-        keep_alive: KeepAlive,
-    ) -> Result<Channel, InvalidAddress> {
-        self.tls.channel(node, address, keep_alive)
+    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
+        self.tls.channel(node, address)
     }
 
     fn peer(&self, connection: &Extensions) -> Option<NodeId> {

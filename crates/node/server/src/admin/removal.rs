@@ -52,9 +52,10 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
             }
             (Ok(()), Some(awaited)) if votes => ClusterError::Awaited { node, awaited },
             (Ok(()), _) => {
-                let voters = Voters::of(raft);
-                let remedy = voters.remedy_for_removing(node);
-                let Some(faults) = voters.faults_after_removing(node) else { return Ok(()) };
+                let faults = Voters::of(raft).faults_after_removing(node);
+                let Some(faults) = faults else { return Ok(()) };
+                let remedy = "fix that first, or stop the node or block it at the other nodes' \
+                              firewalls, and remove it if writes still work";
                 ClusterError::NodeNeeded { node, faults, remedy }
             }
         };
@@ -107,7 +108,7 @@ mod tests {
     use twinkeep_core::record::{NodeRecord, Record as _};
     use twinkeep_core::topology::NodeRole;
     use twinkeep_keyring::CommandVerifier;
-    use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
+    use twinkeep_raft::transport::{Channel, InvalidAddress};
     use twinkeep_raft::{Config, Contact, NodeIdentity, Parts, Roster, Stores, Transport};
     use twinkeep_state::apply::Trust;
     use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
@@ -122,12 +123,7 @@ mod tests {
     struct UnreachableWire;
 
     impl Transport for UnreachableWire {
-        fn channel(
-            &self,
-            _: NodeId,
-            address: &str,
-            _: KeepAlive,
-        ) -> Result<Channel, InvalidAddress> {
+        fn channel(&self, _: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
             Err(InvalidAddress(address.to_owned()))
         }
 

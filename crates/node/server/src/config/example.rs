@@ -27,7 +27,6 @@ pub(super) fn example_values() -> Config {
             client_listen_address: None,
             peer_listen_address: None,
             cluster_id: None,
-            timing_profile: None,
         },
         join: JoinConfig::default(),
         unseal: UnsealConfig::default(),

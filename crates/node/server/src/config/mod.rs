@@ -24,7 +24,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::{EndpointName, VpcName, VswitchName, ZoneName};
-use twinkeep_core::timing::TimingProfile;
 use twinkeep_core::topology::{NodeRole, Placement};
 use twinkeep_files::input;
 use twinkeep_files::text::from_toml;
@@ -129,9 +128,6 @@ pub(crate) struct NodeConfig {
     /// The expected cluster id, as shown by `twinkeep cluster status`. The node refuses to start on
     /// a volume that belongs to another cluster. Default: any cluster.
     pub(crate) cluster_id: Option<String>,
-    /// Overrides the cluster's timing profile on this node: `default` or `wide-area`. Only for when
-    /// no leader can be elected; see docs/reference/timing.md. Default: the cluster's profile.
-    pub(crate) timing_profile: Option<String>,
 }
 
 /// The node's role in the cluster.
@@ -471,7 +467,6 @@ impl Config {
         if let Err(error) = self.cluster_id() {
             problems.push(format!("{error:#}"));
         }
-        problems.extend(self.timing_profile().err().map(|error| format!("{error:#}")));
         if self.snapshot.every_entries == 0 {
             problems.push("snapshot.every-entries must be at least 1".to_owned());
         }
@@ -497,12 +492,6 @@ impl Config {
     /// Returns the cluster that the data folder must belong to, if one is configured.
     pub(crate) fn cluster_id(&self) -> anyhow::Result<Option<ClusterId>> {
         self.node.cluster_id.as_ref().map(|id| id.parse().context("node.cluster-id")).transpose()
-    }
-
-    /// Returns the timing profile that overrides the cluster's, if one is set.
-    pub(crate) fn timing_profile(&self) -> anyhow::Result<Option<TimingProfile>> {
-        let name = self.node.timing_profile.as_ref();
-        name.map(|name| name.parse().context("node.timing-profile")).transpose()
     }
 
     /// Returns the node's zone, network and addresses.

@@ -160,7 +160,6 @@ pub(crate) async fn assemble(
         Some(cluster) => cluster.timing_profile(),
         None => data.first_profile()?,
     };
-    let profile = config.timing_profile()?.unwrap_or(profile);
     tracing::info!(%profile, "timing profile");
     let raft_config = raft_config(config, data, profile, host.has_threads());
     let wire =

@@ -38,7 +38,6 @@ use crate::admin::removal;
 use crate::admin::root_rotation::RootRotation;
 use crate::admin::unseal::{SealCause, Unsealer};
 use crate::admin::version::Raise;
-use crate::admin::voters::Voters;
 use crate::identity::{Identity, JoinPass, PinnedPeer};
 use crate::node::possession::PossessionChecker;
 
@@ -264,7 +263,6 @@ impl ClusterControl for Cluster {
         deadline: Instant,
     ) -> Result<Committed, ClusterError> {
         let epoch = self.epoch()?;
-        let mut records = Vec::new();
         for node in nodes {
             let record = self.record(*node)?;
             let reports = self.node().health().reports;
@@ -276,13 +274,6 @@ impl ClusterControl for Cluster {
             if record.role == NodeRole::Data && *node != self.me {
                 self.possession.check(&record).await?;
             }
-            records.push(record);
-        }
-        if let Some(node) = Voters::of(self.node()).too_slow_to_promote(records) {
-            let why = "its disk is too slow, and every election would need its vote; make the disk \
-                       faster, promote a faster node with it, or run `twinkeep cluster set-timing \
-                       wide-area` and restart the nodes";
-            return Err(ClusterError::NotReady { node, why: why.into() });
         }
         self.set_standings(epoch, actor, nodes, Standing::Voter, deadline).await
     }

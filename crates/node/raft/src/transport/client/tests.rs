@@ -2,7 +2,6 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use openraft::raft::{AppendEntriesRequest, ConflictHint};
-use parking_lot::Mutex;
 use tempfile::TempDir;
 use tonic::Extensions;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
@@ -18,35 +17,15 @@ use crate::boot::{Boot, Ledger, Start};
 use crate::log_store::LogStore;
 use crate::roster::Roster;
 use crate::timing::LEARNER_HEARTBEAT;
-use crate::transport::{CallError, Channel, InvalidAddress, KeepAlive, NodeIdentity, Transport};
+use crate::transport::{Channel, InvalidAddress, NodeIdentity, Transport};
 use crate::types::{LeaderId, LogId};
 
 /// A transport that can create no channel.
 struct DeadTransport;
 
 impl Transport for DeadTransport {
-    fn channel(&self, _: NodeId, address: &str, _: KeepAlive) -> Result<Channel, InvalidAddress> {
+    fn channel(&self, _: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
         Err(InvalidAddress(address.to_owned()))
-    }
-
-    fn peer(&self, _: &Extensions) -> Option<NodeId> {
-        None
-    }
-}
-
-/// Records which channels are created. None of them responds.
-#[derive(Default)]
-struct SilentTransport(Mutex<Vec<KeepAlive>>);
-
-impl Transport for SilentTransport {
-    fn channel(
-        &self,
-        _: NodeId,
-        _: &str,
-        keep_alive: KeepAlive,
-    ) -> Result<Channel, InvalidAddress> {
-        self.0.lock().push(keep_alive);
-        Ok(Channel::new(tower::service_fn(|_| std::future::pending::<Result<_, CallError>>())))
     }
 
     fn peer(&self, _: &Extensions) -> Option<NodeId> {
@@ -120,55 +99,6 @@ async fn heartbeats_are_skipped_only_for_a_learner_that_has_just_acknowledged_on
     client.peer.note_heartbeat(Instant::now());
     record_peer(&roster, Standing::Voter);
     assert!(is_heartbeat_sent(&mut client).await, "it is about to vote");
-}
-
-#[tokio::test(start_paused = true)]
-async fn learner_that_becomes_a_voter_is_dialled_once_more() {
-    let folder = TempDir::new().unwrap();
-    let (roster, wire) =
-        (Roster::new(NodeId::FIRST, Vec::new()), Arc::new(SilentTransport::default()));
-    let (_links, client) =
-        client_with(folder.path(), Purpose::Entries, Arc::clone(&roster), wire.clone());
-    for standing in [Standing::Learner, Standing::Learner, Standing::Voter, Standing::Voter] {
-        record_peer(&roster, standing);
-        client.peer.client(Purpose::Entries).unwrap();
-    }
-    assert_eq!(*wire.0.lock(), [KeepAlive::Relaxed, KeepAlive::Quick]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn promoted_node_is_dialled_before_anything_is_sent_to_it() {
-    use KeepAlive::{Quick, Relaxed};
-    let folder = TempDir::new().unwrap();
-    let (roster, wire) =
-        (Roster::new(NodeId::FIRST, Vec::new()), Arc::new(SilentTransport::default()));
-    let (links, _client) =
-        client_with(folder.path(), Purpose::Votes, Arc::clone(&roster), wire.clone());
-    for standing in [Standing::Learner, Standing::Learner, Standing::Voter, Standing::Voter] {
-        record_peer(&roster, standing);
-        links.redial_promoted();
-        // Long before the next regular `Hello`, which would also dial.
-        sleep(Duration::from_millis(1)).await;
-    }
-    assert_eq!(*wire.0.lock(), [Relaxed, Relaxed, Quick, Quick], "for votes and for entries");
-}
-
-#[tokio::test(start_paused = true)]
-async fn session_ends_with_a_promotion_and_not_with_a_removal() {
-    use Standing::{Learner, Removed, Voter};
-    let folder = TempDir::new().unwrap();
-    let roster = Roster::new(NodeId::FIRST, Vec::new());
-    let (_links, client) =
-        client_with(folder.path(), Purpose::Entries, Arc::clone(&roster), Arc::new(DeadTransport));
-    for (from, to, goes_on) in
-        [(Learner, Voter, false), (Learner, Removed, true), (Voter, Voter, true)]
-    {
-        record_peer(&roster, from);
-        let mut requests = until_promoted(Arc::clone(&client.peer), futures::stream::repeat(()));
-        assert!(requests.next().await.is_some());
-        record_peer(&roster, to);
-        assert_eq!(requests.next().await.is_some(), goes_on, "{from:?} to {to:?}");
-    }
 }
 
 /// openraft backs off inside its request stream. A client that fails before it takes a request is

@@ -29,8 +29,7 @@ impl Leader {
     fn poll(&mut self, fault: impl Fn(&Sample, &mut Sample)) -> Option<Stall> {
         self.now += TICK;
         let index = Some(self.sample.appended.unwrap_or(100) + 1);
-        let (silent_for, greeted_at) = (Some(TICK), Some(self.now));
-        let voter = VoterSample { matched: index, silent_for, greeted_at, gets_snapshot: false };
+        let voter = VoterSample { matched: index, silent_for: Some(TICK), gets_snapshot: false };
         let mut next = Sample {
             has_quorum: true,
             appended: index,
@@ -65,12 +64,11 @@ fn zone_is_stuck(before: &Sample, next: &mut Sample) {
     zone(next).matched = before.voters[&ZONE].matched;
 }
 
-/// Returns a fault that keeps the zone some time behind, with heartbeats that wait for its disk.
+/// Returns a fault that keeps the zone some time behind.
 fn zone_is_behind_by(ms: u64) -> impl Fn(&Sample, &mut Sample) {
     move |before, next| {
         let matched = next.appended.map(|last| last - ms / 25);
         zone(next).matched = matched.max(before.voters[&ZONE].matched);
-        zone(next).silent_for = Some(2 * Duration::from_millis(ms));
     }
 }
 
@@ -132,23 +130,31 @@ fn slow_voter_stays_in_the_gate_and_is_reported() {
 }
 
 #[test]
-fn voter_that_has_only_ever_responded_to_hello_is_reported() {
+fn nobody_is_blamed_when_every_disk_is_slow() {
     let mut leader = Leader::new();
-    leader.run(5 * SECOND, |_, next| (zone(next).matched, zone(next).silent_for) = (None, None));
-    assert!(leader.monitor.voters[&ZONE].is_slow());
-    leader.run(10 * SECOND, |_, next| *zone(next) = VoterSample::default());
-    assert!(!leader.monitor.voters[&ZONE].is_slow(), "it is down");
+    // A commit takes 3 s, and the leader and the zone need 1.9 s more.
+    let slow = |before: &Sample, next: &mut Sample| {
+        let ago = |ms: u64| next.appended.map(|last| last.saturating_sub(ms / 25));
+        let (committed, late) = (ago(3_000).max(before.committed), ago(4_900).max(before.synced));
+        (next.committed, next.synced, next.applied) = (committed, late, late);
+        next.voters.values_mut().for_each(|voter| voter.matched = committed);
+        zone(next).matched = late;
+    };
+    assert_eq!(leader.run(60 * SECOND, slow), None);
+    assert_eq!(leader.zone(), Progress::KeepingUp);
+    assert!(!leader.monitor.is_commit_late);
 }
 
 #[test]
-fn hello_is_no_response_from_a_voter_that_lacks_nothing() {
+fn leader_stays_while_every_disk_hangs_and_when_its_own_returns_first() {
     let mut leader = Leader::new();
-    leader.poll(|_, next| zone(next).silent_for = Some(SILENCE_MAX));
-    assert_eq!(leader.zone(), Progress::LeftOut);
-    leader.poll(|before, next| {
-        *zone(next) = VoterSample { greeted_at: zone(next).greeted_at, ..before.voters[&ZONE] }
-    });
-    assert_eq!(leader.zone(), Progress::LeftOut, "it now lacks an entry, but has taken none");
+    let all_hang = |before: &Sample, next: &mut Sample| {
+        nothing_commits(before, next);
+        own_disk_hangs(before, next);
+    };
+    assert_eq!(leader.run(60 * SECOND, all_hang), None);
+    assert!(leader.monitor.is_commit_late);
+    assert_eq!(leader.run(SECOND, nothing_commits), None);
 }
 
 #[test]

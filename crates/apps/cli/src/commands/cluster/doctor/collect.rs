@@ -188,7 +188,6 @@ fn own(response: &v1::DiagnoseResponse, zone: &str) -> NodeReport {
         audit_unlimited: response.audit_unlimited,
         callers_without_default_instance: response.callers_without_default_instance.clone(),
         heartbeat_ms: response.heartbeat_ms.into(),
-        election_min_ms: response.election_min_ms.into(),
         timing_profile: response.timing_profile.parse().unwrap_or_default(),
         machine: Machine {
             log_syncs: response.log_syncs,
