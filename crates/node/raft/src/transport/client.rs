@@ -22,7 +22,7 @@ use twinkeep_peer_proto::v1 as pb;
 
 use super::cancellation::{CancelGuard, Cancellable};
 use super::coalesce::{self, Coalescing};
-use super::links::NoChannel;
+use super::peer::NoChannel;
 use super::{Peer, PeerLinks, Purpose, snapshot_out, wire};
 use crate::boot::RejectedResponse;
 use crate::codec::Malformed;

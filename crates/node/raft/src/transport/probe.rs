@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use twinkeep_core::health::LinkFault;
 use twinkeep_peer_proto::v1 as pb;
 
-use super::links::{Peer, Purpose};
+use super::{Peer, Purpose};
 use crate::timing::Timing;
 
 /// The padding of a probe's request and of its response: several packets.

@@ -12,7 +12,7 @@ use twinkeep_net::{ConnectInfo, Connector};
 use twinkeep_pki::Identity;
 use twinkeep_pki::tls::PeerTls;
 
-use super::links::{CallError, Channel, InvalidAddress, Transport};
+use super::{CallError, Channel, InvalidAddress, Transport};
 use crate::config::Config;
 use crate::metrics;
 use crate::timing::Timing;
