@@ -17,6 +17,8 @@ use crate::timing::CAMPAIGN_STEP;
 use crate::types::TypeConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The most that a slow disk delays a campaign.
+const HANDICAP_MAX: Duration = Duration::from_secs(2);
 /// A leader without a majority is silent for this many election leases, and then tries as long.
 const SILENT_LEASES: u32 = 6;
 
@@ -110,7 +112,9 @@ impl Shared {
             Duration::ZERO
         };
         let expired = self.election.expires_at().map_or(unable_at, |at| at.max(unable_at));
-        retry_at.max(expired + deferral + steps(rank + 1))
+        // Nodes with faster disks go first.
+        let handicap = HANDICAP_MAX.min(self.disk_history.lock().latest / 2);
+        retry_at.max(expired + deferral + handicap + steps(rank + 1))
     }
 
     /// Returns whether this node leads, and silences it at intervals while it has no majority.

@@ -31,6 +31,8 @@ const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 pub(super) struct DiskHistory {
     pending_since: Option<Instant>,
     were_slow: [bool; 5],
+    /// How long the last probe took.
+    pub(super) latest: Duration,
 }
 
 impl DiskHistory {
@@ -70,7 +72,9 @@ impl Shared {
             if self.disk.save_notes_then(Vec::new(), done).is_err() || synced.await.is_err() {
                 return;
             }
-            self.disk_history.lock().note_sync(began.elapsed() > self.config.timing.exchange);
+            let mut history = self.disk_history.lock();
+            history.latest = began.elapsed();
+            history.note_sync(began.elapsed() > self.config.timing.exchange);
         }
     }
 

@@ -138,8 +138,10 @@ pub(crate) struct ProgressMonitor {
     /// The last entry that any voter has on its disk.
     syncs: Timeline,
     commits: Timeline,
-    /// The commit index at the last poll, and how long its entries took to commit.
-    pace: (Option<u64>, Duration),
+    /// The commit index at the last poll.
+    committed: Option<u64>,
+    /// How long the slowest of the recent commits took.
+    pace: Duration,
     /// The first commit index that included an entry of this leader.
     first_commit: Option<u64>,
     /// The applied index, and since when it has not advanced although it could.
@@ -163,6 +165,7 @@ impl ProgressMonitor {
             appends,
             syncs,
             commits,
+            committed: None,
             pace,
             first_commit,
             applying,
@@ -182,11 +185,12 @@ impl ProgressMonitor {
         let synced =
             sample.voters.values().map(|voter| voter.matched).fold(sample.synced, Ord::max);
         self.syncs.record(synced, 0, self.clock);
-        self.commits.record(sample.committed, 0, self.clock);
-        if sample.committed > self.pace.0 {
-            let took = self.appends.age_after(self.pace.0, self.clock);
-            self.pace = (sample.committed, took.min(PACE_MAX));
+        if sample.committed > self.committed {
+            let took = self.appends.age_after(self.committed, self.clock);
+            let earlier = self.pace.saturating_sub(self.commits.unchanged_for(self.clock) / 4);
+            (self.committed, self.pace) = (sample.committed, took.max(earlier).min(PACE_MAX));
         }
+        self.commits.record(sample.committed, 0, self.clock);
         if sample.has_committed_own {
             self.first_commit = self.first_commit.or(sample.committed);
         }
@@ -210,7 +214,7 @@ impl ProgressMonitor {
         let waited = self.appends.age_after(voter.matched, self.clock);
         of.note_lateness(waited.min(responds_for) >= self.late_after(), gap);
         let behind = self.commits.age_after(voter.matched, self.clock);
-        let behind_max = BEHIND_MAX + self.pace.1;
+        let behind_max = BEHIND_MAX + self.pace;
         if behind.min(responds_for) >= behind_max {
             of.lagged_at = Some(self.clock);
         }
@@ -278,7 +282,7 @@ impl ProgressMonitor {
     /// Returns for how long a node may lack the entries after `held`.
     fn limit(&self, held: Option<u64>) -> Duration {
         let bytes = self.appends.bytes_after(held).min(ENTRY_BYTES_PER_MESSAGE as u64);
-        self.timing.progress_limit + self.pace.1 + Duration::from_secs(bytes) / BYTES_PER_SECOND
+        self.timing.progress_limit + self.pace + Duration::from_secs(bytes) / BYTES_PER_SECOND
     }
 
     fn late_after(&self) -> Duration {
