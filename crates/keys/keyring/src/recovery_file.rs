@@ -23,9 +23,8 @@ pub const HEADER: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
 /// Shortest passphrase, in characters. A copy of the disk allows unlimited guesses.
 pub const PASSPHRASE_CHARS_MIN: usize = 16;
 
-/// The base-2 logarithm of scrypt's cost, which takes 128 MiB. Development builds do not optimize
-/// scrypt, and would need a minute for that.
-const WORK_FACTOR: u8 = if cfg!(debug_assertions) { 10 } else { 17 };
+/// The base-2 logarithm of scrypt's cost, which takes 128 MiB.
+const WORK_FACTOR: u8 = 17;
 /// The highest cost that a file may demand, which takes 1 GiB.
 const WORK_FACTOR_MAX: u8 = 20;
 const PRIVATE_KEY_PREFIX: &str = "AGE-SECRET-KEY-1";
