@@ -174,7 +174,9 @@ def reported(warnings):
 
 
 def put_policy(policy):
-    return rpc(PROD.token, "PutPolicy", target={"keyId": PROD.key_id}, document=json.dumps(policy), replace=True)
+    return rpc(
+        PROD.token, "PutPolicy", target={"keyId": PROD.key_id}, document=json.dumps(policy), replace=True
+    )
 
 
 def ask(request):

@@ -16,7 +16,14 @@ def approve(cluster, request):
 
 def change_waits_for_its_approvers(cluster, user):
     keys = {name: cluster.cli("approval", "key", "--out", cluster.folder / name) for name in APPROVERS}
-    cluster.cli("--as", "admin", "approval", "set-rule", "--cluster-wide", *(f"--approver={n}={k}" for n, k in keys.items()))
+    cluster.cli(
+        "--as",
+        "admin",
+        "approval",
+        "set-rule",
+        "--cluster-wide",
+        *(f"--approver={n}={k}" for n, k in keys.items()),
+    )
     chinese = in_chinese(user)
 
     def inspect(name):

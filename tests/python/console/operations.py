@@ -158,7 +158,8 @@ def secrets_leave_no_trace(cluster, user):
 
 
 def share_holders_sign_in_to_a_sealed_cluster(cluster, user):
-    cluster.shell("""for who in sso.ann bob; do twinkeep access grant $who --role UNSEALER --cluster-wide; done
+    cluster.shell("""for who in sso.ann bob; do twinkeep access grant $who --role UNSEALER --cluster-wide
+        done
                      twinkeep access grant admin --role AUDITOR --cluster-wide
                      twinkeep access create-token bob -o bob.token""")
     for action in cluster.stop, cluster.start_node:

@@ -195,7 +195,14 @@ def zone_down(cluster, user):
 @contextlib.contextmanager
 def approval_rule(cluster):
     keys = {n: cluster.cli("approval", "key", "--out", cluster.folder / n) for n in approvals.APPROVERS}
-    cluster.cli("--as", "admin", "approval", "set-rule", "--cluster-wide", *(f"--approver={n}={k}" for n, k in keys.items()))
+    cluster.cli(
+        "--as",
+        "admin",
+        "approval",
+        "set-rule",
+        "--cluster-wide",
+        *(f"--approver={n}={k}" for n, k in keys.items()),
+    )
     try:
         yield
     finally:

@@ -9,7 +9,10 @@ from agents import NODES, admin, agent, blocked, configure, is_ready, log, metri
 from harness import eventually, example, run
 
 for caller in ["billing", "brief"]:
-    admin(f"access put-policy --caller {caller} --cluster-wide --template secret-reader --resource 'secret/db/*'")
+    admin(
+        f"access put-policy --caller {caller} --cluster-wide --template secret-reader "
+        "--resource 'secret/db/*'"
+    )
 
 
 def entry(secret, path, more=""):

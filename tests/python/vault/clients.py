@@ -49,7 +49,10 @@ def check_policy_of_the_guide(client):
     assert "in one file" in run(f"twinkeep --as admin {put} policy --name second", code=2).stderr
     lossy = Path("policy").read_text() + 'path "pki/*" { capabilities = ["read"] }'
     for flag, code in {"": 2, "--accept-losses": 0}.items():
-        assert 'path "pki/*"' in run(f"twinkeep --as admin {put} - --replace {flag}", code=code, stdin=lossy).stderr
+        assert (
+            'path "pki/*"'
+            in run(f"twinkeep --as admin {put} - --replace {flag}", code=code, stdin=lossy).stderr
+        )
 
 
 def assert_access_of_shop(client, shop):

@@ -50,7 +50,9 @@ def check_kubernetes_role_gets_discovery_and_keeps_its_limits(client: hvac.Clien
         role = f"pods/web --instance {client.name}"
         copy = json.loads(admin(f"access login-role describe {role}"))
         same = f"--caller {copy['caller']} --description '{copy['description']}' --issuer pods"
-        admin(f"access login-role put {role} {same} --replace --claim sub=x --expire-with-jwt --max-jwt-age 2h")
+        admin(
+            f"access login-role put {role} {same} --replace --claim sub=x --expire-with-jwt --max-jwt-age 2h"
+        )
         migrate(vault, client, "auth/pods --copy-missing --replace-changed")
         later = json.loads(admin(f"access login-role describe {role}"))
         has(later, claims=copy["claims"], expire_with_jwt=True, max_jwt_age_s=7200)

@@ -31,7 +31,7 @@ PAUSE_MAX_S = 0.2
 SETTLE_S = 0.3
 # A rate-limited call is retried only with this much time left: a write that times out has an unknown outcome.
 RATE_LIMITED_TIME_LEFT_MIN_S = 0.25
-# The default timeout of a revocation that is stored, but not in force yet. It outlasts the default grace period.
+# The default timeout of a revocation that is stored, but not in force yet. It outlasts the grace period.
 REVOCATION_TIMEOUT_S = 60.0
 _MAY_SHED = (("x-twinkeep-may-shed", "1"),)
 _RETRIED_WRITES = (errors.Unavailable, errors.DataLoss)

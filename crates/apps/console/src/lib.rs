@@ -17,6 +17,7 @@ mod guard;
 pub mod health;
 mod input;
 mod need;
+pub mod overwrite;
 mod pages;
 mod problem;
 mod request;

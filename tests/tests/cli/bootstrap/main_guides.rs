@@ -50,7 +50,8 @@ fn commands_run_from_the_page_on_a_host_from_setup() -> anyhow::Result<()> {
     let shell = Workstation::new()?;
     let _nodes = Nodes(&shell);
     shell.succeeds(&format!(
-        "umask 077; printf %064d 7 >twinkeep-unseal; {SETUP} --address 127.0.1.1"
+        "umask 077; printf %064d 7 >twinkeep-unseal; {SETUP} --address 127.0.1.1 \
+         --backup none --recovery-public-key $(twinkeep operator key --out owner.age)"
     ))?;
     let denied = shell.succeeds(
         "twinkeep access issue-certificate nobody --out . >&2

@@ -130,6 +130,11 @@ pub(super) fn check_contains(current: &Value, released: &Value, path: &str) -> a
         (Value::Array(current), Value::Array(released)) if current.len() == released.len() => {
             current.iter().zip(released).try_for_each(|(a, b)| check_contains(a, b, path))
         }
+        // The default grace period was one hour, and now depends on the cluster version.
+        _ if path.ends_with(".when_stale") && released == "used for 3600 s" => {
+            ensure!(current == "the default", "{path} is {current}");
+            Ok(())
+        }
         // The audit log grows while the test runs.
         _ if path.ends_with(".log_bytes") && current.as_u64() >= released.as_u64() => Ok(()),
         _ => {

@@ -28,6 +28,7 @@ pub(crate) mod migrate;
 pub(crate) mod network;
 pub(crate) mod offline;
 pub(crate) mod recover;
+mod scope;
 pub(crate) mod seal;
 pub(crate) mod secret;
 pub(crate) mod testbed;

@@ -12,7 +12,6 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, ValueEnum as _};
 
-pub(crate) use self::scope::Scope;
 use crate::context::Context;
 use crate::ui::duration;
 use crate::ui::output::Format;

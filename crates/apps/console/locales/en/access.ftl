@@ -123,6 +123,7 @@ access-available-actions = Available actions
 access-whole-cluster = The whole cluster
 access-policy-name = Policy name
 access-policy-exists = The caller has a policy of this name. Edit it, or choose another name.
+access-template-would-replace = Below cluster version 27, a template could replace the whole policy. Raise the version, or edit the JSON.
 access-policy-conflict = The policy has changed since you opened this page. Copy your edits, then reload.
 access-summary = A call is allowed if a role or policy allows it, and no policy denies it.
 access-jwt-issuers = JWT issuers

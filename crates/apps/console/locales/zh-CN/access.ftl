@@ -117,6 +117,7 @@ access-available-actions = 可用操作
 access-whole-cluster = 整个集群
 access-policy-name = 策略名称
 access-policy-exists = 该调用方已有同名策略。请编辑该策略，或更换名称。
+access-template-would-replace = 集群版本低于 27 时，模板可能会替换整个策略。请提升集群版本，或编辑 JSON。
 access-policy-conflict = 打开此页面后策略已被修改。请复制您的修改，然后刷新页面。
 access-summary = 角色或权限策略允许、且没有权限策略拒绝时，调用才会被允许。
 access-jwt-issuers = JWT 颁发者

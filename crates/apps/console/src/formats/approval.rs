@@ -74,6 +74,14 @@ pub fn split_preview(targets: &[(String, String)]) -> (Pairs, Vec<(&'static str,
     (targets.iter().filter(is_target).cloned().collect(), parts.collect())
 }
 
+/// Tells whether the holder may be able to renew the certificate that a call issues, if it issues
+/// one. A short lifetime does not rule that out: a node of the previous release may run the call.
+#[must_use]
+pub fn may_be_renewable(operation: &str, fields: &[(String, String)]) -> Option<bool> {
+    (operation == "IssueCallerCertificate")
+        .then(|| fields.iter().all(|(name, _)| name != "not_renewable"))
+}
+
 /// Lists a call's fields or targets, with control characters escaped. A value with several lines
 /// has a bar before each, so that no text can pass for another field.
 #[must_use]
@@ -104,6 +112,15 @@ mod tests {
         let fields = ["caller", "grants[0].role", "grants[0].key_id", "grants[1].role"]
             .map(|path| (path.to_owned(), "x".to_owned()));
         assert!(has_no_scope(&fields) && !has_no_scope(&fields[..3]));
+    }
+
+    #[test]
+    fn only_an_explicit_field_shows_a_certificate_as_not_renewable() {
+        let fields = [("lifetime_s", "3600"), ("not_renewable", "true")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(may_be_renewable("IssueCallerCertificate", &fields[..1]), Some(true));
+        assert_eq!(may_be_renewable("IssueCallerCertificate", &fields), Some(false));
+        assert_eq!(may_be_renewable("CreateToken", &fields), None);
     }
 
     #[test]

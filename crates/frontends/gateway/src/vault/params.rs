@@ -210,7 +210,9 @@ impl<'a> Params<'a> {
 /// Tells whether a value is one that clients send for a setting that the user did not give.
 fn is_default(value: &Value) -> bool {
     match value {
-        Value::String(text) => matches!(text.as_str(), "" | "0" | "0s" | "system" | "hidden"),
+        Value::String(text) => {
+            matches!(text.as_str(), "" | "0" | "0s" | "false" | "system" | "hidden")
+        }
         Value::Array(items) => items.iter().all(|item| item == ""),
         Value::Object(members) => members.is_empty(),
         other => other.is_null() || *other == false || *other == 0,

@@ -134,8 +134,20 @@ async fn containing(call: &Call<'_>) -> Outcome {
 
 fn kv_version(call: &Call<'_>) -> Result<Option<u32>, Error> {
     let Some(options) = call.params.object("options")? else { return Ok(None) };
-    options.refuse_unknown("options: ", "version")?;
+    options.refuse_unknown("options: ", "version type")?;
     options.number("version")
+}
+
+/// Accepts an `options.type` that repeats the mount's type, as Terraform's examples have it.
+fn check_type_option(call: &Call<'_>, engine: MountEngine) -> Result<(), Error> {
+    let Some(options) = call.params.object("options")? else { return Ok(()) };
+    match (&*options.text("type")?.unwrap_or_default(), engine) {
+        ("", _)
+        | ("transit", MountEngine::Transit)
+        | ("kv" | "kv-v2", MountEngine::Kv)
+        | ("kv" | "kv-v1" | "generic", MountEngine::Kv1) => Ok(()),
+        _ => Err(Error::invalid("options.type differs from the mount's type and version; omit it")),
+    }
 }
 
 /// Reads `default_lease_ttl`: `None` keeps the mount's lease, and 0 resets it.
@@ -198,6 +210,7 @@ async fn put(
     lease_s: Option<u32>,
     remove_mounts: Vec<String>,
 ) -> Outcome {
+    check_type_option(call, engine)?;
     let (instance_id, path) = (call.instance_id(), call.arg(0).to_owned());
     // The secrets of KV version 1 keep one version, and the mount's larger setting overrides that.
     let secret_defaults = (!remove_mounts.is_empty()).then(|| v1::SecretDefaults {

@@ -209,7 +209,7 @@ async fn vault_write_refuses_settings_that_would_have_no_effect() {
         ("sys/mounts/b", kv(json!({"max_lease_ttl": "1h"})), "[max_lease_ttl]"),
         ("sys/mounts/secret/tune", json!({"options": {"max_versions": "3"}}), "[max_versions]"),
         ("secret/metadata/db", json!({"max_versions": 3, "metadata_cas": 0}), "metadata_cas"),
-        ("secret/data/db", json!({"data": {}, "cas": 1}), "[cas]"),
+        ("sys/mounts/d", json!({"type": "kv", "options": {"type": "kv-v2"}}), "options.type"),
         ("transit/encrypt/k", json!({"associated_data": "eA==", "batch_input": [{}]}), "each item"),
     ] {
         let (status, response) = ann.send("PUT", path, body).await;
@@ -218,6 +218,25 @@ async fn vault_write_refuses_settings_that_would_have_no_effect() {
     // Clients send every setting, with its default.
     let defaults = json!({"max_lease_ttl": "0s", "force_no_cache": false, "options": null});
     assert_eq!(ann.send("PUT", "sys/mounts/c", kv(defaults)).await, (204, Value::Null));
+}
+
+#[tokio::test]
+async fn vault_accepts_the_examples_of_its_terraform_provider() {
+    let node = Json::start().await;
+    let ann = vault(&node).await;
+    let (v1, v2) =
+        (json!({"version": "1", "type": "kv-v1"}), json!({"version": "2", "type": "kv-v2"}));
+    let transit = json!({"convergent_encryption": "false"});
+    for (path, body) in [
+        ("sys/mounts/one", json!({"type": "kv", "options": v1})),
+        ("sys/mounts/two", json!({"type": "kv-v2", "options": v2})),
+        ("sys/mounts/two/tune", json!({"options": v2})),
+        ("sys/mounts/keys", json!({"type": "transit", "options": transit})),
+        ("secret/data/db", json!({"data": {"a": "b"}, "cas": 7, "options": {}})),
+    ] {
+        let (status, response) = ann.send("PUT", path, body).await;
+        assert!(status < 300, "{path}: {response}");
+    }
 }
 
 #[tokio::test]

@@ -264,6 +264,66 @@ async fn templates_add_readers_and_only_replace_removes_the_deny() {
 }
 
 #[tokio::test]
+async fn template_does_not_lift_the_restriction_of_its_edited_statement() {
+    let node = Json::start().await;
+    let own = json!({"caller": "web", "name": "own", "instanceId": "main"});
+    let key = json!({"keyId": node.key(KeySpec::Aes256).await.key_id});
+    let office = json!({"IpAddress": {"acs:SourceIp": "192.0.2.0/24"}});
+    for (target, sid, field, value) in [
+        (&own, "decrypt-only", "Condition", office.clone()),
+        (&own, "renamed", "Condition", office.clone()),
+        (&own, "renamed", "Resource", json!("alias/a")),
+        (&key, "renamed", "Condition", office),
+    ] {
+        let mut add = json!({"target": target, "template": "decrypt-only"});
+        add["principals"] = if *target == key { json!(["web"]) } else { json!([]) };
+        let stored = node.ok("admin", "PutPolicy", add.clone()).await;
+        let mut document: Value =
+            serde_json::from_str(stored["policy"]["document"].as_str().unwrap()).unwrap();
+        let edited = &mut document["Statement"][0];
+        (edited["Sid"], edited[field]) = (sid.into(), value);
+        node.policy(target.clone(), json!([edited])).await;
+        assert_eq!(put(&node, "PutPolicy", add).await, REFUSED, "{document}");
+    }
+    let other = json!({"target": key, "template": "decrypt-only", "principals": ["batch"]});
+    assert_eq!(put(&node, "PutPolicy", other).await, "OK");
+}
+
+#[tokio::test]
+async fn stored_statements_are_shown_only_to_callers_who_may_list_policies() {
+    let node = Json::start().await;
+    for name in ["owner", "writer"] {
+        node.bind(name, &[on_instance(Role::Admin, MAIN)]);
+    }
+    let no_list = json!({"Effect": "Deny", "Action": "kms:ListPolicies", "Resource": "*"});
+    node.policy(json!({"caller": "writer", "name": "own"}), json!([no_list])).await;
+    let target = json!({"caller": "web", "name": "own", "instanceId": "main"});
+    let deny = json!({"Effect": "Deny", "Action": "kms:*", "Resource": "secret/payroll"});
+    node.policy(target.clone(), json!([deny])).await;
+    let other = json!({"Effect": "Deny", "Action": "kms:*", "Resource": "secret/other"});
+    let document = json!({"Statement": [other]}).to_string();
+    for (field, value) in [("template", "secret-reader"), ("document", &document)] {
+        for rpc in ["ValidatePolicy", "PutPolicy"] {
+            for (caller, is_shown) in [("owner", true), ("writer", false)] {
+                let body = json!({"target": target, field: value, "replace": false});
+                let response = node.call(caller, rpc, body).await.to_string();
+                assert!(!response.contains("PERMISSION_DENIED"), "{response}");
+                assert_eq!(response.contains("payroll"), is_shown, "{caller} {rpc}: {response}");
+            }
+        }
+    }
+}
+
+/// The CLI and the console recognize a node that checks removals by this error.
+#[tokio::test]
+async fn instance_admin_can_find_out_that_a_node_checks_removals() {
+    let node = Json::start().await;
+    node.bind("owner", &[on_instance(Role::Admin, MAIN)]);
+    let both = json!({"forNewKey": true, "forNewSecret": true});
+    node.fails("owner", "ValidatePolicy", both, "INVALID_FIELD", "for_new_key").await;
+}
+
+#[tokio::test]
 async fn approval_rule_is_not_weakened_unasked() {
     let node = Json::start().await;
     let rule = |names: &[u8], required: u32| {

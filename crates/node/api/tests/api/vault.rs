@@ -237,7 +237,7 @@ async fn a_new_mount_never_returns_old_secrets() {
 }
 
 #[tokio::test]
-async fn a_path_that_cannot_name_a_secret_is_refused_for_every_method() {
+async fn a_path_that_cannot_name_a_secret_is_missing_for_reads_and_refused_for_changes() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;
     node.template("ann", "main", "secret-admin", &[]).await;
@@ -261,7 +261,9 @@ async fn a_path_that_cannot_name_a_secret_is_refused_for_every_method() {
             for name in ["app//db", "/app/db", "app/./db", "app/../db"] {
                 let path = format!("{}/{start}{name}", section.prefix);
                 let sent = ann.send(method, &path, body(start.trim_end_matches('/'))).await;
-                assert!(sent.0 == 400 && sent.1.to_string().contains("segment"), "{path} {sent:?}");
+                let is_refused = sent.0 == 400 && sent.1.to_string().contains("segment");
+                let is_read = matches!(route.verb, Verb::Read | Verb::List);
+                assert!(if is_read { sent.0 == 404 } else { is_refused }, "{path} {sent:?}");
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Which writes run the revocation barrier, and what they report of a lagging node.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
@@ -9,10 +10,11 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target};
 use twinkeep_core::state::Table;
 use twinkeep_pipeline::parse::policy_document::{Kind, parse};
-use twinkeep_pipeline::ports::{ControlPlane as _, Laggard};
+use twinkeep_pipeline::ports::{ControlPlane as _, Freshness, Laggard};
 use twinkeep_proto::v1::KeySpec;
 use twinkeep_state::command::Command;
 
+use crate::front_ends::Site;
 use crate::node::{Json, MAIN, START_MS, base64, caller, on_instance};
 
 /// Starts a node in a cluster with a lagging node. `app` may write the secret `db`.
@@ -220,4 +222,124 @@ async fn repeated_alias_change_runs_the_barrier_again() {
     for _ in 0..2 {
         assert_eq!(barriers(&node, "app", "CreateAlias", body.clone()).await, 1);
     }
+}
+
+/// The node was cut off a minute ago, so only a long period is still running there.
+fn outlast_default_period(node: &Json) {
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, -55_000)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_under_a_fail_closed_key_waits_for_no_other_key() {
+    let node = start().await;
+    let key = create_key(&node, "main", json!({"failClosed": {}})).await;
+    node.ok("app", "CreateSecret", secret("strict", json!({"value": "eA==", "keyId": key}))).await;
+    create_key(&node, "main", json!({"graceS": 86_400})).await;
+    outlast_default_period(&node);
+    let put = secret("strict", json!({"value": "eQ=="}));
+    assert_eq!(barriers(&node, "app", "PutSecretValue", put).await, 1);
+    let change_key = secret("db", json!({"keyId": key}));
+    assert_eq!(node.reason("app", "UpdateSecret", change_key).await, "NOT_IN_FORCE");
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_that_finds_nothing_waits_only_for_its_key_or_instance() {
+    let node = start().await;
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    let schedule = json!({"keyId": key, "pendingWindowDays": 7});
+    node.ok("app", "ScheduleKeyDeletion", schedule.clone()).await;
+    create_key(&node, "other", json!({"graceS": 86_400})).await;
+    outlast_default_period(&node);
+    for missing in [secret("none", json!({})), json!({"name": "none"})] {
+        assert_eq!(node.reason("app", "DeleteSecret", missing).await, "NOT_FOUND");
+    }
+    create_key(&node, "main", json!({"graceS": 86_400})).await;
+    assert_eq!(node.reason("app", "DeleteSecret", secret("none", json!({}))).await, "NOT_IN_FORCE");
+    assert_eq!(node.reason("app", "ScheduleKeyDeletion", schedule).await, "KEY_PENDING_DELETION");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_node_describes_only_instances_in_which_a_period_is_running() {
+    let node = start().await;
+    let in_main = node.key(KeySpec::Aes256).await.key_id;
+    let in_other = create_key(&node, "other", json!({"graceS": 86_400})).await;
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(30)) });
+    node.ok("key-admin", "DescribeKey", json!({"keyId": in_other})).await;
+    for (who, rpc, body) in [
+        ("app", "DescribeKey", json!({"keyId": in_main})),
+        ("app", "DescribeSecret", secret("db", json!({}))),
+        ("app", "ListSecrets", json!({})),
+        ("app", "ListKeys", json!({})),
+    ] {
+        assert_eq!(node.reason(who, rpc, body).await, "STALE_STATE", "{who} {rpc}");
+    }
+}
+
+/// Starts an Alibaba client that owns `main`, in which tags decide access.
+async fn alibaba() -> Site {
+    let site = Site::start("ann").await;
+    site.node.bind("ann", &[Role::Admin, Role::KeyAdmin].map(|role| on_instance(role, MAIN)));
+    site.node.template("ann", "main", "secret-admin", &[]).await;
+    site.node.policy(of_eve("main"), deny_by_tag()).await;
+    site
+}
+
+#[tokio::test(start_paused = true)]
+async fn alibaba_repeats_that_find_nothing_to_remove_wait_too() {
+    let site = alibaba().await;
+    let (node, main) = (&site.node, MAIN.to_string());
+    node.ok("admin", "GrantRoles", json!({"caller": "ann", "grants": [{"role": "ROLE_ADMIN"}]}))
+        .await;
+    let enable = json!({"instanceId": "main", "vpc": "vpc-1", "vswitches": ["vsw-a"]});
+    node.ok("admin", "EnableInstance", enable).await;
+    node.ok("admin", "CreateVpc", json!({"vpc": "lab", "cidrs": ["172.31.0.0/16"]})).await;
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    tag_barriers(node, &json!(key)).await;
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, 0)]);
+    node.ok("admin", "UpdateInstance", json!({"instanceId": "main", "associateVpcs": ["lab"]}))
+        .await;
+    let unbind = [("KmsInstanceId", main.as_str()), ("BindVpcs", "[]")];
+    let untag = [("ResourceType", "key"), ("ResourceId.1", key.as_str()), ("All", "true")];
+    for expected in [json!("NOT_IN_FORCE"), json!("NOT_IN_FORCE"), Value::Null] {
+        if expected.is_null() {
+            outlast_default_period(node);
+        }
+        for (action, params) in
+            [("UpdateKmsInstanceBindVpc", &unbind[..]), ("UntagResources", &untag[..])]
+        {
+            let response = site.openapi(action, params).await;
+            assert_eq!(response["Reason"], expected, "{action}: {response}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn alibaba_creation_that_is_not_in_force_stays_and_is_named() {
+    let site = alibaba().await;
+    let (node, main) = (&site.node, MAIN.to_string());
+    node.control.set_laggards(vec![Laggard::silent(NodeId::FIRST, 0)]);
+    let deny = |action: &str| {
+        let statement =
+            json!({"Effect": "Deny", "Principal": "*", "Action": action, "Resource": "*"});
+        json!({"Statement": [statement]}).to_string()
+    };
+    let create = async |action: &str, params: &[(&str, &str)]| {
+        let params = [params, &[("DKMSInstanceId", main.as_str())]].concat();
+        let response = site.openapi(action, &params).await;
+        assert_eq!(response["Reason"], "NOT_IN_FORCE", "{response}");
+        assert_eq!(response["HttpStatus"], 409, "{response}");
+        response["Message"].as_str().unwrap().split(' ').nth(2).unwrap().to_owned()
+    };
+    let tags = ("Tags", r#"[{"TagKey":"env","TagValue":"prod"}]"#);
+    let key = create("CreateKey", &[tags, ("Policy", &deny("kms:Decrypt"))]).await;
+    let described = node.ok("ann", "DescribeKey", json!({"keyId": key})).await;
+    assert_eq!(described["key"]["state"], "KEY_STATE_ENABLED");
+    let policy = node.ok("ann", "ListPolicies", json!({"filter": {"keyId": key}})).await;
+    assert!(policy.to_string().contains("Deny"), "{policy}");
+
+    let policy = deny("kms:GetSecretValue");
+    let params =
+        [("SecretName", "db"), ("VersionId", "v1"), ("SecretData", "x"), ("Policy", &policy)];
+    assert_eq!(create("CreateSecret", &params).await, "db");
+    node.ok("ann", "DescribeSecret", secret("db", json!({}))).await;
 }

@@ -1,5 +1,6 @@
 //! An admitted call, and the proof that it is authorized for a resource.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,6 +48,8 @@ pub struct AdmittedCall {
     pub(super) managed_keys: Mutex<Vec<KeyId>>,
     /// The access that the call has used. A change of the caller's other access does not affect it.
     pub(super) used_access: Mutex<Vec<(Permission, Resource)>>,
+    /// The scopes in which the call has listed keys or secrets, or has not found its secret.
+    pub(super) searched: Mutex<BTreeSet<InstanceId>>,
     /// `None` for calls that no approval rule gates.
     pub(super) gating: Mutex<Option<Box<Gating>>>,
     /// The secret whose key the call uses.
@@ -93,6 +96,7 @@ impl AdmittedCall {
             authenticated: self.authenticated.clone(),
             managed_keys: Mutex::default(),
             used_access: Mutex::default(),
+            searched: Mutex::default(),
             gating: Mutex::default(),
             read_secret: Mutex::default(),
             caller: self.caller.clone(),
@@ -211,10 +215,23 @@ impl AdmittedCall {
 
     /// Tells whether roles and policies allow the operation on a key or secret that a list shows.
     pub fn allows(&self, subject: Subject<'_>) -> bool {
-        self.noted(
-            self.is_reached(subject.resource())
-                && self.caller.decide(&self.request(subject)).is_allowed(),
-        )
+        let allows = self.is_reached(subject.resource())
+            && self.caller.decide(&self.request(subject)).is_allowed();
+        if allows {
+            self.searched.lock().extend(subject.instance());
+        }
+        self.noted(allows)
+    }
+
+    /// Returns what the call has been authorized for or has searched, possibly with repeats.
+    pub(super) fn resources(&self) -> Vec<Resource> {
+        let mut all = Vec::from_iter(self.used_access.lock().iter().map(|(_, used)| *used));
+        all.extend(self.searched.lock().iter().map(|scope| match *scope == InstanceId::CLUSTER {
+            true => Resource::Cluster,
+            false => Resource::Instance(*scope),
+        }));
+        all.dedup();
+        all
     }
 
     /// Tells whether the caller has another permission, on which a part of the response depends.

@@ -403,6 +403,7 @@ impl Gate {
             caller,
             managed_keys: Mutex::default(),
             used_access: Mutex::default(),
+            searched: Mutex::default(),
             gating: Mutex::default(),
             read_secret: Mutex::default(),
             _permit: permit,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep_until;
-use twinkeep_core::access::Permission;
+use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::freshness::WhenStale;
 pub use twinkeep_core::grace::Extent;
@@ -26,6 +26,8 @@ use crate::ports::{Laggard, Reached};
 
 /// The longest grace period of any key.
 const GRACE_MAX: Duration = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX as u64);
+/// How far the wall clocks that date a removal may be wrong without shortening the leader's bound.
+const CLOCK_ERROR_MAX_MS: i64 = 3_600_000;
 /// How often a revocation asks whether the nodes that it waits for have returned.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest that the leader may take to answer that.
@@ -83,11 +85,22 @@ impl Changes {
         wait: Wait,
         extent: Extent,
     ) -> Result<Propagation, CallError> {
+        self.propagate_in(call, reached, wait, &[extent]).await
+    }
+
+    /// As [`Self::propagate`], for the keys of several extents.
+    pub async fn propagate_in(
+        &self,
+        call: &AdmittedCall,
+        reached: Reached,
+        wait: Wait,
+        extents: &[Extent],
+    ) -> Result<Propagation, CallError> {
         // After this, the node knows every member and period under which the earlier state is used.
         self.caught_up(call, reached).await?;
         if wait == Wait::Barrier {
             let may_pend = !call.audit_record().is_https();
-            return self.enforce(reached.index, extent, call.deadline(), may_pend).await;
+            return self.enforce(reached.index, extents, call.deadline(), may_pend).await;
         }
         let pending = self.control().visible(reached.index, call.deadline()).await;
         Ok(Propagation {
@@ -105,7 +118,7 @@ impl Changes {
         reached: Reached,
     ) -> Result<Effect, CallError> {
         self.caught_up(call, reached).await?;
-        let lagging = self.lagging(reached.index, Extent::Cluster, call.deadline()).await?;
+        let lagging = self.lagging(reached.index, &[Extent::Cluster], call.deadline()).await?;
         let Some(mut lagging) = lagging else {
             return Ok(Effect { effective_everywhere: false, pending_in: Vec::new() });
         };
@@ -123,7 +136,7 @@ impl Changes {
         extent: Extent,
         deadline: Instant,
     ) -> Result<bool, CallError> {
-        match self.enforce(index, extent, deadline, true).await {
+        match self.enforce(index, &[extent], deadline, true).await {
             Err(CallError::NotInForce(_)) => Ok(false),
             other => Ok(other?.effective_everywhere),
         }
@@ -133,21 +146,21 @@ impl Changes {
     pub(super) async fn await_earlier_removal(&self, call: &AdmittedCall) -> Result<(), CallError> {
         self.control().catch_up(call.deadline()).await?;
         let index = self.control().applied_index();
-        match self.enforce(index, Extent::Cluster, call.deadline(), false).await {
+        match self.enforce(index, &removal_extents(call), call.deadline(), false).await {
             Err(CallError::NotInForce(why)) => Err(CallError::RemovalNotInForce(why)),
             other => other.map(drop),
         }
     }
 
-    /// Waits until each data node has applied an entry, or can use no key of the extent without it.
+    /// Waits until each data node has applied an entry, or can use none of the keys without it.
     async fn enforce(
         &self,
         index: u64,
-        extent: Extent,
+        extents: &[Extent],
         deadline: Instant,
         may_pend: bool,
     ) -> Result<Propagation, CallError> {
-        let Some(mut lagging) = self.lagging(index, extent, deadline).await? else {
+        let Some(mut lagging) = self.lagging(index, extents, deadline).await? else {
             let why = "no leader has reported which nodes have applied it";
             return Err(CallError::NotInForce(why.to_owned()));
         };
@@ -171,7 +184,7 @@ impl Changes {
             let end = last.until.min(give_up);
             sleep_until(end.min(now + POLL_INTERVAL).into()).await;
             if deadline::now() < end
-                && let Some(latest) = self.lagging(index, extent, end.min(now + POLL_MAX)).await?
+                && let Some(latest) = self.lagging(index, extents, end.min(now + POLL_MAX)).await?
             {
                 // Each report is a valid bound, so the earliest one holds.
                 lagging.retain_mut(|one| {
@@ -187,7 +200,7 @@ impl Changes {
     async fn lagging(
         &self,
         index: u64,
-        extent: Extent,
+        extents: &[Extent],
         deadline: Instant,
     ) -> Result<Option<Vec<Lagging>>, CallError> {
         let laggards = match self.control().everywhere(index, deadline).await {
@@ -207,9 +220,11 @@ impl Changes {
         if nodes.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let periods = Periods::of(&*view, extent)?;
+        let periods = extents.iter().map(|extent| Periods::of(&*view, *extent));
+        let periods = periods.collect::<Result<Vec<_>, _>>()?;
         let lagging = nodes.iter().filter_map(|node| {
-            let period = periods.after(laggard(node).map_or(0, |one| one.synced_index));
+            let synced_index = laggard(node).map_or(0, |one| one.synced_index);
+            let period = periods.iter().map(|one| one.after(synced_index)).max()?;
             let is_long = period > WhenStale::DEFAULT.grace();
             // The operators of a recovery or a restore have declared these nodes lost. No wait
             // would stop them if they had a quorum of their own.
@@ -308,6 +323,7 @@ pub(super) fn may_repeat_removal(call: &AdmittedCall, error: &CallError) -> bool
             | P::DeleteNetworkRule
             | P::DeleteClientKey
             | P::DeleteVswitch
+            | P::UpdateVpc
             | P::ReleaseInstance
     ) && matches!(
         error.reason(),
@@ -317,6 +333,29 @@ pub(super) fn may_repeat_removal(call: &AdmittedCall, error: &CallError) -> bool
             | R::SecretPendingDeletion
             | R::InstanceReleased
     )
+}
+
+/// Returns extents that cover the one of an earlier attempt at the call's removal.
+fn removal_extents(call: &AdmittedCall) -> Vec<Extent> {
+    use Permission as P;
+    let is_in_key = match call.permission() {
+        P::ScheduleKeyDeletion | P::DeleteKeyMaterial => true,
+        P::DeleteAlias
+        | P::DeleteSecret
+        | P::DeleteSecretVersions
+        | P::DestroySecretVersions
+        | P::DeletePolicy
+        | P::ReleaseInstance => false,
+        // A credential may reach beyond the instance in which its removal is authorized.
+        _ => return vec![Extent::Cluster],
+    };
+    let extents = call.resources().into_iter().map(|resource| match resource {
+        Resource::Cluster => Extent::Cluster,
+        Resource::Key(instance, key) if is_in_key => Extent::Key(instance, key),
+        Resource::Key(instance, _) | Resource::Instance(instance) => Extent::scope(instance),
+    });
+    let extents = Vec::from_iter(extents);
+    if extents.is_empty() { vec![Extent::Cluster] } else { extents }
 }
 
 /// A data node that may use the state before a revocation.
@@ -349,7 +388,7 @@ fn pending(lagging: &[Lagging], now: Instant, now_ms: UnixMs) -> Propagation {
 #[derive(Clone, Copy)]
 struct Bounds {
     lease: Duration,
-    /// The replicated clock, which dates removals. It may be behind, and then only prolongs a wait.
+    /// The replicated clock, which dates removals. It follows wall clocks, and so can jump.
     replicated_ms: UnixMs,
     /// Whether every node gives up its grace periods at a clean stop.
     stop_ends_grace: bool,
@@ -379,7 +418,10 @@ impl Bounds {
             let ago = self.replicated_ms.saturating_sub(removed_ms).cast_signed();
             (with_drift(self.lease) + beyond_lease).saturating_sub(ago)
         });
-        let left_ms = by_lease.into_iter().chain(by_removal).min().unwrap_or(0);
+        let left_ms = match (by_lease, by_removal) {
+            (Some(lease), Some(removal)) => lease.min(removal.saturating_add(CLOCK_ERROR_MAX_MS)),
+            _ => by_lease.or(by_removal).unwrap_or(0),
+        };
         Duration::from_millis(left_ms.try_into().unwrap_or(0))
     }
 }
@@ -425,10 +467,13 @@ mod tests {
     }
 
     #[test]
-    fn removed_node_counts_from_its_removal_or_its_earlier_last_lease() {
+    fn removal_date_counts_only_without_a_report_or_long_afterwards() {
         let removed = Some(NOW_MS - 10_000);
         assert_eq!(left_ms(BOUNDS, removed, None), 20_300);
-        assert_eq!(left_ms(BOUNDS, removed, silent(5_050)), 20_300);
+        assert_eq!(left_ms(BOUNDS, removed, silent(5_050)), 30_300);
+        // The clocks were 40 s slow at the removal, and have been stepped since.
+        assert_eq!(left_ms(BOUNDS, Some(NOW_MS - 40_000), silent(5_050)), 30_300);
+        assert_eq!(left_ms(BOUNDS, Some(NOW_MS - 3_631_000), silent(5_050)), 0);
         assert_eq!(left_ms(BOUNDS, removed, silent(-60_000)), 0);
     }
 

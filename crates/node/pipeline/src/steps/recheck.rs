@@ -7,13 +7,14 @@
 //!
 //! Opening a key registers it for this check, so a handler cannot skip it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use twinkeep_core::access::Permission;
+use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
-use twinkeep_core::grace;
+use twinkeep_core::grace::{self, Extent, Periods};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
 use twinkeep_crypto::{Call, KeyHandle};
@@ -130,17 +131,35 @@ impl AdmittedCall {
         Ok(response)
     }
 
-    /// A stale node describes keys and secrets only while it may use some key, because revocations
-    /// wait no longer than that.
+    /// A stale node describes keys and secrets only while it may use some key of their instance,
+    /// because revocations wait no longer than that.
     fn check_may_describe(&self) -> Result<(), CallError> {
         let control = self.records().control();
         let Freshness::Stale { age } = control.freshness() else { return Ok(()) };
-        let is_in_grace =
-            age.map(|age| grace::any_is_running(&*control.view(), age)).transpose()?;
+        let is_in_grace = age.map(|age| self.is_in_grace(age)).transpose()?;
         if is_in_grace == Some(true) || !control.keep_serving_left().is_zero() {
             return Ok(());
         }
         Err(CallError::StaleState { age })
+    }
+
+    /// Tells whether a period is running in each instance that the call has read.
+    fn is_in_grace(&self, age: Duration) -> Result<bool, CallError> {
+        let view = self.records().control().view();
+        let instances = self.resources().into_iter().filter_map(|resource| match resource {
+            Resource::Cluster => None,
+            Resource::Instance(instance) | Resource::Key(instance, _) => Some(instance),
+        });
+        let instances = BTreeSet::from_iter(instances);
+        if instances.is_empty() {
+            return Ok(grace::any_is_running(&*view, age)?);
+        }
+        for instance in instances {
+            if age.as_secs() >= u64::from(Periods::of(&*view, Extent::scope(instance))?.current) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Rechecks the result of an attempt, counted from 1. Returns `None` if the handler must run

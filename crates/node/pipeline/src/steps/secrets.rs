@@ -36,6 +36,7 @@ impl AdmittedCall {
         }
         let named = instance.or(scope.only());
         self.audit_record.annotate(|fields| fields.instance = named.or(fields.instance));
+        self.searched.lock().insert(named.unwrap_or(InstanceId::CLUSTER));
         let no_tags = Tags::new();
         let would_allow = |instance| self.allows(Subject::NewSecret(instance, name, &no_tags));
         let by_role = self.caller.binding.grants.iter().filter_map(|grant| {

@@ -66,11 +66,14 @@ fn read(input: &mut Decoder<'_>) -> Result<Membership, Malformed> {
         for _ in 0..length(input, NODES_MAX)? {
             set.insert(number(input)?);
         }
+        if set.is_empty() {
+            return Err(malformed("a voter set is empty"));
+        }
         sets.push(set);
     }
     let nodes = read_nodes(input)?;
     // A membership without a voter set is what a node has before its first entry.
-    Membership::new(sets, nodes).map_err(|_| malformed("a voter set is empty or a voter unknown"))
+    Membership::new(sets, nodes).map_err(|_| malformed("a voter has no address"))
 }
 
 fn read_nodes(input: &mut Decoder<'_>) -> Result<BTreeMap<u64, Contact>, Malformed> {

@@ -73,5 +73,6 @@ pub fn toward(current: &Membership, target: &Target) -> Option<Membership> {
     let sets =
         if sets.contains(&voters) { vec![voters] } else { vec![sets.last()?.clone(), voters] };
     let nodes = target.nodes.iter().map(|(node, address)| (*node, Contact::new(address)));
-    Membership::new(sets, nodes.collect::<BTreeMap<_, _>>()).ok()
+    let membership = Membership::new(sets, nodes.collect::<BTreeMap<_, _>>()).ok();
+    membership.filter(|_| !target.voters.is_empty())
 }

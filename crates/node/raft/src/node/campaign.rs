@@ -132,7 +132,8 @@ impl Shared {
         }
         let phase = SILENT_LEASES * self.config.timing.election_max;
         let lost_for = now.saturating_duration_since(acked).checked_sub(self.election.timeout());
-        let is_silent = lost_for.is_some_and(|time| time.as_millis() / phase.as_millis() % 2 == 0);
+        let is_silent =
+            lost_for.is_some_and(|time| (time.as_millis() / phase.as_millis()).is_multiple_of(2));
         self.links.resignation.pause(is_silent.then_some(term));
         true
     }

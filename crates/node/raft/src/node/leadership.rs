@@ -1,7 +1,7 @@
 //! Leader placement: keeps leadership out of a drained zone and returns it to the preferred zone.
 //!
 //! Leadership moves only by transfer, to a data node that has the log and responds. The election
-//! timeout is the same in all zones: a shorter one would favor a node by disrupting healthy leaders.
+//! timeout is the same in all zones: a shorter one would disrupt healthy leaders.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::Code;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
 use twinkeep_storage::Note;
@@ -35,6 +36,12 @@ pub enum QuorumNotLost {
     /// These voters respond, counting this node.
     #[error("a majority of the voters responds (nodes {0:?}), so the quorum is not lost")]
     Majority(Vec<u64>),
+    /// A voter is running, and does not count this node as a peer.
+    #[error(
+        "node {0} is running and refuses this node, which may have been removed or left behind by \
+         a recovery; send callers to the other nodes"
+    )]
+    Refused(u64),
     /// A voter that seems lost is running.
     #[error(
         "node {witness} still hears from node {leader}, which leads; this node is only cut off, so \
@@ -75,10 +82,10 @@ impl Shared {
         let (me, records) = (self.me.node.get(), self.roster.records());
         let voters = records.keys().copied().filter(|node| self.roster.is_voter(*node));
         let asked = voters.map(|node| async move {
-            let leader = if node == me { Some(0) } else { self.leader_of(node).await };
-            (node, leader)
+            let leader = if node == me { Some(0) } else { self.leader_of(node).await? };
+            Ok::<_, QuorumNotLost>((node, leader))
         });
-        let responses = join_all(asked).await;
+        let responses = try_join_all(asked).await?;
         let (running, lost): (Vec<_>, Vec<_>) =
             responses.iter().map(|(node, _)| *node).partition(|node| {
                 responses.iter().any(|(voter, leader)| voter == node && leader.is_some())
@@ -100,10 +107,25 @@ impl Shared {
     }
 
     /// Returns the leader that a peer hears from, or 0; `None` if the peer does not respond.
-    async fn leader_of(&self, node: u64) -> Option<u64> {
-        let (mut client, header) = self.peer(node).client(Purpose::Votes).ok()?;
+    async fn leader_of(&self, node: u64) -> Result<Option<u64>, QuorumNotLost> {
+        let client = self.peer(node).client(Purpose::Votes);
+        let Ok((mut client, header)) = client else { return Ok(None) };
         let request = pb::HelloRequest { header: Some(header), ..Default::default() };
-        Some(timeout(LOST_AFTER, client.hello(request)).await.ok()?.ok()?.into_inner().leader)
+        let Ok(response) = timeout(LOST_AFTER, client.hello(request)).await else {
+            return Ok(None);
+        };
+        match response.map_err(|status| status.code()) {
+            Ok(response) => Ok(Some(response.into_inner().leader)),
+            // A failed connection gives these codes.
+            Err(
+                Code::Unavailable
+                | Code::Unknown
+                | Code::Internal
+                | Code::Cancelled
+                | Code::DeadlineExceeded,
+            ) => Ok(None),
+            Err(_) => Err(QuorumNotLost::Refused(node)),
+        }
     }
 
     /// Renews this node's freshness lease for as long as Raft runs, or until the lease is returned.

@@ -89,10 +89,14 @@ async fn sync_leases_have_expired_when_leadership_moves() {
     assert!((1..=4).all(is_leased));
     let term = cluster.node(old).status().term;
     let first_vote = async {
+        // The next leader can grant a new lease before the next poll.
+        let mut granted = None;
         while (1..=4).all(|node| cluster.node(node).status().term == term) {
+            granted = cluster.node(old).sync_lease();
             sleep(Duration::from_millis(1)).await;
         }
-        assert!(!is_leased(old));
+        let now = cluster.machines[&old].wall_clock.elapsed();
+        assert!(u128::from(granted.unwrap().until_ms) <= now.as_millis());
     };
     tokio::join!(cluster.node(old).step_down("test"), first_vote);
 }

@@ -200,7 +200,7 @@ async fn node_that_stopped_cleanly_has_no_grace_after_its_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn override_needs_a_lost_quorum_and_ends_with_a_leader() {
-    let cluster = Cluster::five(config()).await;
+    let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
     let (cut_off, others) = follower(&cluster).await;
@@ -210,9 +210,18 @@ async fn override_needs_a_lost_quorum_and_ends_with_a_leader() {
     let data: Vec<_> = others.iter().copied().filter(|other| *other != 5).collect();
     cluster.partitions.between(&[cut_off], &data);
     sleep(2 * LEASE).await;
-    assert_eq!(node.lost_voters().await, Err(QuorumNotLost::Leader { witness: 5, leader }));
+    let refused = node.lost_voters().await;
+    assert!(matches!(refused, Err(QuorumNotLost::Refused(_))), "{refused:?}");
 
-    cluster.partitions.between(&[cut_off], &[5]);
+    cluster.kill(cut_off);
+    cluster.partitions.silence(cut_off, &data);
+    cluster.start(cut_off).await;
+    let refused = cluster.node(cut_off).lost_voters().await;
+    assert_eq!(refused, Err(QuorumNotLost::Leader { witness: 5, leader }));
+
+    cluster.kill(5);
+    cluster.wait_stopped(5).await;
+    let node = cluster.node(cut_off);
     assert_eq!(node.lost_voters().await.unwrap().len(), 4);
     node.keep_serving(100 * LEASE);
     sleep(10 * LEASE).await;

@@ -181,9 +181,9 @@ impl Clock for TestClock {
     }
 }
 
-/// The blocked directions between nodes: `(from, to)`.
+/// The refused and the silent directions between nodes: `(from, to)`.
 #[derive(Default)]
-pub(crate) struct Partitions(Mutex<Vec<(u64, u64)>>);
+pub(crate) struct Partitions(Mutex<Vec<(u64, u64)>>, Mutex<Vec<(u64, u64)>>);
 
 impl Partitions {
     /// Cuts both directions between two groups.
@@ -201,8 +201,14 @@ impl Partitions {
         self.0.lock().extend(from.iter().map(|from| (*from, to)));
     }
 
+    /// Lets a node open no new channel to some others, so that it does not see their refusals.
+    pub(crate) fn silence(&self, from: u64, to: &[u64]) {
+        self.1.lock().extend(to.iter().map(|to| (from, *to)));
+    }
+
     pub(crate) fn heal(&self) {
         self.0.lock().clear();
+        self.1.lock().clear();
     }
 
     fn has(&self, from: u64, to: u64) -> bool {
@@ -219,7 +225,8 @@ struct PartitionedTransport {
 
 impl Transport for PartitionedTransport {
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
-        self.tls.channel(node, address)
+        let is_silent = self.partitions.1.lock().contains(&(self.me, node.get()));
+        self.tls.channel(node, if is_silent { "not an address" } else { address })
     }
 
     fn peer(&self, connection: &Extensions) -> Option<NodeId> {

@@ -12,7 +12,7 @@ use twinkeep_files::input;
 
 use super::credentials::read_certificates;
 use super::outcome::{Deleted, outcome};
-use crate::service::lookup;
+use crate::service::{lookup, overwrite};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, show, shown};
 use crate::ui::parse::not_empty;
@@ -188,6 +188,11 @@ impl Command {
                 let replace = put.replace;
                 let adds_rule = !replace && (put.caller.is_some() || put.kubernetes);
                 let mut issuer = put.wire()?;
+                if !replace {
+                    let all = client.list_jwt_issuers(v1::ListJwtIssuersRequest::default()).await;
+                    let exists = all.map(|all| all.issuers.iter().any(|it| it.name == issuer.name));
+                    overwrite::check(client, "issuer", exists).await?;
+                }
                 if adds_rule {
                     keep_stored_rules(client, &mut issuer).await?;
                 }

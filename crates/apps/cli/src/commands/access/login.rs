@@ -37,7 +37,7 @@ pub(crate) struct Login {
     #[arg(long, value_parser = not_empty)]
     mount: Option<String>,
     #[command(flatten)]
-    scope: crate::invocation::Scope,
+    scope: crate::commands::scope::Scope,
     /// Write the token to this file, with mode 0600, instead of storing it in the context.
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,

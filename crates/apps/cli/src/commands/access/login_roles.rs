@@ -13,8 +13,8 @@ use twinkeep_client::{Client, v1};
 use self::settings::{Setting, Settings, remove_claim};
 use super::local_access::Before;
 use super::outcome::{Deleted, outcome};
-use crate::invocation::Scope;
-use crate::service::instance_names;
+use crate::commands::scope::Scope;
+use crate::service::{instance_names, overwrite};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, duration, plain, show};
 use crate::ui::parse::not_empty;
@@ -109,13 +109,26 @@ impl Which {
 }
 
 impl Put {
-    async fn run(self, client: &Client) -> anyhow::Result<v1::PutLoginRoleResponse> {
+    /// Also returns the caller's access beforehand, unless the role had that caller already.
+    async fn run(
+        self,
+        client: &Client,
+    ) -> anyhow::Result<(Option<Before>, v1::PutLoginRoleResponse)> {
         let (name, caller) = (Some(self.which.wire()), self.caller);
         let mut role = v1::LoginRole { name, caller, ..self.settings.blank() };
         self.settings.apply(&mut role)?;
+        let find = v1::ListLoginRolesRequest { filter: role.name.clone(), ..Default::default() };
+        let stored = client.list_login_roles(find).await.map(|mut found| found.roles.pop());
+        let before = match &stored {
+            Ok(Some(stored)) if stored.caller == role.caller => None,
+            _ => Some(Before::read(client, &role.caller).await),
+        };
+        if !self.replace {
+            overwrite::check(client, "login role", stored.map(|role| role.is_some())).await?;
+        }
         let (role, replace) = (Some(role), self.replace);
         let request = v1::PutLoginRoleRequest { role, replace, ..Default::default() };
-        Ok(client.put_login_role(request).await?)
+        Ok((before, client.put_login_role(request).await?))
     }
 }
 
@@ -179,8 +192,8 @@ impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
             Self::Put(put) => {
-                let before = Before::read(client, &put.caller).await;
-                show_stored(client, format, Some(before), put.run(client).await?).await
+                let (before, response) = put.run(client).await?;
+                show_stored(client, format, before, response).await
             }
             Self::Update(update) => {
                 let before = match &update.caller {

@@ -15,8 +15,8 @@ use twinkeep_files::text::plain;
 use super::outcome::{Deleted, outcome};
 use super::vault_policy::is_vault_policy;
 use super::{Grant, vault_file};
-use crate::invocation::Scope;
-use crate::service::instance_names;
+use crate::commands::scope::Scope;
+use crate::service::{instance_names, overwrite};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, named_file, safe_json, show, shown};
 use crate::ui::parse::not_empty;
@@ -193,6 +193,9 @@ impl Command {
                     document =
                         vault_file::translate(client, target, &document, accept_losses).await?;
                 }
+                if let Some(target) = target.as_ref().filter(|_| !replace) {
+                    overwrite::check(client, "policy", exists(client, target).await).await?;
+                }
                 let template = template.unwrap_or_default();
                 if dry_run {
                     let request = v1::ValidatePolicyRequest {
@@ -316,6 +319,23 @@ impl Command {
 fn warn(warnings: &[String]) {
     for warning in warnings {
         eprintln!("twinkeep: warning: {}", plain(warning));
+    }
+}
+
+async fn exists(client: &Client, target: &v1::PolicyTarget) -> Result<bool, Error> {
+    let mut request =
+        v1::ListPoliciesRequest { filter: Some(target.clone()), ..Default::default() };
+    // Without an instance, a caller's policies of all scopes are listed.
+    let is_meant = |found: &v1::PolicyTarget| {
+        target.caller.is_empty() || found.instance_id.is_empty() == target.instance_id.is_empty()
+    };
+    loop {
+        let page = client.list_policies(request.clone()).await?;
+        let is_found = page.policies.iter().filter_map(|one| one.target.as_ref()).any(is_meant);
+        if is_found || page.next_page_token.is_empty() {
+            return Ok(is_found);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 

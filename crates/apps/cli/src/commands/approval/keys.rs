@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
-use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
+use twinkeep_keyring::recovery_file;
 
 use crate::system::private::write_private;
 use crate::ui::exit::Usage;
@@ -35,7 +35,8 @@ impl Key {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Identity> {
-    let text = input::secret(path).with_context(|| format!("cannot read {}", shown(path)))?;
+    let text =
+        recovery_file::read(path, None).with_context(|| format!("cannot read {}", shown(path)))?;
     Identity::parse(&text).with_context(|| {
         format!("{} has no approver key; give the file from `twinkeep approval key`", shown(path))
     })
@@ -72,6 +73,19 @@ impl Show for PublicKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn encrypted_operator_key_can_approve() {
+        let top = tempfile::tempdir().unwrap();
+        let [path, owner_path] = ["operator-1.age", "owner.age"].map(|name| top.path().join(name));
+        let (operator, owner) = (Identity::generate(), Identity::generate());
+        let lock = recovery_file::Lock::public_key(&owner.recipient()).unwrap();
+        write_private(&path, lock.encrypt(&operator.danger_to_text()).unwrap().as_bytes()).unwrap();
+        write_private(&owner_path, owner.danger_to_text().as_bytes()).unwrap();
+        // The process remembers the secret, so the test need not set the environment.
+        recovery_file::read(&path, Some(&owner_path)).unwrap();
+        assert_eq!(read(&path).unwrap().recipient(), operator.recipient());
+    }
 
     #[test]
     fn both_forms_of_a_public_key_are_accepted_and_a_private_key_is_not_quoted() {

@@ -8,8 +8,8 @@ use twinkeep_client::{Client, v1};
 
 use super::credentials::Credentials;
 use super::{keys, view};
-use crate::invocation::Scope;
-use crate::service::lookup;
+use crate::commands::scope::Scope;
+use crate::service::{lookup, overwrite};
 use crate::ui::duration;
 use crate::ui::effect::durable;
 use crate::ui::names::Named as _;
@@ -85,6 +85,11 @@ impl Set {
             lifetime_s: self.ttl,
             ..Default::default()
         };
+        if !request.replace {
+            let is_meant = |rule: &v1::ApprovalRule| rule.instance_id == request.instance_id;
+            let all = client.list_approval_rules(Default::default()).await;
+            overwrite::check(client, "rule", all.map(|all| all.rules.iter().any(is_meant))).await?;
+        }
         let response = client.put_approval_rule(request).await?;
         let rule = Rule::of(response.rule.context("the response has no rule")?);
         if rule.required as usize == rule.approvers.len() {

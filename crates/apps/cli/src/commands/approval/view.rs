@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
-use twinkeep_console::formats::approval::{Risk, lines, split_preview, statement};
+use twinkeep_console::formats::approval::{
+    Risk, lines, may_be_renewable, split_preview, statement,
+};
 use twinkeep_core::approvals::Statement;
 
 use crate::service::instance_names;
@@ -39,7 +41,7 @@ impl Request {
         Ok(Self {
             approval_id: request.approval_id,
             warning: Risk::of(&call).map(warning),
-            renewable: call.is_renewable(),
+            renewable: may_be_renewable(&call.operation, &call.fields),
             requester: call.requester.to_string(),
             operation: call.operation,
             reason: request.reason,

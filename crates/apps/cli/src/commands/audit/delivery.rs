@@ -9,6 +9,7 @@ use super::bucket::Credential;
 use super::status::Status;
 use super::values;
 use crate::context::Context;
+use crate::service::overwrite;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
 use crate::ui::output::{plain, said, show};
@@ -101,6 +102,18 @@ impl Enable {
             min_state_index: 0,
         };
         let client = context.client()?;
+        if !request.replace {
+            let (instance_id, whole_cluster) = scope.fields();
+            let find = v1::DescribeAuditRequest { instance_id, whole_cluster, min_state_index: 0 };
+            let is_replaced = |old: &v1::AuditDestination| {
+                old.disabled_unix_ms == 0
+                    && old.instance_id.is_empty() == whole_cluster
+                    && old.bucket != request.bucket
+            };
+            let found = client.describe_audit(find).await;
+            let exists = found.map(|found| found.destinations.iter().any(is_replaced));
+            overwrite::check(&client, "destination", exists).await?;
+        }
         let response = slow_client(context, &client).enable_audit_delivery(request).await?;
         for node in &response.pending_node_ids {
             eprintln!("twinkeep: warning: node {node} delivers no records until it has the change");

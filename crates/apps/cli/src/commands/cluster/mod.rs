@@ -22,7 +22,6 @@ mod version;
 mod watch;
 mod zones;
 
-
 use twinkeep_client::{Client, v1};
 
 use self::admission::{Admit, Order};

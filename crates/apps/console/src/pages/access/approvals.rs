@@ -4,7 +4,7 @@
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use crate::formats::approval::{Risk, lines, split_preview, statement};
+use crate::formats::approval::{Risk, lines, may_be_renewable, split_preview, statement};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
@@ -80,7 +80,8 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         (t!("expires"), time(signed.expires_ms)),
     ]];
     change.extend(Risk::of(call).map(|risk| Block::note(Tone::Warn, warning(risk))));
-    change.extend(call.is_renewable().map(|is_renewable| match is_renewable {
+    let renewable = may_be_renewable(&call.operation, &call.fields);
+    change.extend(renewable.map(|is_renewable| match is_renewable {
         true => Block::note(Tone::Warn, t!("approvals-renewable")),
         false => Block::note(Tone::Info, t!("approvals-not-renewable")),
     }));

@@ -124,7 +124,10 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
         "certificate" => {
             let (csr_pem, lifetime_s) =
                 (r.form.text_file("csr_pem")?, lifetime("certificate_days")?);
-            let not_renewable = r.form.has("not_renewable");
+            // Approvers and nodes of the previous release go by this field.
+            let not_renewable = r.form.has("not_renewable")
+                || !r.form.has("renewable")
+                    && twinkeep_core::credential::is_final_by_default(lifetime_s);
             let issued = r
                 .client
                 .issue_caller_certificate(v1::IssueCallerCertificateRequest {

@@ -5,6 +5,7 @@ use twinkeep_core::access::{Class, Permission as P};
 
 use super::policies::{back, document, holder, target, warnings};
 use super::{caller_field, callers, effect};
+use crate::overwrite::is_checked;
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, revoked};
@@ -194,6 +195,9 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
         }
         if stored.as_deref().unwrap_or_default() != r.form.raw("document_before") {
             return Err(Problem::field("document", t!("access-policy-conflict")));
+        }
+        if stored.is_some() && !draft.replace && is_checked(r.client).await? != Some(true) {
+            return Err(Problem::field("preset", t!("access-template-would-replace")));
         }
         // If the draft could not be checked, PutPolicy reports the mistake.
         let checked = checked.ok().flatten().unwrap_or_default();

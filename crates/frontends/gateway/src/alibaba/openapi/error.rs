@@ -131,6 +131,21 @@ impl Error {
         }
     }
 
+    /// Tells whether the change is stored, but an unreachable node may not enforce it yet.
+    pub(super) fn is_not_in_force(&self) -> bool {
+        self.reason == Some(ErrorReason::NotInForce)
+    }
+
+    /// Reports a new object whose settings are not in force. Clients do not retry this code, and a
+    /// repeat would create another key, or find that the secret exists.
+    pub(super) fn created(self, object: &str) -> Self {
+        let message = format!(
+            "{object} was created with all its settings, but an unreachable node may not enforce \
+             them yet; do not create it again, and see `twinkeep cluster status`"
+        );
+        Self { code: Code::STATE, message, retry_after: None, ..self }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         let mut body = json!({
             "HttpStatus": self.code.0,

@@ -7,7 +7,6 @@ mod token;
 
 use super::call::{Call, Refused, Route};
 use super::error::Error;
-use super::reply::Reply;
 
 /// The one route whose credential is in the body.
 pub(super) const LOGIN: &str = "*mount/login";
@@ -71,14 +70,4 @@ fn seconds(call: &Call<'_>, name: &str) -> Result<u32, Error> {
 
 fn now_ms(call: &Call<'_>) -> u64 {
     call.client.operations().directory().unix_ms()
-}
-
-fn revoked(is_effective_everywhere: bool) -> Reply {
-    if is_effective_everywhere {
-        return Reply::empty();
-    }
-    Reply::data(&()).with_warning(
-        "revoked, but an unreachable node may still accept the credential; see `twinkeep cluster \
-         status`",
-    )
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use twinkeep_proto::v1::{self, ErrorReason};
 
-use super::{now_ms, revoked, roles, seconds};
+use super::{now_ms, roles, seconds};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::reply::{Outcome, Reply, time};
@@ -148,6 +148,6 @@ pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
 pub(super) async fn destroy(call: &Call<'_>) -> Outcome {
     let (role, (accessor, secret_id)) = (Some(roles::name(call)?), selected(call)?);
     // Vault acknowledges an unknown secret id, so a mistyped one would seem revoked.
-    let done = rpc!(call, RevokeSecretIdRequest { role, accessor, secret_id }).map_err(explain)?;
-    Ok(revoked(done.effective_everywhere))
+    rpc!(call, RevokeSecretIdRequest { role, accessor, secret_id }).map_err(explain)?;
+    Ok(Reply::empty())
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use twinkeep_proto::v1;
 
-use super::{now_ms, revoked, seconds};
+use super::{now_ms, seconds};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::reply::{Outcome, Reply, time};
@@ -112,7 +112,8 @@ pub(super) async fn renew(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn revoke(call: &Call<'_>) -> Outcome {
-    Ok(revoked(call.rpc(v1::RevokeOwnTokenRequest::default()).await?.effective_everywhere))
+    call.rpc(v1::RevokeOwnTokenRequest::default()).await?;
+    Ok(Reply::empty())
 }
 
 pub(super) async fn create(call: &Call<'_>) -> Outcome {

@@ -120,7 +120,13 @@ fn written(secret: Option<v1::Secret>, version: Option<v1::SecretVersion>) -> Ou
     Ok(Reply::data(&Metadata::of(version, secret.unwrap_or_default().custom_metadata)))
 }
 
+/// Terraform's provider sends `cas` outside `options`, where Vault ignores it with a warning.
 pub(super) async fn write(call: &Call<'_>) -> Outcome {
+    let warning = call.params.get("cas").map(|_| "Endpoint ignored cas; send it in options");
+    Ok(warning.into_iter().fold(store(call).await?, Reply::with_warning))
+}
+
+async fn store(call: &Call<'_>) -> Outcome {
     let (expected_number, value) =
         (cas(call)?, &document::to_value(document::of_request(call.body)?));
     let put = || async move {

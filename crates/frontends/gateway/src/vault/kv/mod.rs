@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: usize = 32;
 pub(super) const ROUTES: &[Route] = &[
     route!(Read "data/*path", Use, data::read, ["GetSecretValue"], "version"),
     route!(Write "data/*path", Write, data::write, ["PutSecretValue", "CreateSecret"],
-        "data options"),
+        "data options cas"),
     route!(Patch "data/*path", Write, data::patch, ["PatchSecretValue", "GetSecretValue"],
         "data options"),
     route!(Delete "data/*path", Write, versions::delete_current, ["DeleteSecretVersions"], ""),
@@ -63,10 +63,6 @@ fn check_segments(path: &str) -> Result<(), Error> {
 
 /// As [`target`], for a read. Clients probe folders and optional paths, so those are only missing.
 fn source(call: &Call<'_>) -> Result<(String, String), Error> {
-    let path = call.arg(0);
-    if !path.is_empty() {
-        check_segments(path.strip_suffix('/').unwrap_or(path))?;
-    }
     target(call).map_err(|_| Error::not_found())
 }
 

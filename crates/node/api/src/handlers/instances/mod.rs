@@ -64,8 +64,9 @@ fn new_name(text: &str) -> Result<InstanceName, Invalid> {
         }),
         Err(_) if text == "alias" => Err(Invalid::Text {
             field: "name",
-            problem: "`alias/alias/NAME` would not mean a key of this instance; choose another name"
-                .to_owned(),
+            problem:
+                "`alias/alias/NAME` would not mean a key of this instance; choose another name"
+                    .to_owned(),
         }),
         Err(_) => field::parse("name", text),
     }

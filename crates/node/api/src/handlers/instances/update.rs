@@ -14,7 +14,7 @@ use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::parse::{field, secret_metadata};
-use twinkeep_pipeline::propagation::Extent;
+use twinkeep_pipeline::propagation::{Addition, Extent, Wait};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
@@ -36,6 +36,7 @@ impl Handle<op::UpdateInstance> for Instances {
             call.on_cluster()?;
         }
         let token = self.changes.token(call, request)?;
+        let addition = Addition::default();
         let (instance, reached) = self
             .edit(call, (id, token), |instance| {
                 let view = self.changes.control().view();
@@ -43,10 +44,14 @@ impl Handle<op::UpdateInstance> for Instances {
                 let mounts = (&instance.settings.properties.mounts, &properties.mounts);
                 // In Vault, a new mount is empty.
                 contents::check_mounts(&*view, id, mounts, call.is_vault_request())?;
+                addition.set(properties.more_vpcs != instance.settings.properties.more_vpcs);
                 Ok(InstanceEdit::SetProperties(name, properties))
             })
             .await?;
-        let keeps_access = request.dissociate_vpcs.is_empty() && request.remove_mounts.is_empty();
+        // A client that sets the whole list of VPCs finds none to dissociate in a repeated call.
+        let may_repeat = names_only_vpcs(request) && addition.wait() == Wait::Barrier;
+        let keeps_access =
+            request.dissociate_vpcs.is_empty() && request.remove_mounts.is_empty() && !may_repeat;
         let Effect { effective_everywhere, pending_in } = match keeps_access {
             true => Effect::EVERYWHERE,
             false => self.changes.everywhere(call, reached, Extent::Instance(id)).await?,
@@ -59,6 +64,18 @@ impl Handle<op::UpdateInstance> for Instances {
             state_index: reached.index,
         })
     }
+}
+
+/// Tells whether a request sets nothing but the VPCs to associate, which may be none.
+fn names_only_vpcs(request: &v1::UpdateInstanceRequest) -> bool {
+    *request
+        == v1::UpdateInstanceRequest {
+            instance_id: request.instance_id.clone(),
+            associate_vpcs: request.associate_vpcs.clone(),
+            idempotency_token: request.idempotency_token.clone(),
+            min_state_index: request.min_state_index,
+            ..Default::default()
+        }
 }
 
 fn updated(

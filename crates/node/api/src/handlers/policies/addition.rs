@@ -23,13 +23,30 @@ pub(super) fn extended(
         (&one.sid, one.effect, &one.actions) == (&new.sid, new.effect, &new.actions)
             && one.conditions.is_empty()
     };
+    // A statement that may be the template's, after an edit, for one of the same callers.
+    let is_related = |one: &&Statement| {
+        let has_all =
+            |a: &Statement, b: &Statement| b.actions.iter().all(|x| a.actions.contains(x));
+        let is_alike = one.sid == new.sid
+            || has_all(one, new) && has_all(new, one)
+            || !one.conditions.is_empty() && (has_all(one, new) || has_all(new, one));
+        let shares_caller = new.principals.is_empty()
+            || new.principals.iter().any(|name| one.principals.contains(name));
+        one.effect == new.effect && is_alike && shares_caller
+    };
+    let (plain, conditional): (Vec<_>, Vec<_>) =
+        old.statements().iter().filter(is_related).partition(|one| one.conditions.is_empty());
     let is_unlimited = |one: &Statement| one.resources.contains(&ResourcePattern::ALL);
-    if all.iter().any(|one| is_earlier_use(one) && is_unlimited(one) != is_unlimited(new)) {
+    if plain.iter().any(|one| is_unlimited(one) != is_unlimited(new)) {
         // Either the request would lift a limit on resources, or its own would have no effect.
         return Ok(template.clone());
     }
     if all.iter().any(|one| covers(one, new)) {
         return Ok(old.clone());
+    }
+    if !conditional.is_empty() {
+        // An unconditional copy would lift the condition.
+        return Ok(template.clone());
     }
     // A template has either principals or resources.
     let fits = |one: &&mut Statement| {

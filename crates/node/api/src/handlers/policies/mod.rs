@@ -10,9 +10,10 @@ mod validate;
 mod vault_paths;
 mod vault_warnings;
 
+use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::PolicyName;
-use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
+use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Subject, Target};
 use twinkeep_core::record::{Record as _, Token};
 use twinkeep_core::secret::Secret;
 use twinkeep_pipeline::change::Changes;
@@ -28,6 +29,9 @@ use twinkeep_proto::v1;
 pub(super) use self::aws::PolicyKey;
 use super::convert::durability;
 use super::removal;
+
+/// Stands for removed statements that the caller may not read.
+const HIDDEN: &str = "stored statements, which only ListPolicies shows";
 
 /// `twinkeep.v1.PolicyService`.
 pub(crate) struct Policies {
@@ -99,6 +103,19 @@ fn check_own_access(
         }
     }
     Ok(())
+}
+
+/// Tells whether the caller may see the stored policy.
+fn may_list(call: &AdmittedCall, place: &PolicyLocation) -> Result<bool, CallError> {
+    let (records, may) = (call.records(), Permission::ListPolicies);
+    Ok(match &place.target {
+        Target::Key(id) => records.key(*id)?.is_some_and(|key| call.has(may, Subject::Key(&key))),
+        Target::Secret(name) => records
+            .secret(place.scope, name)?
+            .is_some_and(|secret| call.has(may, Subject::Secret(&secret))),
+        Target::Caller(..) if place.scope == InstanceId::CLUSTER => call.has(may, Subject::Cluster),
+        Target::Caller(..) => call.has(may, Subject::Instance(place.scope)),
+    })
 }
 
 /// Authorizes the operation on an instance, or without one on the cluster.
@@ -255,16 +272,19 @@ impl Handle<op::PutPolicy> for Policies {
         let policy = content(call, &place, document, template, resources, principals)?;
         let (token, warnings) =
             (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
-        let adds = !template.is_empty() && !request.replace;
+        let (adds, may_list) = (!template.is_empty() && !request.replace, may_list(call, &place)?);
         let next = |old: Option<&Policy>| {
             let new = addition::extended(old.filter(|_| adds), &policy, kind(&place))?;
-            removal::check(old, &new, request.replace).map(|()| Some(new))
+            match removal::check(old, &new, request.replace) {
+                Err(_) if !may_list => Err(CallError::Removes(HIDDEN.to_owned())),
+                checked => checked.map(|()| Some(new)),
+            }
         };
         describe(call, &place, Some(&policy));
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, next).await?;
         let stored = place.stored(&*self.changes.control().view())?.0;
-        let policy = stored.filter(|_| adds).unwrap_or(policy);
+        let policy = stored.filter(|_| adds && may_list).unwrap_or(policy);
         Ok(v1::PutPolicyResponse {
             policy: Some(shown(&place, &policy)),
             warnings,

@@ -15,7 +15,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::addition::extended;
-use super::{Policies, content, kind, place, shown, warnings};
+use super::{HIDDEN, Policies, content, kind, may_list, place, shown, warnings};
 use crate::handlers::removal::removed;
 
 /// Most account numbers in a document that are tried as a new key's.
@@ -128,8 +128,13 @@ impl Handle<op::ValidatePolicy> for Policies {
             Ok(policy) => {
                 let stored = place.stored(&*self.changes.control().view())?.0;
                 let old = stored.as_ref().filter(|_| !request.replace);
-                let policy = extended(old.filter(|_| !template.is_empty()), &policy, kind(&place))?;
-                response.removed = removed(old, &policy);
+                let new = extended(old.filter(|_| !template.is_empty()), &policy, kind(&place))?;
+                response.removed = removed(old, &new);
+                let may_list = may_list(call, &place)?;
+                if !may_list && !response.removed.is_empty() {
+                    response.removed = vec![HIDDEN.to_owned()];
+                }
+                let policy = if may_list { new } else { policy };
                 response.statements =
                     policy.statements().iter().map(|one| summary(&place, one)).collect();
                 response.policy = Some(shown(&place, &policy));

@@ -189,8 +189,12 @@ impl Secrets {
         } else {
             Wait::Visible
         };
-        // A node that lags may have the secret under a key that it no longer uses.
-        self.changes.propagate(call, reached, wait, Extent::Instance(secret.instance)).await
+        // After an update or a re-encryption, a lagging node may have the secret under any key.
+        let extents = match call.permission() == Permission::UpdateSecret {
+            true => vec![Extent::Instance(secret.instance)],
+            false => secret.keys().into_iter().map(|id| Extent::Key(secret.instance, id)).collect(),
+        };
+        self.changes.propagate_in(call, reached, wait, &extents).await
     }
 }
 

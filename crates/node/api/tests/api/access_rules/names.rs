@@ -64,8 +64,10 @@ async fn denied_name_cannot_be_created() {
         DENIED
     );
     let dev = Vault::sign_in(node, "dev").await;
-    for path in ["transit/keys/prod-c", "transit/encrypt/prod-d"] {
-        let (status, _) = dev.send("POST", path, json!({"plaintext": "aGk="})).await;
+    let plaintext = json!({"plaintext": "aGk="});
+    for (path, body) in [("transit/keys/prod-c", json!({})), ("transit/encrypt/prod-d", plaintext)]
+    {
+        let (status, _) = dev.send("POST", path, body).await;
         assert_eq!(status, 403, "{path}");
     }
     let listed = node.ok("key-admin", "ListAliases", json!({"instanceId": "main"})).await;
@@ -103,12 +105,16 @@ async fn transit_admin_manages_its_transit_keys_and_nothing_else() {
     let secret = node.ok("app", "CreateSecret", json!({"name": "shop/db", "value": "eA=="})).await;
     let (ops, native) =
         (Vault::sign_in(node, "ops").await, create_key(node, "main", "alias/shop-native").await);
-    let body = json!({
-        "deletion_allowed": true,
-        "min_decryption_version": 2,
-        "auto_rotate_period": "720h",
-        "plaintext": "aGk=",
-    });
+    let body = |method, path: &str| match (method, path.rsplit('/').next()) {
+        (_, Some("config")) => json!({
+            "deletion_allowed": true,
+            "min_decryption_version": 2,
+            "auto_rotate_period": "720h",
+        }),
+        _ if path.contains("/encrypt/") => json!({"plaintext": "aGk="}),
+        ("POST", Some(last)) if last != "rotate" => json!({"auto_rotate_period": "720h"}),
+        _ => json!({}),
+    };
     for (method, path, status) in [
         ("GET", "transit/keys/shop-a", 404),
         ("POST", "transit/keys/shop-a", 200),
@@ -121,7 +127,7 @@ async fn transit_admin_manages_its_transit_keys_and_nothing_else() {
         ("POST", "transit/keys/shop-native", 403),
         ("LIST", "secret/metadata/shop", 403),
     ] {
-        let response = ops.send(method, path, body.clone()).await;
+        let response = ops.send(method, path, body(method, path)).await;
         assert_eq!(response.0, status, "{method} {path}: {}", response.1);
     }
     assert_eq!(

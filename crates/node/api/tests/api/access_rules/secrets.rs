@@ -79,9 +79,12 @@ async fn each_action_allows_only_its_vault_capability() {
             "DELETE metadata",
         ] {
             let (method, path) = request.split_once(' ').unwrap();
-            let (status, response) = job
-                .send(method, &format!("secret/{path}/db"), json!({"data": {}, "versions": [1]}))
-                .await;
+            let body = match path {
+                "data" => json!({"data": {}}),
+                "metadata" => json!({}),
+                _ => json!({"versions": [1]}),
+            };
+            let (status, response) = job.send(method, &format!("secret/{path}/db"), body).await;
             assert!(status < 300 || status == 403, "{request}: {response}");
             allowed.extend((status < 300).then_some(request));
         }

@@ -74,7 +74,8 @@ async fn delegate_is_not_refused_for_a_secret_id_that_is_gone() {
         for (role, is_allowed) in [("web", true), ("db", false), ("wbe", false)] {
             let path = format!("auth/approle/role/{role}/secret-id/{action}");
             let (status, _) = vault.send("POST", &path, json!({"secret_id": "0".repeat(32)})).await;
-            assert_eq!(status < 300, is_allowed, "{path}: {status}");
+            let gone = if action == "destroy" { 404 } else { 204 };
+            assert_eq!(status, if is_allowed { gone } else { 403 }, "{path}");
         }
     }
 }

@@ -6,7 +6,6 @@
 mod collect;
 mod overview;
 
-
 use anyhow::bail;
 use twinkeep_doctor::Report;
 

@@ -95,14 +95,15 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
     let key_id = key.key_id.clone();
     match configure(session, key, params.text("Policy"), tags, period_days).await {
         Ok(key) => Ok(show(session, &key).await),
+        Err(error) if error.is_not_in_force() => Err(error.created(&format!("the key {key_id}"))),
         Err(error) => {
             let pending_window_days = *DELETION_DAYS.start();
             let undone = rpc!(
                 session,
                 ScheduleKeyDeletionRequest { key_id: key_id.clone(), pending_window_days }
             );
-            let state =
-                if undone.is_ok() { "is scheduled for deletion" } else { "remains; delete it" };
+            let remains = undone.is_err_and(|error| !error.is_not_in_force());
+            let state = if remains { "remains; delete it" } else { "is scheduled for deletion" };
             Err(Error {
                 message: format!("{}. The incomplete key {key_id} {state}", error.message),
                 ..error
@@ -112,7 +113,7 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
 }
 
 /// Applies the settings that the CreateKey RPC lacks. The policy comes last, because it may deny
-/// the other calls.
+/// the other calls. `NOT_IN_FORCE` means that all of them are stored.
 async fn configure(
     session: &Session<'_>,
     mut key: v1::Key,
@@ -120,8 +121,12 @@ async fn configure(
     tags: Vec<v1::Tag>,
     period_days: u32,
 ) -> Result<v1::Key, Error> {
+    let mut not_in_force = None;
     if !tags.is_empty() {
-        rpc!(session, TagKeyRequest { key_id: key.key_id.clone(), tags })?;
+        match rpc!(session, TagKeyRequest { key_id: key.key_id.clone(), tags }) {
+            Err(error) if error.is_not_in_force() => not_in_force = Some(error),
+            tagged => drop(tagged?),
+        }
     }
     if period_days != 0 {
         key = rpc!(session, UpdateRotationPolicyRequest { key_id: key.key_id, period_days })?
@@ -132,7 +137,7 @@ async fn configure(
         let target = Some(v1::PolicyTarget { key_id: key.key_id.clone(), ..Default::default() });
         rpc!(session, PutPolicyRequest { target, document })?;
     }
-    Ok(key)
+    not_in_force.map_or(Ok(key), Err)
 }
 
 pub(super) async fn describe(session: &Session<'_>, params: &Params<'_>) -> Reply {

@@ -109,7 +109,11 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
     let Err(mut error) = rpc!(session, PutPolicyRequest { target: Some(target), document }) else {
         return Ok(reply);
     };
-    if rpc!(session, DeleteSecretRequest { instance_id, name, force: true }).is_err() {
+    if error.is_not_in_force() {
+        return Err(error.created(&format!("the secret {name}")));
+    }
+    let undone = rpc!(session, DeleteSecretRequest { instance_id, name, force: true });
+    if undone.is_err_and(|error| !error.is_not_in_force()) {
         error.message.push_str(". The secret was created without its policy; delete it");
     }
     Err(error)

@@ -133,9 +133,9 @@ pub(super) async fn untag_many(session: &Session<'_>, params: &Params<'_>) -> Re
             true => kind.load(session, id).await?.1.into_iter().map(|tag| tag.key).collect(),
             false => named.clone(),
         };
-        if !tag_keys.is_empty() {
-            kind.untag(session, id, tag_keys).await?;
-        }
+        // Without tags left, any key makes the call wait until an earlier attempt is in force.
+        let tag_keys = if tag_keys.is_empty() { vec!["all".to_owned()] } else { tag_keys };
+        kind.untag(session, id, tag_keys).await?;
     }
     Ok(json!({}))
 }

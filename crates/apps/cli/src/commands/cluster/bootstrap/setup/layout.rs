@@ -1,6 +1,7 @@
 //! Where this host keeps its files, and how its node runs: under systemd, or as a plain process.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf, absolute};
@@ -293,22 +294,21 @@ impl Layout {
     }
 
     /// Returns the id of the user who owns a backup, unless the node can already write there.
-    pub(super) fn foreign_owner(&self, backup: &Path) -> Option<String> {
-        let (path, as_user) = (word(backup), self.as_user());
-        let found = shell(&format!(
-            "cd {path} && ! {{ {as_user}test -w snapshots && \
+    pub(super) fn foreign_owner(&self, backup: &File) -> Option<String> {
+        let as_user = self.as_user();
+        let script = format!(
+            "test -d snapshots && ! {{ {as_user}test -w snapshots && \
              {{ test ! -e snapshot-log || {as_user}test -w snapshot-log; }}; }} && stat -c %u ."
-        ));
-        found.ok()
+        );
+        shell_in(backup, &script).ok()
     }
 
     /// Gives a backup to a user, by default the node's. Changes nothing else in that directory.
-    pub(super) fn give_backup(&self, backup: &Path, user: Option<&str>) {
-        let (user, path) = (quote(user.unwrap_or(&self.user)), word(backup));
+    pub(super) fn give_backup(&self, backup: &File, user: Option<&str>) {
+        let user = quote(user.unwrap_or(&self.user));
         // A network mount may refuse this. The checks that follow then name the directory.
-        let _ = shell(&format!(
-            "cd {path} && chown {user} . && chown -hR {user} snapshots snapshot-log"
-        ));
+        let _ =
+            shell_in(backup, &format!("chown {user} . && chown -hR {user} snapshots snapshot-log"));
     }
 
     pub(super) fn start(&self, cluster: &ClusterFile) -> anyhow::Result<()> {
@@ -439,10 +439,39 @@ fn shell(script: &str) -> anyhow::Result<String> {
     output_of(Command::new("sh").args(["-c", script]).current_dir("/"))
 }
 
+/// Runs a script in an open directory, whatever its path has come to name.
+fn shell_in(directory: &File, script: &str) -> anyhow::Result<String> {
+    let directory = format!("/proc/self/fd/{}", directory.as_raw_fd());
+    output_of(Command::new("sh").args(["-c", script]).current_dir(directory))
+}
+
 /// Runs a command and returns its output, or its errors if it fails.
 pub(super) fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let output = command.stdin(Stdio::null()).output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{} ({})", errors.trim(), output.status);
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_changes_its_owner_even_if_its_path_has_become_a_link() {
+        let top = tempfile::tempdir().unwrap();
+        let [backup, moved, other] = ["backup", "moved", "other"].map(|name| top.path().join(name));
+        for path in [&backup, &other] {
+            fs::create_dir_all(path.join("snapshots")).unwrap();
+        }
+        let opened = File::open(&backup).unwrap();
+        fs::rename(&backup, &moved).unwrap();
+        std::os::unix::fs::symlink(&other, &backup).unwrap();
+        assert!(shell_in(&opened, "pwd -P").unwrap().ends_with("/moved"));
+        if rustix::process::geteuid().is_root() {
+            Layout::new(Some(top.path()), false, true).unwrap().give_backup(&opened, Some("1"));
+            let owners = [moved.join("snapshots"), moved, other.join("snapshots"), other];
+            assert_eq!(owners.map(|path| path.metadata().unwrap().uid()), [1, 1, 0, 0]);
+        }
+    }
 }

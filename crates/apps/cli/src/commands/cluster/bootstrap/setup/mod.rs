@@ -317,6 +317,7 @@ impl Setup {
             Some(operators) => Some(recovery::create(dir, operators, &self.lock)?),
             None => recovery::lock(dir, &self.lock, is_complete)?,
         };
+        lock.iter().try_for_each(|lock| recovery::check_key_is_elsewhere(dir, lock))?;
         dir.write(&path, &text)?;
         Ok(Plan { cluster, backup, lock, operators })
     }

@@ -138,8 +138,28 @@ pub(super) fn has_plain_files(dir: &WorkDir) -> anyhow::Result<bool> {
     Ok(files(dir)?.iter().any(|path| encrypted_text(path).is_none()))
 }
 
+/// Refuses the public key of an operator key in the directory, which would be needed to decrypt
+/// itself.
+pub(super) fn check_key_is_elsewhere(dir: &WorkDir, lock: &Lock) -> anyhow::Result<()> {
+    let Some(recipient) = lock.recipient() else { return Ok(()) };
+    for path in files(dir)? {
+        let text = input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))?;
+        ensure!(
+            text.lines().filter_map(Identity::parse).all(|key| key.recipient() != recipient),
+            Usage(format!(
+                "--recovery-public-key: this is the public key of {}, which would be needed to \
+                 decrypt itself; use the output of `twinkeep operator key --out FILE` on another \
+                 machine",
+                shown(&path)
+            ))
+        );
+    }
+    Ok(())
+}
+
 /// Encrypts the keys and shares that an earlier release has written, or a person has put there.
 pub(super) fn encrypt_plain_files(dir: &WorkDir, lock: &Lock) -> anyhow::Result<()> {
+    check_key_is_elsewhere(dir, lock)?;
     for path in files(dir)? {
         let text = input::secret(&path).with_context(|| format!("cannot read {}", shown(&path)))?;
         if !is_encrypted(&text) {
@@ -183,4 +203,28 @@ pub(super) async fn collect(
         Ok(())
     };
     verify().context("cannot verify the recovery bundle")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operator_keys_are_not_encrypted_to_one_of_themselves() {
+        let top = tempfile::tempdir().unwrap();
+        let dir = WorkDir::open(top.path().join("setup"), "setup").unwrap();
+        let [first, second, owner] = [(); 3].map(|()| Identity::generate());
+        let paths = key_files(&dir.path(""));
+        for (path, key) in paths.iter().zip([&first, &second]) {
+            dir.write(path, &key.danger_to_text()).unwrap();
+        }
+        let encrypt_to = |key: &Identity| {
+            encrypt_plain_files(&dir, &Lock::public_key(&key.public_key().to_string()).unwrap())
+        };
+        assert!(encrypt_to(&second).unwrap_err().to_string().contains("operator-2.age"));
+        assert!(paths.iter().all(|path| encrypted_text(path).is_none()));
+        assert!(!dir.path(PUBLIC_KEY).exists());
+        encrypt_to(&owner).unwrap();
+        assert!(!has_plain_files(&dir).unwrap());
+    }
 }

@@ -1,6 +1,7 @@
 //! `twinkeep setup --restore`: adapts the saved cluster file to this host, and runs bootstrap's
 //! restore on it. The rest of setup then treats the host like any that it has set up.
 
+use std::fs::File;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, ensure};
@@ -256,7 +257,8 @@ impl Setup {
 /// restore. Its owner gets it back unless a node has been restored.
 struct Adopted<'a> {
     layout: &'a Layout,
-    path: PathBuf,
+    /// Opened once, because its owner may be able to replace its path with a link.
+    directory: File,
     owner: String,
 }
 
@@ -269,7 +271,9 @@ impl<'a> Adopted<'a> {
         flags: &RestoreFlags,
     ) -> anyhow::Result<Option<Self>> {
         let BucketUrl::Directory(path) = &source.url else { return Ok(None) };
-        let Some(owner) = layout.foreign_owner(path) else { return Ok(None) };
+        // The trailing `.` keeps a pipe from being opened. Later checks name a missing directory.
+        let Ok(directory) = File::open(path.join(".")) else { return Ok(None) };
+        let Some(owner) = layout.foreign_owner(&directory) else { return Ok(None) };
         if let Some(text) = saved.read(CLUSTER_FILE)? {
             let address = own_node(&ClusterFile::parse(&text)?)?.client_address();
             let found = tokio::net::lookup_host(address).await.into_iter().flatten();
@@ -282,15 +286,15 @@ impl<'a> Adopted<'a> {
                 open.join(", ")
             );
         }
-        layout.give_backup(path, None);
-        Ok(Some(Self { layout, path: path.clone(), owner }))
+        layout.give_backup(&directory, None);
+        Ok(Some(Self { layout, directory, owner }))
     }
 }
 
 impl Drop for Adopted<'_> {
     fn drop(&mut self) {
         if !self.layout.has_node() {
-            self.layout.give_backup(&self.path, Some(&self.owner));
+            self.layout.give_backup(&self.directory, Some(&self.owner));
         }
     }
 }
