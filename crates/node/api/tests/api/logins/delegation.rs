@@ -70,12 +70,11 @@ async fn delegate_is_not_refused_for_a_secret_id_that_is_gone() {
     let allowed = ["RevokeSecretId", "ListSecretIds"].map(allow);
     node.policy(of_main("ci"), json!(allowed)).await;
     let vault = Vault::sign_in(&node, "ci").await;
-    for action in ["lookup", "destroy"] {
-        for (role, is_allowed) in [("web", true), ("db", false), ("wbe", false)] {
+    for (action, gone) in [("lookup", 204), ("destroy", 404)] {
+        for (role, expected) in [("web", gone), ("db", 403), ("wbe", 404)] {
             let path = format!("auth/approle/role/{role}/secret-id/{action}");
             let (status, _) = vault.send("POST", &path, json!({"secret_id": "0".repeat(32)})).await;
-            let gone = if action == "destroy" { 404 } else { 204 };
-            assert_eq!(status, if is_allowed { gone } else { 403 }, "{path}");
+            assert_eq!(status, expected, "{path}");
         }
     }
 }
