@@ -56,12 +56,14 @@ def granted_key():
     return key
 
 
-def use(key):
+def use(key, *decrypt_keys):
     """Writes the configurations, and returns the agent's command."""
     if not Path("state").exists():
         admin("access issue-certificate kubernetes --out state --ttl 90d")
         Path("socket").mkdir()
-    Path("config").write_text(localized(example("guides/kubernetes.md", "toml")).replace("key-…", key))
+    config = localized(example("guides/kubernetes.md", "toml")).replace("key-…", key)
+    listed = f"decrypt-keys = {list(decrypt_keys)}\nstate-file"
+    Path("config").write_text(config.replace("state-file", listed))
     Path("encryption.yaml").write_text(localized((EXAMPLES / "encryption-configuration.yaml").read_text()))
     return localized(shlex.join(POD["spec"]["containers"][0]["command"]))
 
@@ -87,9 +89,9 @@ def undo_a_key_change_and_a_rotation():
     first, second = granted_key(), granted_key()
     with etcd(), ExitStack() as stack:
         for key in [first, second]:
-            with agent(use(key)), apiserver(OPTION):
+            with agent(use(key, first)), apiserver(OPTION):
                 assert store() == f"{key}/1"
-        plugin = stack.enter_context(agent(use(first)))
+        plugin = stack.enter_context(agent(use(first, second)))
         with apiserver(OPTION):
             read_all()
             assert store() == f"{first}/1/1"

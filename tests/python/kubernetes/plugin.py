@@ -40,8 +40,9 @@ def granted_key(options=""):
     return key
 
 
-def use(key, zone="a"):
-    configure("kms", f'[kubernetes]\nkey = "{key}"\nsocket = "kms.sock"\nstate-file = "kms.json"', zone)
+def use(key, *decrypt_keys, zone="a"):
+    section = f'[kubernetes]\nkey = "{key}"\nsocket = "kms.sock"\nstate-file = "kms.json"'
+    configure("kms", section + (f"\ndecrypt-keys = {list(decrypt_keys)}" if decrypt_keys else ""), zone)
 
 
 def key_id():
@@ -74,12 +75,19 @@ def check_bad_requests_and_a_disabled_key_are_refused():
         assert process.wait(30) == 0
 
 
-def check_replaced_key_decrypts_and_returns_with_a_new_id():
+def check_replaced_key_decrypts_only_if_listed_and_returns_with_a_new_id():
     first, second = granted_key(), granted_key()
     use(first)
     with agent():
         old = eventually(lambda: call("Encrypt", plaintext=b"seed"))
     use(second)
+    with agent():
+        assert key_id() == f"{second}/1"
+        error = failure("Decrypt", ciphertext=old.ciphertext, key_id=old.key_id)
+        assert "PERMISSION_DENIED" in error and "kubernetes.decrypt-keys" in error, error
+    use(second, "alias/kms")
+    assert "kubernetes.decrypt-keys: give the key's id" in refusal()
+    use(second, first)
     with agent():
         assert key_id() == f"{second}/1"
         assert call("Decrypt", ciphertext=old.ciphertext, key_id=old.key_id).plaintext == b"seed"

@@ -40,6 +40,9 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Config {
     pub(crate) socket: PathBuf,
     key: String,
+    /// Other keys whose objects stay readable, around a change of `key`.
+    #[serde(default)]
+    decrypt_keys: Vec<String>,
     pub(crate) state_file: PathBuf,
 }
 
@@ -50,10 +53,15 @@ impl Config {
     }
 
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(
-            self.key.parse::<KeyId>().is_ok(),
-            "kubernetes.key: give the key's id (key-…), which `twinkeep key describe` prints"
-        );
+        for (setting, keys) in
+            [("key", std::slice::from_ref(&self.key)), ("decrypt-keys", &self.decrypt_keys[..])]
+        {
+            ensure!(
+                keys.iter().all(|key| key.parse::<KeyId>().is_ok()),
+                "kubernetes.{setting}: give the key's id (key-…), which `twinkeep key describe` \
+                 prints"
+            );
+        }
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ pub(super) struct Service {
     /// Ignores the client's state index, so that any node with the key's version can serve.
     client: Client,
     key: String,
+    decrypt_keys: Vec<String>,
     state_file: PathBuf,
     state: Arc<Mutex<State>>,
     pub(super) check: Check,
@@ -52,6 +53,7 @@ impl Service {
         Ok(Self {
             client: client.any_state(),
             key: config.key.clone(),
+            decrypt_keys: config.decrypt_keys.clone(),
             state_file: config.state_file.clone(),
             state: Arc::new(Mutex::new(State { history, is_saved: true })),
             check: Check::default(),
@@ -121,12 +123,21 @@ impl Service {
         Ok(v2::EncryptResponse { ciphertext, key_id })
     }
 
-    /// Accepts any key that the agent may use, so that objects stay readable after a change of key.
+    /// Accepts only the configured keys: the agent's caller may also use another cluster's key.
     async fn unwrap(&self, request: v2::DecryptRequest) -> anyhow::Result<v2::DecryptResponse> {
         let v2::DecryptRequest { ciphertext, key_id } = request;
-        if version_of(&ciphertext).is_none_or(|(key, version)| !is_id_of(&key_id, &key, version)) {
+        let Some((key, _)) =
+            version_of(&ciphertext).filter(|(key, version)| is_id_of(&key_id, key, *version))
+        else {
             let problem = "key_id: send the key_id and ciphertext of one Encrypt response";
             return Err(Error::Invalid(problem.into()).into());
+        };
+        if key != self.key && !self.decrypt_keys.contains(&key) {
+            let problem = format!(
+                "{key} is not the agent's kubernetes.key; if this Kubernetes cluster uses it, add \
+                 it to kubernetes.decrypt-keys"
+            );
+            return Err(Error::Denied(problem.into()).into());
         }
         let encryption_context = encryption_context();
         let request = v1::DecryptRequest { ciphertext, encryption_context, ..Default::default() };
