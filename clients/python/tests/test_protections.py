@@ -1,5 +1,6 @@
 """The protections that are on without a setting, as in the Rust client."""
 
+import io
 import os
 import subprocess
 import time
@@ -27,6 +28,17 @@ def test_file_has_no_name_until_it_is_complete(monkeypatch, has_tmpfile):
     with pytest.raises(FileExistsError), _draft.drafting(Path("plain"), overwrite=False):
         pass
     assert os.listdir() == ["plain"] and Path("plain").stat().st_mode & 0o777 == 0o600
+
+
+def test_plaintext_gets_a_temporary_name_only_on_request(kms, monkeypatch):
+    monkeypatch.setattr(_draft, "_O_TMPFILE", 0)
+    os.mkdir("out")
+    kms.encrypt_file(kms.create_key("AES_256").key.key_id, io.BytesIO(b"text"), "encrypted")
+    with pytest.raises(OSError, match="allow_temporary_file"):
+        kms.decrypt_file("encrypted", "out/plain")
+    assert not os.listdir("out")
+    kms.decrypt_file("encrypted", "out/plain", allow_temporary_file=True)
+    assert Path("out/plain").read_bytes() == b"text"
 
 
 def test_root_follows_another_users_link_only_into_that_users_directory():

@@ -66,6 +66,7 @@ class Client(SyncMethods):
         key_id: str = _omitted.STR,
         encryption_context: Mapping[str, str] | None = None,
         overwrite: bool = False,
+        allow_temporary_file: bool = False,
         timeout: float | None = None,
     ) -> FileResult:
         """Decrypts the output of `encrypt_file` or `twinkeep encrypt`.
@@ -77,9 +78,12 @@ class Client(SyncMethods):
             key_id: Refuses a file under any other key.
             encryption_context: The context that the file was encrypted with.
             overwrite: Whether to replace a file at that path.
+            allow_temporary_file: Whether to accept a path without `O_TMPFILE`, as on NFS or outside Linux.
+                A killed process then leaves plaintext in a hidden file beside it.
             timeout: Seconds for the call that unwraps the data key.
         """
-        return Transfer(self, source, destination, encryption_context, overwrite, timeout).decrypt(key_id)
+        transfer = Transfer(self, source, destination, encryption_context, overwrite, timeout)
+        return transfer.decrypt(key_id, allow_temporary_file)
 
 
 class AsyncClient(AsyncMethods):
@@ -111,11 +115,12 @@ class AsyncClient(AsyncMethods):
         key_id: str = _omitted.STR,
         encryption_context: Mapping[str, str] | None = None,
         overwrite: bool = False,
+        allow_temporary_file: bool = False,
         timeout: float | None = None,
     ) -> FileResult:
         """Runs `Client.decrypt_file` in a thread. Cancellation stops it before the next chunk."""
         transfer = Transfer(self, source, destination, encryption_context, overwrite, timeout)
         try:
-            return await asyncio.to_thread(transfer.decrypt, key_id)
+            return await asyncio.to_thread(transfer.decrypt, key_id, allow_temporary_file)
         finally:
             transfer.is_cancelled = True

@@ -13,6 +13,10 @@ _LINKS_MAX = 40
 _O_PATH: int = getattr(os, "O_PATH", 0)
 _O_TMPFILE: int = getattr(os, "O_TMPFILE", 0)
 _NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
+_NO_TMPFILE = (
+    "without O_TMPFILE, a killed process would leave plaintext in a temporary file; "
+    "write to a local disk on Linux, or pass allow_temporary_file=True"
+)
 
 
 class ForeignLink(PermissionError):
@@ -24,10 +28,10 @@ class ForeignLink(PermissionError):
 
 
 @contextmanager
-def drafting(path: Path, *, overwrite: bool) -> Iterator[BinaryIO]:
+def drafting(path: Path, *, overwrite: bool, may_have_name: bool = True) -> Iterator[BinaryIO]:
     """Yields a private file, which gets its name if the block succeeds.
 
-    Until then it has no name, or a hidden one if the system has no `O_TMPFILE`.
+    Until then it has no name, or a hidden one if the system has no `O_TMPFILE` and `may_have_name` allows it.
     """
     pid, hidden = os.getpid(), f".twinkeep-{secrets.token_hex(8)}.tmp"
     with ExitStack() as stack:
@@ -35,6 +39,8 @@ def drafting(path: Path, *, overwrite: bool) -> Iterator[BinaryIO]:
         name, hidden = (str(path), str(path.with_name(hidden))) if folder is None else (path.name, hidden)
         try:
             unnamed = _open_unnamed(folder)
+            if unnamed is None and not may_have_name:
+                raise OSError(errno.EOPNOTSUPP, _NO_TMPFILE, str(path))
             descriptor = os.open(hidden, _NEW, 0o600, dir_fd=folder) if unnamed is None else unnamed
             with open(descriptor, "wb") as file:
                 yield file

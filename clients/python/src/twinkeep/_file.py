@@ -56,7 +56,7 @@ class Transfer:
                 size += count
         return FileResult(size, key.key_id, key.key_version_id, _name(metadata))
 
-    def decrypt(self, key_id: str) -> FileResult:
+    def decrypt(self, key_id: str, allow_temporary_file: bool) -> FileResult:
         size = 0
         with reading(self.source) as (read, _):
             header = Header(read)
@@ -67,7 +67,7 @@ class Transfer:
             }
             key = self.client._call_blocking(DECRYPT, Kind.CRYPTO, request, self.timeout)
             metadata, chunks = header.open(check_unwrapped_key(key.plaintext))
-            with writing(self.destination, self.overwrite, metadata) as write:
+            with writing(self.destination, self.overwrite, metadata, allow_temporary_file) as write:
                 for chunk in chunks:
                     self._stop_if_cancelled()
                     write(chunk)

@@ -45,7 +45,7 @@ def reading(source: Source) -> Iterator[tuple[Read, Metadata]]:
 
 @contextmanager
 def writing(
-    destination: Destination, overwrite: bool, restored: Metadata
+    destination: Destination, overwrite: bool, restored: Metadata, may_have_name: bool = True
 ) -> Iterator[Callable[[bytes], None]]:
     """A path gets its file only if the block succeeds. Without a mode to restore, that file is private."""
     if not isinstance(destination, str | os.PathLike):
@@ -64,7 +64,7 @@ def writing(
     if path.exists() and not overwrite:
         why = "the destination exists; pass overwrite=True to replace it"
         raise FileExistsError(errno.EEXIST, why, str(path))
-    with drafting(path, overwrite=overwrite) as file:
+    with drafting(path, overwrite=overwrite, may_have_name=may_have_name) as file:
         yield partial(_write, file)
         file.flush()
         if restored.mode is not None:

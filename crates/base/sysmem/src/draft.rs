@@ -1,7 +1,8 @@
 //! The one way in which the CLI, the agent and the client write a file.
 //!
 //! - A file has no name until it is complete and on disk, so no signal or crash leaves a part of it
-//!   behind. On a file system without `O_TMPFILE`, such as NFS, it has a hidden name meanwhile.
+//!   behind. On a file system without `O_TMPFILE`, such as NFS, it has a hidden name meanwhile,
+//!   so [`check_unnamed`] refuses plaintext there.
 //! - Root follows another user's symbolic link only into a directory of that user.
 //!
 //! Each `mode` is subject to the umask.
@@ -165,6 +166,17 @@ impl Drop for Draft {
     }
 }
 
+/// Refuses a [`Draft::file`] that a killed process would leave behind.
+pub fn check_unnamed(file: &File) -> io::Result<()> {
+    if file.metadata()?.nlink() == 0 {
+        return Ok(());
+    }
+    let why = "a killed process would leave plaintext in a temporary file there, because the file \
+               system lacks O_TMPFILE or /proc is not mounted; write to a local disk, or to \
+               standard output";
+    Err(io::Error::new(io::ErrorKind::Unsupported, why))
+}
+
 /// Tells whether a name is one that an unfinished draft may have.
 #[must_use]
 pub fn is_hidden_name(name: &OsStr) -> bool {
@@ -201,7 +213,8 @@ pub fn follow(path: &Path) -> io::Result<PathBuf> {
     Err(Errno::LOOP.into())
 }
 
-fn open_folder(path: &Path) -> io::Result<OwnedFd> {
+/// Opens a directory as the base of other paths, by this module's rule for links.
+pub fn open_folder(path: &Path) -> io::Result<OwnedFd> {
     if !geteuid().is_root() {
         return Ok(openat(CWD, path, DIRECTORY, Mode::empty())?);
     }
@@ -282,6 +295,8 @@ mod tests {
         let draft = Draft::create(&folder.path().join("file"), 0o600).unwrap();
         draft.file().write_all(b"half").unwrap();
         assert_eq!(count(folder.path()), 0);
+        check_unnamed(draft.file()).unwrap();
+        check_unnamed(named(&folder.path().join("file")).file()).unwrap_err();
     }
 
     #[test]

@@ -11,12 +11,15 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Serialize;
 use twinkeep_client::{Error, v1, wipe};
+use twinkeep_sysmem::draft::{check_unnamed, create_folder};
 
 use super::input::with_extension;
 use crate::context::Context;
 use crate::ui::exit::is_broken_pipe;
 use crate::ui::names::Named;
-use crate::ui::output::{Show, columns, is_stream, named_file, plain, print, replace, show, shown};
+use crate::ui::output::{
+    Show, columns, is_stream, named_file, plain, print, replace, replace_with, show, shown,
+};
 
 /// The output options.
 #[derive(Debug, clap::Args)]
@@ -46,7 +49,7 @@ pub(super) struct PlaintextKey {
 
 impl PlaintextKey {
     pub(super) fn write(&self) -> anyhow::Result<()> {
-        let written = replace(&self.file, &self.key, 0o600);
+        let written = replace_with(&self.file, &self.key, 0o600, check_unnamed);
         if written.is_err() {
             // An older one would be taken for that of the new encrypted form. It may not be there.
             std::fs::remove_file(&self.file).ok();
@@ -250,7 +253,7 @@ impl Out {
     ) -> anyhow::Result<()> {
         let count = results.len();
         if let Some(folder) = self.path().filter(|_| count > 1) {
-            twinkeep_sysmem::draft::create_folder(folder, 0o777)
+            create_folder(folder, 0o777)
                 .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         let document = context.format().is_document();
@@ -327,7 +330,8 @@ impl Out {
             false => bytes,
         };
         match &row.file {
-            Some(path) => replace(path, bytes, if kind.secret { 0o600 } else { 0o644 }),
+            Some(path) if kind.secret => replace_with(path, bytes, 0o600, check_unnamed),
+            Some(path) => replace(path, bytes, 0o644),
             None if document => Ok(()),
             None => Ok(print(bytes)?),
         }

@@ -25,7 +25,7 @@ pub(super) async fn one(
     force: bool,
 ) -> anyhow::Result<Done> {
     let mut input = Input::open(&source)?;
-    let Output { mut file, draft } = Output::open(&target, force)?;
+    let Output { mut file, draft } = Output::open_for_plaintext(&target, force)?;
     let (len, name) = (input.len(), source.shown());
     let mut head = Vec::new();
     let reading = (&mut input.file).take(MAGIC_BYTES).read_to_end(&mut head).await;

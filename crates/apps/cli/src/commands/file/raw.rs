@@ -98,7 +98,7 @@ pub(crate) async fn decrypt_text(
             .with_context(|| format!("cannot read {name}"))?
             .with_context(|| format!("{name} is too long for a base64 ciphertext"))?;
         let ciphertext = decode(&text)?;
-        let Output { mut file, draft } = Output::open(&target, paths.force())?;
+        let Output { mut file, draft } = Output::open_for_plaintext(&target, paths.force())?;
         let opened = open(&client, &key_id, &pairs, ciphertext, &mut file).await?;
         if let Some(draft) = draft {
             draft.finish(file).await?;

@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use rustix::fs::OFlags;
 use tokio::fs::File;
+use twinkeep_sysmem::draft::check_unnamed;
 
 use super::paths::{Source, Target};
 use crate::commands::file::names::shown;
@@ -82,6 +83,14 @@ impl Output {
                 Ok(Self { file: draft.writer()?, draft: Some(draft) })
             }
         }
+    }
+
+    /// As [`Self::open`], and refuses a file of which a killed process would leave a part behind.
+    pub(super) fn open_for_plaintext(target: &Target, force: bool) -> anyhow::Result<Self> {
+        let output = Self::open(target, force)?;
+        let checked = output.draft.iter().try_for_each(|draft| check_unnamed(draft.file()));
+        checked.with_context(|| format!("cannot write {}", target.shown()))?;
+        Ok(output)
     }
 }
 
