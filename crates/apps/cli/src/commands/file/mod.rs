@@ -89,6 +89,7 @@ pub(crate) async fn rewrap(
         );
     }
     let client = context.client()?;
+    rewrap::require_newest_state(&client).await;
     if !to.is_empty() {
         rewrap::check_destination(&client, to, pairs).await?;
     }

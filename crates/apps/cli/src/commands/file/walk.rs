@@ -17,6 +17,7 @@ use twinkeep_sysmem::draft::is_hidden_name;
 
 use super::names::{Direction, has_suffix, shown};
 use super::paths::FilePaths;
+use crate::ui::parse::decode;
 
 /// More than the header and the shortest body of any raw ciphertext.
 const HEAD_BYTES: u64 = 1024;
@@ -25,6 +26,7 @@ const HEAD_BYTES: u64 = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Content {
     EncryptedFile,
+    /// A raw ciphertext, or either kind in base64.
     RawCiphertext,
     Other,
 }
@@ -133,7 +135,8 @@ impl Walk {
             (Direction::Decrypt, false) => content()? != Content::Other,
             (Direction::Rewrap, has_suffix) => match content()? {
                 Content::RawCiphertext => bail!(
-                    "{} is a raw ciphertext: move it with `twinkeep crypto re-encrypt`",
+                    "{} is a raw ciphertext, or in base64: move it with `twinkeep crypto \
+                     re-encrypt`, or decode an encrypted file first",
                     shown(path)
                 ),
                 content => has_suffix || content == Content::EncryptedFile,
@@ -200,7 +203,13 @@ fn below(into: &Path, path: &Path) -> PathBuf {
 fn content(path: &Path) -> io::Result<Content> {
     let mut head = Vec::new();
     fs::File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
-    let is_raw = Header::parse(&head).is_ok();
+    // The head may end inside a group of four digits.
+    let mut digits: Vec<_> = head.iter().copied().filter(|c| !c.is_ascii_whitespace()).collect();
+    digits.truncate(digits.len() / 4 * 4);
+    let decoded = decode(&digits).unwrap_or_default();
+    let is_raw = Header::parse(&head).is_ok()
+        || Header::parse(&decoded).is_ok()
+        || decoded.starts_with(&MAGIC);
     Ok(match head.starts_with(&MAGIC) {
         true => Content::EncryptedFile,
         false if is_raw => Content::RawCiphertext,
