@@ -47,16 +47,6 @@ impl GatedCall {
     /// and the access that it adds.
     pub const PREVIEW: [&'static str; 3] = ["now", "afterwards", "adds access"];
 
-    /// Tells whether the holder can renew the certificate that the call issues, if it issues one.
-    #[must_use]
-    pub fn is_renewable(&self) -> Option<bool> {
-        let field = |wanted| self.fields.iter().find(|(name, _)| name == wanted);
-        let lifetime_s = field("lifetime_s").and_then(|(_, text)| text.parse().ok()).unwrap_or(0);
-        let is_final = field("not_renewable").is_some()
-            || field("renewable").is_none() && crate::credential::is_final_by_default(lifetime_s);
-        (self.operation == "IssueCallerCertificate").then_some(!is_final)
-    }
-
     /// Tells whether the call changes the cluster as a whole or this scope, rather than only
     /// needing the scope's approval.
     #[must_use]
