@@ -54,7 +54,7 @@
 //!
 //! **Revocations.** `NOT_IN_FORCE` extends the default deadline to [`REVOCATION_LIMIT`], so that
 //! the repeats outlast the default grace period of a node that is cut off. A pinned call is
-//! repeated too.
+//! repeated too. A revocation that may be sent only once has that deadline from the start.
 //!
 //! **Logins.** A client with a login first waits for a token. If a node refuses that token, the
 //! call is made once more with the next one, within the same deadline.
@@ -90,7 +90,7 @@ const SHEDS_MAX: usize = 2;
 /// The default deadline of calls that are not cryptographic.
 pub(crate) const CONTROL_LIMIT: Duration = Duration::from_secs(10);
 /// The default deadline of a revocation that is stored, but not in force yet.
-const REVOCATION_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const REVOCATION_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum hedges of a write.
 const WRITE_HEDGES_MAX: u32 = 2;
 /// How long a rejected write waits for its other attempts if its outcome is already unknown.

@@ -12,14 +12,19 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
+use twinkeep_proto::v1::method;
 
-use crate::call::{FirstAttempt, call};
+use crate::call::{FirstAttempt, REVOCATION_LIMIT, call};
 use crate::client::Client;
 use crate::error::Error;
 use crate::message::{ChecksumMismatch, RequestMessage, ResponseMessage};
 use crate::node::Node;
 use crate::safety::Safety;
 use crate::trace::unary_request;
+
+/// These cannot be repeated after `NOT_IN_FORCE`, so their one attempt gets the repeats' time.
+const UNREPEATABLE_REVOCATIONS: [&str; 3] =
+    [method::REVOKE_OWN_TOKEN.path, method::DISCONNECT_HSM.path, method::CONNECT_EXTERNAL.path];
 
 struct Response {
     message: Box<dyn Any + Send + Sync>,
@@ -130,7 +135,11 @@ impl Client {
             attempt.boxed()
         };
         Box::pin(async move {
-            let (options, check) = (self.options(safety), |response: &Response| response.checked);
+            let (mut options, check) =
+                (self.options(safety), |response: &Response| response.checked);
+            if options.is_default_limit && UNREPEATABLE_REVOCATIONS.contains(&path) {
+                options.limit = REVOCATION_LIMIT;
+            }
             loop {
                 let (now, first) = (Instant::now(), FirstAttempt::NotStarted);
                 let result = call(&self.shared, &options, now, first, &sending, &check).await;

@@ -601,3 +601,25 @@ async fn grace_period_decides_between_done_and_pending_until_an_operator_overrid
     ensure!(!status.contains("kept serving"), "{status}");
     Ok(())
 }
+
+/// They failed after 10 s, and a revoked token cannot repeat its call.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_logout_and_hsm_disconnect_outlast_a_lost_node() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--backend", "hsm"]).await?;
+    cluster.succeeds(
+        "access() { twinkeep --as admin access \"$@\" --cluster-wide; }
+         access login-role put approle/web --caller web --role-id web
+         access secret-id create approle/web -o secret-id
+         twinkeep login --role-id web --secret-id-file secret-id -o web.token",
+    )?;
+    cluster.kill([cluster.node("b1")?])?;
+    twinkeep_tests::eventually(|| {
+        cluster.succeeds("twinkeep --as admin access grant x --role AUDITOR --cluster-wide")
+    })?;
+    let printed = cluster.succeeds(
+        "twinkeep --token-file web.token logout & logout=$!
+         twinkeep --as admin instance hsm disconnect hardware --yes; wait $logout",
+    )?;
+    ensure!(printed.matches("everywhere").count() == 2, "{printed}");
+    Ok(())
+}
