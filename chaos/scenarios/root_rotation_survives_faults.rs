@@ -86,7 +86,10 @@ fn advance_during_faults(
     while !runner.is_over() {
         let progress = ceremony.advance(without);
         is_switched |= !runner.is_over()
-            && matches!(progress, Ok(Progress::Rewrapping | Progress::Complete { .. }));
+            && matches!(
+                progress,
+                Ok(Progress::WaitingForNodes | Progress::Rewrapping | Progress::Complete { .. })
+            );
         unseal_all()?;
         runner.wait(PAUSE);
     }

@@ -93,6 +93,14 @@ impl<'a> Ceremony<'a> {
         self.switch()
     }
 
+    /// As [`Self::complete`] while a whole zone is down, which leaves the ceremony pending.
+    pub fn complete_in_one_zone(&self) -> anyhow::Result<Ran> {
+        self.prepare()?;
+        let ran = self.exits(&self.command, WAITING)?;
+        ensure!(ran.out.contains("its zone still needs the old shares"), "{ran:?}");
+        Ok(ran)
+    }
+
     /// Runs every step before the switch.
     pub fn prepare(&self) -> anyhow::Result<()> {
         self.order()?;

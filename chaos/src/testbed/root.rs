@@ -29,6 +29,7 @@ pub(crate) struct RootCeremony {
 pub(crate) enum Progress {
     WaitingForApprovals,
     WaitingForConfirmations { label: String },
+    WaitingForNodes,
     Rewrapping,
     Complete { label: String },
 }
@@ -60,7 +61,7 @@ impl RootCeremony {
         match &progress {
             Progress::WaitingForApprovals => self.approve()?,
             Progress::WaitingForConfirmations { label } => self.confirm(label)?,
-            Progress::Rewrapping | Progress::Complete { .. } => {}
+            Progress::WaitingForNodes | Progress::Rewrapping | Progress::Complete { .. } => {}
         }
         Ok(progress)
     }

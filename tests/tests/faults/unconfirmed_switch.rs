@@ -12,10 +12,16 @@ async fn slow_recovery_waits_for_a_node_that_does_not_confirm_the_switch() -> an
         .with("--compromised --admin alice --passphrase-file new-passphrase");
     ceremony.prepare()?;
     let ceremony = ceremony.with("--yes");
+    cluster.succeeds("mv recovery/alice.key kept.key")?;
+    cluster.fails(ceremony.command(), 2, "alice.key is missing")?;
+    cluster.succeeds("mv kept.key recovery/alice.key")?;
     ensure!(ceremony.switch()?.err.contains("Every earlier credential is revoked"));
 
-    // To the command, this looks like a node that is cut off and still serves its own callers.
     cluster.kill([cluster.node("a2")?])?;
+    ceremony.switch()?;
+
+    // To the command, this looks like a node that is cut off and still serves its own callers.
+    cluster.succeeds("rm recovery/switched")?;
     let ran = cluster.shell(ceremony.command())?;
     ensure!(ran.code == WAITING && ran.out.contains("Node 2 has not confirmed"), "{ran:?}");
     ensure!(!ran.err.contains("is revoked") && !ran.out.contains("rotation is complete."));

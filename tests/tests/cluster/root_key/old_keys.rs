@@ -35,7 +35,7 @@ async fn old_shares_and_bundle_open_nothing_after_a_rotation() -> anyhow::Result
     let (a1, b1, w) = (cluster.node("a1")?, cluster.node("b1")?, cluster.node("w")?);
     encrypt_sample(&cluster)?;
     let ceremony = Ceremony::rotate_root(&cluster, "root").with(&lose(&cluster, b1).await?);
-    ceremony.complete()?;
+    ceremony.complete_in_one_zone()?;
 
     cluster.succeeds("twinkeep backup save later")?;
     cluster.succeeds(&snapshot("verify", "later", &ceremony.bundle()))?;
@@ -51,6 +51,7 @@ async fn old_shares_and_bundle_open_nothing_after_a_rotation() -> anyhow::Result
     needs_new_shares(&cluster, a1, &ceremony).context("a1, which was restarted")?;
     needs_new_shares(&cluster, b1, &ceremony).context("b1, which missed the rotation")?;
     cluster.data_nodes().try_for_each(|node| until_decrypts(&cluster, node))?;
+    ceremony.switch()?;
 
     // A restore issues as many shares as the rotation did, but not to its holders.
     cluster.kill(cluster.nodes())?;

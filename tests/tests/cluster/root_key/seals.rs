@@ -34,7 +34,7 @@ async fn slow_passphrase_seal_follows_a_rotation() -> anyhow::Result<()> {
     encrypt_sample(&cluster)?;
     cluster.succeeds("umask 077; openssl rand -hex 16 >new-passphrase")?;
     let ceremony = Ceremony::rotate_root(&cluster, "root").with("--passphrase-file new-passphrase");
-    ceremony.with(&lose(&cluster, b1).await?).complete()?;
+    ceremony.with(&lose(&cluster, b1).await?).complete_in_one_zone()?;
     cluster.succeeds("mv passphrase old-passphrase; mv new-passphrase passphrase")?;
     unseal_themselves(&cluster)?;
 
@@ -55,7 +55,7 @@ async fn slow_hsm_seal_follows_a_rotation() -> anyhow::Result<()> {
         anyhow::Ok(root["hsm_object"].as_str().context(printed)?.to_owned())
     };
     let former = object()?;
-    let report = Ceremony::rotate_root(&cluster, "root").with(&without).complete()?;
+    let report = Ceremony::rotate_root(&cluster, "root").with(&without).complete_in_one_zone()?;
     ensure!(object()? != former, "the HSM key was not replaced");
     ensure!(report.out.contains(&former), "{former} is not named: {report:?}");
 

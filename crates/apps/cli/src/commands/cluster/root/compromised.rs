@@ -2,7 +2,7 @@
 //! the lists of what stops working and what stays exposed.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -17,7 +17,7 @@ use twinkeep_pki::{PrivateKey, PublicKey, pem};
 use super::describe::latest;
 use super::directory::Directory;
 use super::exposure::Exposure;
-use super::nodes::{data_node_keys, not_switched};
+use super::nodes::data_node_keys;
 use crate::context::{CallerFiles, Context};
 use crate::system::private::write_private;
 use crate::ui::exit::Usage;
@@ -39,9 +39,9 @@ pub(super) struct CompromiseOptions {
     #[arg(long, value_name = "NAME", requires = "compromised")]
     pub(super) admin: Option<CallerName>,
     /// That administrator's certificate signing request, PEM. Default: create a key in the
-    /// directory.
+    /// directory. Give it again for the switch.
     #[arg(long, value_name = "FILE", requires = "compromised")]
-    admin_csr: Option<PathBuf>,
+    pub(super) admin_csr: Option<PathBuf>,
     /// Give the new root key an HSM seal despite the compromise. Change the seal's password first.
     #[arg(long, requires = "compromised", conflicts_with = "drop_hsm_seal")]
     keep_hsm_seal: bool,
@@ -77,8 +77,7 @@ impl CompromiseOptions {
         write_list(dir, WILL_STOP, |out| exposure.write_revoked(out))?;
 
         let csr_pem = self.csr_pem(&files)?;
-        let request = pem::read_certificate_request(csr_pem.as_bytes()).context("--admin-csr")?;
-        let spki_sha256 = PublicKey::of_request(&request).context("--admin-csr")?.sha256();
+        let spki_sha256 = requested_key(&csr_pem)?;
         let order = RootOrder {
             hsm_seal: routine.order().hsm_seal && self.keep_hsm_seal,
             compromised: Some(NewAdmin { caller: caller.clone(), spki_sha256 }),
@@ -102,7 +101,7 @@ impl CompromiseOptions {
 
     fn csr_pem(&self, files: &CallerFiles<'_>) -> anyhow::Result<String> {
         if let Some(path) = &self.admin_csr {
-            return input::text(path).with_context(|| format!("cannot read {}", shown(path)));
+            return read_csr(path);
         }
         // An interrupted run may have left one.
         let key = match read_key(files)? {
@@ -143,20 +142,29 @@ impl<'a> Recovery<'a> {
         self.dir.write(&files.path("pem"), &staged.admin_certificate_pem)?;
         self.dir.write(&self.dir.path(CallerFiles::ROOT), &staged.endpoint_root_pem)?;
         files.write_context(self.context.endpoints()?)?;
-        match read_key(&files)? {
-            Some(key) => ensure!(
-                key.public_key().sha256() == self.admin.spki_sha256,
-                "{} is not the key that the order names; restore it, or cancel the ceremony",
-                shown(&files.path("key"))
-            ),
-            None => eprintln!(
-                "warning: {} is missing; before the switch, make sure that {} has the key that \
-                 the order names. If that key is lost, cancel the ceremony: nobody could call the \
-                 cluster afterwards",
-                shown(&files.path("key")),
+        ensure!(
+            read_key(&files)?.is_none_or(|key| key.public_key().sha256() == self.admin.spki_sha256),
+            "{} is not the key that the order names; restore it, or cancel the ceremony",
+            shown(&files.path("key"))
+        );
+        Ok(())
+    }
+
+    /// Refuses a switch after which nobody could call the cluster. The admin's CSR says that its
+    /// key is kept elsewhere.
+    pub(super) fn check_admin_has_key(&self, csr: Option<&Path>) -> anyhow::Result<()> {
+        let key = self.files().path("key");
+        let given = csr.map(|path| requested_key(&read_csr(path)?)).transpose()?;
+        ensure!(
+            key.exists() || given == Some(self.admin.spki_sha256),
+            Usage(format!(
+                "{} is missing, and without it nobody could call the cluster after the switch; \
+                 restore it, or cancel the ceremony. If {} keeps that key elsewhere, pass its \
+                 --admin-csr again",
+                shown(&key),
                 self.admin.caller
-            ),
-        }
+            ))
+        );
         Ok(())
     }
 
@@ -188,19 +196,6 @@ impl<'a> Recovery<'a> {
                 }
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }
-        }
-    }
-
-    /// Waits until every data node shows the switch, and returns those that do not. A node that is
-    /// cut off from the leader accepts the stolen credentials throughout its grace period.
-    pub(super) async fn wait_for_nodes(&self, client: &Client, members: &[v1::Member]) -> Vec<u64> {
-        let deadline = Instant::now() + RELOAD_MAX;
-        loop {
-            let nodes = not_switched(client, members, self.order).await;
-            if nodes.is_empty() || Instant::now() >= deadline {
-                return nodes;
-            }
-            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -261,6 +256,16 @@ impl<'a> Recovery<'a> {
 
 fn files_of<'a>(caller: &'a CallerName, dir: &Directory) -> CallerFiles<'a> {
     CallerFiles { folder: dir.path(""), caller: caller.as_str() }
+}
+
+fn read_csr(path: &Path) -> anyhow::Result<String> {
+    input::text(path).with_context(|| format!("cannot read {}", shown(path)))
+}
+
+/// Returns the SHA-256 of a request's public key.
+fn requested_key(csr_pem: &str) -> anyhow::Result<[u8; 32]> {
+    let request = pem::read_certificate_request(csr_pem.as_bytes()).context("--admin-csr")?;
+    Ok(PublicKey::of_request(&request).context("--admin-csr")?.sha256())
 }
 
 fn read_key(files: &CallerFiles<'_>) -> anyhow::Result<Option<PrivateKey>> {

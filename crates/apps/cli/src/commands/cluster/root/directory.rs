@@ -28,6 +28,8 @@ impl Directory {
     pub(super) const APPROVALS: &'static str = "approvals";
     pub(super) const HANDOUT: &'static str = "root.handout";
     pub(super) const CONFIRMATIONS: &'static str = "confirmations";
+    /// Exists once the nodes have confirmed the switch.
+    pub(super) const SWITCHED: &'static str = "switched";
 
     pub(super) fn open(path: PathBuf) -> anyhow::Result<Self> {
         let dir = WorkDir::open(path, "ceremony")?;

@@ -15,7 +15,7 @@ use super::CeremonyOptions;
 use super::compromised::Recovery;
 use super::describe::latest;
 use super::directory::{Directory, Signatures};
-use super::nodes::{Survey, data_node_keys};
+use super::nodes::{Survey, data_node_keys, not_switched};
 use super::order::{Wish, why_outdated};
 use super::report::{Report, State};
 use crate::commands::cluster::admission::{approvals_of, now_ms};
@@ -31,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Nodes get at least this long to fetch the staged key.
 const FETCH_WAIT_MIN: Duration = Duration::from_secs(5);
+/// How long the nodes get to show the switch.
+const SWITCH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Ceremony<'a> {
     context: &'a Context,
@@ -120,9 +122,12 @@ impl<'a> Ceremony<'a> {
         if !groups.into_iter().flatten().all(|group| is_quorum(group, &confirmations)) {
             return Ok(report);
         }
-        if self.recovery().is_some() && !self.options.compromise.yes {
-            report.state = State::WaitingForYes;
-            return Ok(report);
+        if let Some(recovery) = self.recovery() {
+            if !self.options.compromise.yes {
+                report.state = State::WaitingForYes;
+                return Ok(report);
+            }
+            recovery.check_admin_has_key(self.options.compromise.admin_csr.as_deref())?;
         }
         self.switch(&root, &handout, &confirmations, &mut report).await?;
         if let Some(recovery) = self.recovery() {
@@ -313,14 +318,6 @@ impl<'a> Ceremony<'a> {
         let switched = idempotent::send(|| client.switch_root(request.clone())).await;
         let switched = switched.context(retry_advice("the switch to the new root key failed"))?;
         eprintln!("switched to root key {}", RootLabel::of(&handout.keys.command_key));
-        if switched.durability() == v1::Durability::SingleZone
-            && !client.get_status(Default::default()).await.is_ok_and(|status| status.single_zone)
-        {
-            eprintln!(
-                "warning: only one zone has stored the switch; keep the old shares and bundle \
-                 until `twinkeep cluster status` shows both zones in sync"
-            );
-        }
         if !switched.effective_everywhere {
             Effect::for_now(false, switched.pending_in).table(&mut std::io::stderr()).ok();
         }
@@ -348,7 +345,11 @@ impl<'a> Ceremony<'a> {
         report.confirmed(confirmed);
         (report.label, report.switch_index) = (Some(rotation.label), Some(rotation.index));
 
-        let deadline = Instant::now() + Duration::from_secs(self.options.wait);
+        report.nodes_not_switched = self.wait_for_switch(&root.members).await?;
+        // Such a node must be stopped at once.
+        let is_urgent = self.recovery().is_some() && !report.nodes_not_switched.is_empty();
+        let wait_s = if is_urgent { 0 } else { self.options.wait };
+        let deadline = Instant::now() + Duration::from_secs(wait_s);
         let mut report_at = Instant::now() + PROGRESS_INTERVAL;
         loop {
             report.rewrap = root.rewrap.map(Rewrap::from);
@@ -363,7 +364,6 @@ impl<'a> Ceremony<'a> {
             root = self.client.describe_root(v1::DescribeRootRequest::default()).await?;
         }
         if let Some(recovery) = self.recovery() {
-            report.nodes_not_switched = recovery.wait_for_nodes(&self.client, &root.members).await;
             recovery.save_exposure(&self.client, report.nodes_not_switched.is_empty()).await?;
         }
         report.state = match report.rewrap {
@@ -372,6 +372,27 @@ impl<'a> Ceremony<'a> {
             None => State::Complete,
         };
         Ok(report)
+    }
+
+    /// Waits for the nodes to show the switch, and returns those that are still needed. Once they
+    /// have shown it, a later outage does not reopen the ceremony.
+    async fn wait_for_switch(&self, members: &[v1::Member]) -> anyhow::Result<Vec<u64>> {
+        let (marker, deadline) =
+            (self.dir.path(Directory::SWITCHED), Instant::now() + SWITCH_WAIT_MAX);
+        // The directory may have been used for another order.
+        let digest = hex::encode(root_order::digest(self.order()));
+        while self.dir.read(Directory::SWITCHED)?.as_ref() != Some(&digest) {
+            let nodes = not_switched(&self.client, members, self.order()).await;
+            if nodes.is_empty() {
+                self.dir.write(&marker, &digest)?;
+                break;
+            }
+            if Instant::now() >= deadline {
+                return Ok(nodes);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(Vec::new())
     }
 }
 

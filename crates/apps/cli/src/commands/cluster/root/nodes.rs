@@ -63,7 +63,9 @@ pub(super) fn data_node_keys(order: &RootOrder) -> Vec<[u8; 32]> {
     data.map(|member| member.spki_sha256).collect()
 }
 
-/// Returns the data nodes of the order that are still `members`, and do not show its switch.
+/// Returns the data nodes that keep a ceremony from being complete, because they do not show its
+/// switch. After a compromise, each of them may accept the stolen credentials. Otherwise only a
+/// whole zone counts, which would need the old shares if the other zone were lost.
 pub(super) async fn not_switched(
     client: &Client,
     members: &[v1::Member],
@@ -72,7 +74,8 @@ pub(super) async fn not_switched(
     let digest = root_order::digest(order);
     let is_switch = |rotation: &v1::RootRotation| rotation.order_sha256[..] == digest[..];
     let data = members.iter().filter(|member| member.role() == v1::NodeRole::Data);
-    let ordered = data.filter(|now| order.members.iter().any(|one| one.node.get() == now.node_id));
+    let ordered =
+        data.clone().filter(|now| order.members.iter().any(|one| one.node.get() == now.node_id));
     let asked = ordered.map(|member| async move { (member.node_id, ask(client, member).await) });
     let mut nodes = Vec::new();
     for (node, result) in join_all(asked.collect::<Vec<_>>()).await {
@@ -80,7 +83,13 @@ pub(super) async fn not_switched(
             nodes.push(node);
         }
     }
-    nodes
+    if order.compromised.is_some() {
+        return nodes;
+    }
+    let zone = |member: &v1::Member| member.placement.as_ref().map(|place| place.zone.clone());
+    let (behind, others): (Vec<_>, Vec<_>) = data.partition(|one| nodes.contains(&one.node_id));
+    let is_alone = |one: &&v1::Member| others.iter().all(|other| zone(other) != zone(one));
+    behind.into_iter().filter(is_alone).map(|one| one.node_id).collect()
 }
 
 /// Returns a client of one node, and that node's description of the root key.

@@ -20,7 +20,7 @@ pub(super) enum State {
     WaitingForConfirmations,
     /// A recovery from a compromise is confirmed, and needs `--yes`.
     WaitingForYes,
-    /// After a recovery's switch, a data node has not confirmed that it knows of it.
+    /// A whole zone has not confirmed the switch, or after a compromise, any data node.
     WaitingForNodes,
     Rewrapping,
     Complete,
@@ -175,16 +175,22 @@ impl Report {
                  Run this command again to follow it."
             )?,
             None if self.state == State::WaitingForNodes => {
-                writeln!(out, "The new root key is in use, but the recovery is not complete.")?;
+                writeln!(out, "The new root key is in use, but the ceremony is not complete.")?;
             }
             None => writeln!(out, "The rotation is complete, and the old keys are retired.")?,
         }
+        let effect = match self.new_admin {
+            Some(_) => {
+                "and may still accept the stolen credentials. Stop it now on its host. Then \
+                 reconnect and start it"
+            }
+            None => "so its zone still needs the old shares and bundle. Keep them. Start the node",
+        };
         for node in &self.nodes_not_switched {
             writeln!(
                 out,
-                "- Node {node} has not confirmed the switch, and may still accept the stolen \
-                 credentials. Stop it now on its host. Then reconnect and start it, or remove it, \
-                 and run this command again."
+                "- Node {node} has not confirmed the switch, {effect}, or remove it, and run this \
+                 command again."
             )?;
         }
         if !self.not_confirmed_by.is_empty() {
