@@ -158,6 +158,10 @@ fn slow_repeated_move_does_not_keep_the_state_of_its_first_attempt() -> anyhow::
     shell.succeeds(&format!("{KILL}; rm -r my-new/data; {restore}"))?;
     shell.exits("twinkeep decrypt second.enc", 0, &["second"])?;
 
+    shell.succeeds(&format!("{KILL}; mv backup unmounted"))?;
+    shell.exits(&restore, 1, &["cannot check whether an old node", "backup-ends"])?;
+    shell.succeeds("mv unmounted backup")?;
+
     // A complete restore is checked too, and the operator can give the writes up.
     write_on_old_host("third")?;
     shell.exits(&restore, 1, &refusal)?;

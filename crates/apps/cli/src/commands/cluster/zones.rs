@@ -20,8 +20,8 @@ pub(crate) enum Zones {
     /// Move leadership out of a zone before maintenance. The zone's nodes keep serving and voting.
     ///
     /// Fails if the other zone cannot take over. Exits with 7 if leadership has not moved yet, or
-    /// if that zone's audit logs accept no records. Nodes in a drained zone become leader only if
-    /// no other node can, and clients prefer the other zone.
+    /// if that zone's audit logs accept no records or cannot be checked. Nodes in a drained zone
+    /// become leader only if no other node can, and clients prefer the other zone.
     Drain {
         /// The zone.
         zone: String,
@@ -56,7 +56,7 @@ impl Zones {
                 let request = v1::DrainZoneRequest { zone: zone.clone(), ..Default::default() };
                 let response = idempotent::send(|| client.drain_zone(request.clone())).await?;
                 let mut drained = Drained::of(zone, response);
-                // The caller may lack the permission to read the status.
+                // The zone is marked by now, so a failure leaves the drain pending.
                 if let Ok(status) = Status::of(&client, context.pinned().is_some()).await {
                     drained.check_audit_logs(&status);
                 }
@@ -147,7 +147,7 @@ impl Drained {
     }
 
     fn outcome(&self) -> Outcome {
-        let may_stop = self.lead_moved && self.audit_blocked != Some(true);
+        let may_stop = self.lead_moved && self.audit_blocked == Some(false);
         Outcome::done_or_pending(may_stop)
     }
 }
@@ -177,8 +177,8 @@ impl Show for Drained {
             Some(false) => {}
             None => writeln!(
                 out,
-                "warning: the other zone's audit logs could not be checked; run `twinkeep doctor` \
-                 before you stop zone {zone}"
+                "do not stop zone {zone} yet: the other zone's audit logs could not be checked. \
+                 Run this command again from a host that reaches that zone's nodes"
             )?,
         }
         writeln!(out, "\nwhile the zone's hosts are stopped:")?;
@@ -323,7 +323,7 @@ w     1 of 1   -       -          -        witness  -
         }
         assert!(table(&of_b).contains("do not stop zone b yet"), "{}", table(&of_b));
         of_a.check_audit_logs(&status);
-        assert_eq!(of_a.outcome(), Outcome::Done);
+        assert_eq!(of_a.outcome(), Outcome::Pending);
         assert!(table(&of_a).contains("could not be checked"), "{}", table(&of_a));
     }
 

@@ -11,7 +11,7 @@ use twinkeep_delivery::{Access, Bucket, BucketUrl, log, snapshots};
 
 use super::super::output_dir::OutputDir;
 use super::RestoreFlags;
-use crate::ui::output::{plain, shown};
+use crate::ui::output::shown;
 
 /// The [`Ends`] before the restore, in JSON. It is `null` if this machine could not list them.
 const FILE: &str = "backup-ends";
@@ -29,7 +29,7 @@ pub(super) async fn record(
     source: &Access,
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
-    // Only the node's host must be able to reach the backup.
+    // Only the node's host must be able to reach the backup. The check then asks the user.
     let mut ends = list(source, cluster).await.ok();
     if let Some(ends) = &mut ends {
         ends.retain(|incarnation, _| flags.is_former(*incarnation));
@@ -37,14 +37,18 @@ pub(super) async fn record(
     out.write(&out.path(FILE), &serde_json::to_string(&ends)?)
 }
 
-/// Fails if one of those incarnations has grown, and warns if this machine cannot tell.
-pub(in super::super) async fn check(out: &OutputDir, source: &Access) -> anyhow::Result<()> {
+/// Fails if one of those incarnations has grown, or if this machine cannot tell. `source` is needed
+/// only until the user has deleted [`FILE`].
+pub(in super::super) async fn check(
+    out: &OutputDir,
+    source: impl FnOnce() -> anyhow::Result<Access>,
+) -> anyhow::Result<()> {
     let Some(text) = out.read(FILE)? else { return Ok(()) };
     let compare = async {
         let before = serde_json::from_str::<Option<Ends>>(&text)?;
         let before = before.context("this machine could not list the backup at that time")?;
         let cluster = out.read(OutputDir::CLUSTER_ID)?.unwrap_or_default().trim().parse()?;
-        let mut ends = list(source, cluster).await?.into_iter();
+        let mut ends = list(&source()?, cluster).await?.into_iter();
         anyhow::Ok(ends.find(|(number, end)| before.get(number).is_some_and(|old| end > old)))
     };
     match compare.await {
@@ -56,20 +60,13 @@ pub(in super::super) async fn check(out: &OutputDir, source: &Access) -> anyhow:
              them, delete {}",
             shown(&out.path(FILE))
         ),
-        Err(error) => {
-            warn(&error);
-            Ok(())
-        }
+        Err(error) => bail!(
+            "cannot check whether an old node has run since the restore: {error:#}. Let this \
+             machine list the backup. If you know that no old node has run, delete {}. If one \
+             has, {REMEDY}",
+            shown(&out.path(FILE))
+        ),
     }
-}
-
-/// Says why the check was not possible.
-pub(in super::super) fn warn(error: &anyhow::Error) {
-    eprintln!(
-        "warning: cannot check whether an old node has run since the restore: {}. If one has, \
-         {REMEDY}",
-        plain(&format!("{error:#}"))
-    );
 }
 
 async fn list(source: &Access, cluster: ClusterId) -> anyhow::Result<Ends> {

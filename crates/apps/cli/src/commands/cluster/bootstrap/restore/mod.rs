@@ -103,7 +103,7 @@ impl Bootstrap {
         first_node::restore(&mut nodes, out, &self.restore, source, self.first_admin()).await?;
         self.restore.check_unchanged(out, &source.url)?;
         first_node::check_old_nodes(&nodes, out, &self.restore.reused_addresses).await?;
-        Box::pin(later_writes::check(out, source)).await?;
+        Box::pin(later_writes::check(out, || Ok(source.clone()))).await?;
         if was_restored {
             eprintln!("an earlier run has restored the first node; the backup is not read again");
         }
@@ -148,7 +148,7 @@ pub(super) async fn is_finished(
         return Ok(false);
     }
     flags.check_unchanged(out, &source.url)?;
-    Box::pin(later_writes::check(out, source)).await?;
+    Box::pin(later_writes::check(out, || Ok(source.clone()))).await?;
     eprintln!("an earlier run has completed this restore; the backup is not read again");
     Ok(true)
 }

@@ -12,6 +12,7 @@ use ring::digest::{SHA256, digest};
 use toml::Value;
 use twinkeep_files::input;
 use twinkeep_files::text::is_unsafe;
+use twinkeep_sysmem::draft::{folder_of, open_folder};
 
 use super::super::cluster_file::{ClusterFile, Hosts};
 use super::super::host::quote;
@@ -287,8 +288,10 @@ impl Layout {
                 shown(&private)
             );
         }
-        let (user, path) = (quote(&self.user), word(path));
-        shell(&format!("[ -d {path} ] || install -d -m 0700 -o {user} {path}"))?;
+        let user = quote(&self.user);
+        create_directory(path, &format!("mkdir -m 0700 \"$new\" && chown -h {user} \"$new\""))
+            .with_context(|| format!("cannot create {}", shown(path)))?;
+        let path = word(path);
         let tested = shell(&format!("{}test -w {path}", self.as_user())).ok();
         tested.map(drop).with_context(|| format!("give the user {user} write access to {path}"))
     }
@@ -419,6 +422,18 @@ impl Layout {
     }
 }
 
+/// Creates a missing directory with a script that gets its name as `$new`, after its parents.
+/// Another user's link cannot lead root elsewhere.
+fn create_directory(path: &Path, script: &str) -> anyhow::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let name = Path::new(".").join(path.file_name().context("give the path without `..`")?);
+    create_directory(folder_of(path), "mkdir -m 0755 \"$new\"")?;
+    let parent = open_folder(folder_of(path))?.into();
+    shell_in(&parent, &format!("new={}; {script}", word(&name))).map(drop)
+}
+
 /// Resolves links and `..` in the part of an absolute path that exists.
 pub(super) fn resolved(path: &Path) -> PathBuf {
     let resolve = |top: &Path| {
@@ -456,6 +471,22 @@ pub(super) fn output_of(command: &mut Command) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn root_creates_no_directory_through_another_users_link() {
+        let top = tempfile::tempdir().unwrap();
+        let [volume, real, link] = ["volume", "real", "link"].map(|name| top.path().join(name));
+        fs::create_dir(&real).unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        let layout = Layout::new(Some(&volume), false, true).unwrap();
+        layout.provide_directory(&link.join("own/backup")).unwrap();
+        assert_eq!(real.join("own/backup").metadata().unwrap().mode() & 0o777, 0o700);
+
+        // Only root can give a link away.
+        let is_given = std::os::unix::fs::lchown(&link, Some(4201), None).is_ok();
+        assert_eq!(layout.provide_directory(&link.join("new/backup")).is_err(), is_given);
+        assert_eq!(real.join("new").exists(), !is_given);
+    }
 
     #[test]
     fn backup_changes_its_owner_even_if_its_path_has_become_a_link() {

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 use twinkeep_delivery::{Access, BucketUrl};
 use twinkeep_files::input;
+use twinkeep_sysmem::draft::open_folder;
 
 use super::super::cluster_file::ClusterFile;
 use super::super::output_dir::OutputDir;
@@ -53,16 +54,14 @@ impl Setup {
     ) -> anyhow::Result<Result<Restored, Outcome>> {
         let has = |name: &str| layout.setup.join(OUTPUT).join(name).exists();
         let is_restoring = has(OutputDir::RESTORING);
-        // A container keeps its command, but not the mounts with the keys and the bucket's secret.
+        // A container keeps its command, but perhaps not the mounts with the keys.
         if self.foreground && layout.has_node() && has(OutputDir::RESTORE_OPTIONS) && !is_restoring
         {
             let used = input::text(layout.setup.join(OUTPUT).join(OutputDir::RESTORE_OPTIONS))?;
             self.restore_flags.check_selection(&used)?;
             let out = OutputDir::open(layout.setup.join(OUTPUT))?;
-            match backup::without_asking(self.bucket.clone(), self.credential.clone()) {
-                Ok(source) => Box::pin(later_writes::check(&out, &source)).await?,
-                Err(error) => later_writes::warn(&error),
-            }
+            let source = || backup::without_asking(self.bucket.clone(), self.credential.clone());
+            Box::pin(later_writes::check(&out, source)).await?;
             eprintln!("the node is already restored; starting it with its saved settings");
             return Err(layout.exec_node());
         }
@@ -271,8 +270,8 @@ impl<'a> Adopted<'a> {
         flags: &RestoreFlags,
     ) -> anyhow::Result<Option<Self>> {
         let BucketUrl::Directory(path) = &source.url else { return Ok(None) };
-        // The trailing `.` keeps a pipe from being opened. Later checks name a missing directory.
-        let Ok(directory) = File::open(path.join(".")) else { return Ok(None) };
+        // Later checks name a directory that is missing, or behind another user's link.
+        let Ok(directory) = open_folder(path).map(File::from) else { return Ok(None) };
         let Some(owner) = layout.foreign_owner(&directory) else { return Ok(None) };
         if let Some(text) = saved.read(CLUSTER_FILE)? {
             let address = own_node(&ClusterFile::parse(&text)?)?.client_address();
