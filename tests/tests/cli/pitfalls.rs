@@ -221,3 +221,80 @@ fn slow_dev_up_waits_for_nodes_that_stall() -> anyhow::Result<()> {
     ensure!(output.status.success() && text.contains("resumed"), "{text}");
     Ok(())
 }
+
+/// On NFS, a killed process left plaintext in a hidden file. Without /proc, a draft has such a name
+/// on any file system.
+#[tokio::test(flavor = "multi_thread")]
+async fn plaintext_is_not_written_under_a_temporary_name() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let without_proc =
+        |script: &str| format!("unshare -rm sh -ec 'mount -t tmpfs none /proc; {script}'");
+    if cluster.shell(&without_proc("true"))?.code != 0 {
+        println!("skipped: needs a mount namespace");
+        return Ok(());
+    }
+    cluster.succeeds(&without_proc(
+        "mkdir out; echo text >m; twinkeep encrypt --key $KEY m -o file
+         twinkeep crypto encrypt --key $KEY m -o small",
+    ))?;
+    for command in ["decrypt file", "crypto decrypt small"] {
+        cluster.fails(&without_proc(&format!("twinkeep {command} -o out/m")), 1, "O_TMPFILE")?;
+        let printed = cluster.succeeds(&without_proc(&format!("twinkeep {command} -o -")))?;
+        ensure!(printed.trim() == "text", "{printed}");
+    }
+    cluster.succeeds("rmdir out").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_moves_only_on_request() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let set = "twinkeep backup schedule set --bucket file://$PWD/buckets";
+    cluster.succeeds(&format!("{set}/one; {set}/one --keep 40"))?;
+    cluster.fails(&format!("{set}/two"), 4, "buckets/one")?;
+    cluster.succeeds(&format!("{set}/two --replace")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_is_pending_until_every_node_has_tested_it() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.kill([cluster.node("b1")?])?;
+    twinkeep_tests::eventually(|| cluster.create_key())?;
+    let set = "twinkeep --timeout 5 backup schedule set --bucket file://$PWD/buckets/one";
+    cluster.fails(set, 7, "node 2 did not test the bucket")?;
+    cluster.succeeds("twinkeep backup schedule show | grep buckets/one").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rewrap_does_not_skip_a_ciphertext_in_base64() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.succeeds(
+        "mkdir raw file; echo text >m; head -c 5000 /dev/zero >large
+         twinkeep encrypt --key $KEY --raw --base64 m -o raw/m.b64
+         twinkeep encrypt --key $KEY large -o - | base64 >file/m.b64",
+    )?;
+    cluster.fails("twinkeep rewrap raw --to $KEY", 1, "base64")?;
+    cluster.fails("twinkeep rewrap file --to $KEY", 1, "base64").map(drop)
+}
+
+/// A node that had missed the rotation, and still had its lease, rewrapped to the old version.
+#[tokio::test(flavor = "multi_thread")]
+async fn rewrap_does_not_use_a_node_that_lacks_a_rotation() -> anyhow::Result<()> {
+    if !twinkeep_tests::in_private_network(&["nft"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&["--topology", "1+1+1", "--freshness-lease", "30s"]).await?;
+    cluster.succeeds("twinkeep zone drain b; echo text >m; twinkeep encrypt --key $KEY m")?;
+    cluster.until_caught_up().await?;
+    let [a1, b1] = [cluster.node("a1")?, cluster.node("b1")?].map(|node| node.client_address);
+    let peer = cluster.node("b1")?.peer_address;
+    cluster.succeeds(&format!(
+        "nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}
+              add rule ip cut in ip daddr {} tcp dport {} drop'
+         twinkeep --endpoint {a1} key rotate $KEY",
+        peer.ip(),
+        peer.port()
+    ))?;
+    let ran = cluster.shell(&format!("twinkeep --endpoint {b1} --timeout 3s rewrap m.twinkeep"))?;
+    ensure!(ran.code == 5, "{ran:?}");
+    Ok(())
+}

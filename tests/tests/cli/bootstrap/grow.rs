@@ -27,6 +27,17 @@ pub(super) fn one_node(edits: &str) -> anyhow::Result<Hosts> {
     Ok(hosts)
 }
 
+#[test]
+fn later_run_does_not_ignore_a_backup_credential() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let command = format!("{BOOTSTRAP} --access-key-id ID --secret-file /dev/null");
+    let edits = r#"mkdir backup; sed -i "s|^backup = .*|backup = '$HOME/backup'|
+        /^backup/a data-config.outbound.directories = ['$HOME/backup']" prod.toml"#;
+    one_node(edits)?.0.exits(&command, 2, &["omit the credential"]).map(drop)
+}
+
 /// Adds nodes to the cluster file, and has the operators approve them.
 fn add(shell: &Workstation, nodes: &[(&str, &str)]) -> anyhow::Result<()> {
     for (name, address) in nodes {

@@ -40,7 +40,7 @@ async fn restore_after_a_cancelled_move_needs_a_choice() -> anyhow::Result<()> {
     let until = incident.until_now()?;
     incident.flush_old_host()?;
     until_doctor_reports(&incident, true)?;
-    incident.run("a1 backup schedule set --bucket file://$PWD/buckets/other")?;
+    incident.run("a1 backup schedule set --bucket file://$PWD/buckets/other --replace")?;
     until_doctor_reports(&incident, false)?;
     incident.cluster.kill(incident.cluster.nodes())?;
 

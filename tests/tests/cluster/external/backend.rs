@@ -318,6 +318,7 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
             instance_id: "ext".to_owned(),
             proxy: Some(proxy.clone()),
             secret_access_key: secret.to_owned(),
+            replace: true,
             ..Default::default()
         };
         admin.connect_external(request).await.map(drop).map_err(|error| error.reason())
@@ -356,6 +357,10 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
         ensure!(found == Err(Some(expected)), "{wrong:?}: {found:?}");
         round_trip(&app, &key).await?;
     }
+
+    let moved = format!("{ADMIN} instance external connect ext --domain 127.0.0.1:9002");
+    let moved = format!("{moved} --secret-file secret");
+    cluster.fails(&moved, 4, "would remove the endpoint 127.0.0.1:9001")?;
 
     let sealed = cluster.succeeds(&format!(
         "echo text | twinkeep crypto encrypt --key {key} -o text.ct >&2; base64 -w0 text.ct"

@@ -285,6 +285,10 @@ async fn status_goes_from_creating_through_enabled_to_disabled() -> Result<()> {
     assert_eq!(connected["assignment"]["user"], "kmsuser");
     assert_eq!(connected["shown_as"], "Enabled");
     assert_eq!(connected["endpoints"][0]["domain_checked"], true);
+    let other = "instance hsm reconnect payments --via a=hsm-b --via b=hsm-b --as admin \
+                 --password-file hsm/password";
+    let refusal = "would remove the endpoint hsm-a of zone a";
+    ensure!(site.cli(other).is_err_and(|error| error.to_string().contains(refusal)));
     site.cli("instance hsm disconnect payments --yes --as admin")?;
     assert_eq!(status()?["shown_as"], "Disabled");
     Ok(())

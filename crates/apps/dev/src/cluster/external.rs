@@ -138,6 +138,7 @@ pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<
         instance_id: instance_id.clone(),
         proxy: Some(proxy),
         secret_access_key: credential.secret_access_key,
+        replace: true,
         ..Default::default()
     };
     let began = Instant::now();

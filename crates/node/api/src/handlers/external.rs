@@ -21,7 +21,7 @@ use twinkeep_pki::credential::tls_key_from_pem;
 use twinkeep_proto::v1;
 use twinkeep_xks::{Credential, EndpointReport};
 
-use super::{Directory, convert};
+use super::{Directory, convert, removal};
 
 const PEM_BYTES_MAX: usize = 16 << 10;
 
@@ -215,6 +215,7 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
         let credential = Credential::new(&request.secret_access_key, &request.client_key_pem)?;
         let stored = credential.to_stored();
         let candidate = self.ports.backends.external.candidate(id, proxy.clone(), credential)?;
+        removal::check(before.settings.proxy.as_deref(), &proxy, request.replace)?;
         let operation = if before.connected_proxy().is_some() {
             "UpdateCustomKeyStore"
         } else {

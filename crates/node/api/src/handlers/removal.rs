@@ -8,7 +8,10 @@ use std::fmt::Display;
 use twinkeep_core::access_point::{AccessPoint, NamedPolicy, NetworkRule};
 use twinkeep_core::approvals::Rule;
 use twinkeep_core::audit::Destination;
+use twinkeep_core::backup::Plan;
 use twinkeep_core::credential::{JwtIssuer, KeySource};
+use twinkeep_core::external::{Connectivity, Proxy};
+use twinkeep_core::hsm;
 use twinkeep_core::login::{JwtRole, Method, RoleSettings};
 use twinkeep_core::policy::{Condition, Effect, Glob, Policy, Statement, Test};
 use twinkeep_core::secret::Database;
@@ -256,6 +259,40 @@ impl Replaceable for NetworkRule {
 impl Replaceable for Destination {
     fn compare(&self, new: &Self, removed: &mut Removed) {
         removed.value("delivery to", &self.bucket.url, &new.bucket.url);
+    }
+}
+
+impl Replaceable for Plan {
+    fn compare(&self, new: &Self, removed: &mut Removed) {
+        removed.value("backup to", &self.bucket.url, &new.bucket.url);
+    }
+}
+
+impl Replaceable for Proxy {
+    fn compare(&self, new: &Self, removed: &mut Removed) {
+        let [old_route, new_route] = [self, new].map(|one| match &one.connectivity {
+            Connectivity::Public(endpoint) => endpoint.to_string(),
+            Connectivity::Service(name, _) => format!("service {name}"),
+        });
+        removed.value("endpoint", old_route, new_route);
+        removed.value("path", &self.path, &new.path);
+        // New fingerprints or certificates are a rotation, which the request names in full.
+        let mut kept = |name, has: fn(&Self) -> bool| removed.switch(name, has(self), has(new));
+        kept("the fingerprints", |one| !one.fingerprints.is_empty());
+        kept("the CA", |one| !one.ca_pem.is_empty());
+        kept("the client certificate", |one| !one.client_certificate_pem.is_empty());
+    }
+}
+
+impl Replaceable for hsm::Access {
+    fn compare(&self, new: &Self, removed: &mut Removed) {
+        let [old, new] = [self, new].map(|access| {
+            let of_site = |site: &hsm::Site| -> Vec<_> {
+                site.endpoints.iter().map(|name| format!("{name} of zone {}", site.zone)).collect()
+            };
+            access.sites.iter().flat_map(of_site).collect::<Vec<_>>()
+        });
+        removed.entries("endpoint", &old, &new);
     }
 }
 

@@ -76,9 +76,7 @@ impl Snapshot {
             Self::Save { file } => {
                 interrupt::until(save(context, &file)).await.map(|()| Outcome::Done)
             }
-            Self::Schedule(schedule) => {
-                Box::pin(schedule.run(context)).await.map(|()| Outcome::Done)
-            }
+            Self::Schedule(schedule) => Box::pin(schedule.run(context)).await,
             Self::List(source) => source.list(context.format()).await.map(|()| Outcome::Done),
             Self::Download(download) => {
                 interrupt::until(download.run(context.format())).await.map(|()| Outcome::Done)

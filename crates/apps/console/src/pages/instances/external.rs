@@ -175,6 +175,8 @@ pub(super) async fn request(
             .secret
             .map_or_else(|| form.text("secret_access_key"), |secret| secret.trim().to_owned()),
         client_key_pem,
+        // The form shows the stored settings.
+        replace: true,
         ..Default::default()
     })
 }

@@ -148,6 +148,8 @@ pub(super) async fn request(
         user: form.text("user"),
         password: form.raw("password").to_owned(),
         security_domain_pem: form.text_file("security_domain_pem")?,
+        // The form shows the stored endpoints.
+        replace: true,
         ..Default::default()
     })
 }

@@ -166,6 +166,8 @@ pub(crate) async fn schedule(r: &Request<'_>) -> Result<Reply> {
             interval_s,
             keep: Some(keep),
             continuous: Some(r.form.has("continuous")),
+            // The form shows the stored settings.
+            replace: true,
             ..Default::default()
         };
         let client = r.client.with_deadline(BUCKET_TEST_TIME_MAX);

@@ -86,6 +86,7 @@ pub(super) async fn connect(session: &Session, id: &str, block: &Value) -> Resul
         proxy: Some(proxy),
         secret_access_key: fields::credential(&block["secret_access_key_wo"]).trim().to_owned(),
         client_key_pem: block["client_key_pem_wo"].string(),
+        replace: true,
         ..Default::default()
     };
     Session::require_in_force(&session.client.connect_external(request).await?.pending_in)?;

@@ -70,6 +70,7 @@ pub(super) async fn connect(session: &Session, id: &str, block: &Value) -> Resul
         user,
         password,
         security_domain_pem,
+        replace: true,
         ..Default::default()
     };
     session.client.connect_hsm(request).await?;

@@ -20,6 +20,7 @@ use crate::handlers::backup_chain::has_snapshot;
 use crate::handlers::bucket::{self, Requested, TEST_MAX};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
+use crate::handlers::removal;
 
 impl Cluster {
     pub(super) fn backups(&self) -> Result<Backups, CallError> {
@@ -135,6 +136,7 @@ impl Handle<op::SetSnapshotSchedule> for Cluster {
         self.changes.control().catch_up(call.deadline()).await?;
         let cluster = self.changes.cluster()?.id;
         let (before, plan, access) = self.requested_plan(request)?;
+        removal::check(before.as_ref(), &plan, request.replace)?;
         let secret =
             (!access.secret.is_empty()).then(|| SecretBytes::copy_of(access.secret.as_bytes()));
         let sealed = secret

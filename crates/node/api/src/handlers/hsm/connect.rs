@@ -16,7 +16,7 @@ use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Hardware, access, on_hardware};
-use crate::handlers::convert;
+use crate::handlers::{convert, removal};
 
 impl Handle<op::ConnectHsm> for Hardware {
     async fn handle(
@@ -93,6 +93,7 @@ impl Hardware {
         let access = access::access(&self.ports, instance, request)?;
         self.changes.still_allowed(call).await?;
         self.check_assigned(call, instance.id, &access)?;
+        removal::check(instance.hsm.as_ref().map(|hsm| &hsm.access), &access, request.replace)?;
         // One approval allows one attempt, because wrong passwords lock the HSM's user.
         self.note_shared_logins(call, &access)?;
         let connect = transition(instance, InstanceEvent::Connect, None).into();

@@ -114,6 +114,8 @@ impl Instances {
             zones: request.zones.iter().map(zone).collect(),
             user: request.user.clone(),
             security_domain_pem: request.security_domain_pem.clone(),
+            // The call places the instance, so it names all of its zones.
+            replace: true,
             ..Default::default()
         };
         let (instance, connection, credential) =

@@ -15,7 +15,7 @@ use super::host::retry;
 use super::output_dir::OutputDir;
 use super::settings;
 use crate::commands::audit::bucket::Credential;
-use crate::commands::cluster::snapshot::schedule::{TEST_CALL, test_and_set};
+use crate::commands::cluster::snapshot::schedule::test_and_set;
 use crate::ui::exit::Usage;
 
 /// The location that means no backup.
@@ -72,7 +72,7 @@ pub(super) fn check_credential(url: &BucketUrl, credential: &Credential) -> Resu
 }
 
 /// Applies the cluster file's `backup` if it has changed since the last run. A schedule that an
-/// operator has changed in the meantime therefore stays.
+/// operator has changed in the meantime therefore stays, and only gets a given credential.
 pub(super) async fn apply(
     ops: &Client,
     cluster: &ClusterFile,
@@ -82,10 +82,21 @@ pub(super) async fn apply(
 ) -> anyhow::Result<()> {
     let Some(location) = &cluster.backup else { return Ok(()) };
     let applied = out.read(OutputDir::BACKUP)?;
-    if applied.as_ref() == Some(location) {
+    let is_applied = applied.as_ref() == Some(location);
+    if is_applied && credential.access_key_id.is_none() {
         return Ok(());
     }
     let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
+    if is_applied {
+        let url = check(cluster, false)?.filter(|url| matches!(url, BucketUrl::Remote(_)));
+        let url = url.map(|url| url.to_string());
+        let url = url.filter(|url| schedule.is_some_and(|one| one.bucket == *url && !one.paused));
+        let text = "--access-key-id: the cluster file's backup is not a bucket that the cluster \
+                    uses; omit the credential, or use `twinkeep backup schedule set`";
+        let access = credential.clone().read(&url.ok_or_else(|| Usage(text.to_owned()))?)?;
+        let request = v1::SetSnapshotScheduleRequest { continuous: None, ..request(&access) };
+        return test_and_set(ops, request).await;
+    }
     match (check(cluster, false)?, schedule) {
         (None, None) => drop(ops.disable_snapshot_schedule(Default::default()).await?),
         (None, Some(_)) => ensure!(
@@ -112,14 +123,15 @@ pub(super) fn request(access: &Access) -> v1::SetSnapshotScheduleRequest {
         secret_access_key: access.secret.to_string(),
         ca_pem: access.ca_pem.clone(),
         continuous: Some(defaults::BACKUP_IS_CONTINUOUS),
+        // Setup and the cluster file declare the one location.
+        replace: true,
         ..Default::default()
     }
 }
 
 pub(super) async fn set(ops: &Client, access: &Access) -> anyhow::Result<()> {
     eprintln!("enabling the backup");
-    let patient = |client: Client| client.with_deadline(TEST_CALL);
-    test_and_set(ops.clone(), request(access), patient).await.map(drop)
+    test_and_set(ops, request(access)).await
 }
 
 /// Waits for the first snapshot, and until neither it nor the log is failing.

@@ -40,7 +40,8 @@ pub(super) async fn check_new_voters(
             bail!(
                 "{host} cannot back up to {}, so no node was promoted: {error}\nAll data nodes \
                  need the same bucket or shared file system. Allow and mount it on this host, or \
-                 move the backup with `twinkeep backup schedule set --bucket URL`{restart}",
+                 move the backup with `twinkeep backup schedule set --bucket URL \
+                 --replace`{restart}",
                 next.map_or(&schedule.bucket, |next| &next.bucket)
             );
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
+use tokio::time::{Instant, sleep};
 use twinkeep_cli_base::view::schedule::{ScheduleView, Shown, history_s};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::backup::Plan;
@@ -11,15 +13,17 @@ use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
 use crate::context::Context;
 use crate::ui::exit::Usage;
+use crate::ui::outcome::Outcome;
 use crate::ui::output::{plain, said, show};
 
 /// How long a call that tests the bucket may take, unless `--timeout` says otherwise.
 pub(crate) const TEST_CALL: Duration = Duration::from_secs(15);
+const TEST_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Schedule {
     /// Enable, change or resume scheduled snapshots, after testing the bucket from every data node.
-    /// Omitted settings keep their value.
+    /// Omitted settings keep their value. Exits with 7 if a node has not tested the bucket.
     Set(Set),
     /// Show the schedule, the last snapshot, the last error and the continuous backup's lag.
     Show,
@@ -53,6 +57,9 @@ pub(crate) struct Set {
     /// Confirm settings that keep a shorter history, so that older snapshots are deleted.
     #[arg(long)]
     yes: bool,
+    /// Stop backing up to the bucket in use, if this is another one.
+    #[arg(long)]
+    replace: bool,
 }
 
 fn interval(text: &str) -> Result<u32, &'static str> {
@@ -71,30 +78,32 @@ fn keep(text: &str) -> Result<u32, &'static str> {
 }
 
 impl Schedule {
-    pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
-        let schedule = match self {
-            Self::Set(set) => set.run(context).await?,
+    pub(super) async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
+        match self {
+            Self::Set(set) => return set.run(context).await,
             Self::Show => {
-                context.client()?.get_snapshot_schedule(Default::default()).await?.schedule
+                let found = context.client()?.get_snapshot_schedule(Default::default()).await?;
+                show(context.format(), &Shown { schedule: found.schedule.map(ScheduleView::of) })?;
             }
             Self::Disable => {
                 context.client()?.disable_snapshot_schedule(Default::default()).await?;
-                return said(
+                said(
                     context.format(),
                     "scheduled snapshots are disabled; existing snapshots stay in the bucket",
-                );
+                )?;
             }
-        };
-        show(context.format(), &Shown { schedule: schedule.map(ScheduleView::of) })
+        }
+        Ok(Outcome::Done)
     }
 }
 
 impl Set {
-    async fn run(self, context: &Context) -> anyhow::Result<Option<v1::SnapshotSchedule>> {
+    async fn run(self, context: &Context) -> anyhow::Result<Outcome> {
         let mut request = v1::SetSnapshotScheduleRequest {
             interval_s: self.interval.unwrap_or(0),
             keep: self.keep,
             continuous: (self.continuous || self.no_continuous).then_some(self.continuous),
+            replace: self.replace,
             ..Default::default()
         };
         if let Some(url) = &self.bucket {
@@ -116,17 +125,40 @@ impl Set {
             _ if self.yes => {}
             found => found?.schedule.iter().try_for_each(|old| check_history(old, &request))?,
         }
-        Ok(test_and_set(client, request, patient).await?.schedule)
+        // The loss of a zone must not keep the other one from getting a working backup.
+        let untested = test(&client, &request, patient).await?;
+        let set = patient(client).set_snapshot_schedule(request).await?;
+        show(context.format(), &Shown { schedule: set.schedule.map(ScheduleView::of) })?;
+        for node in &untested {
+            eprintln!("twinkeep: {node}. The schedule is set; run this command again to test it");
+        }
+        Ok(Outcome::done_or_pending(untested.is_empty()))
     }
 }
 
-/// Tests the bucket from every data node, then sets the schedule. `patient` gives each call its
-/// deadline.
+/// Sets the schedule only once every data node has tested the bucket.
 pub(crate) async fn test_and_set(
-    client: Client,
+    client: &Client,
     request: v1::SetSnapshotScheduleRequest,
+) -> anyhow::Result<()> {
+    let patient = |client: Client| client.with_deadline(TEST_CALL);
+    // A node that has just been started or unsealed may need a moment.
+    let deadline = Instant::now() + TEST_CALL;
+    while let Some(node) = test(client, &request, patient).await?.pop() {
+        ensure!(Instant::now() < deadline, "{node}. The schedule was not changed");
+        sleep(TEST_PAUSE).await;
+    }
+    patient(client.clone()).set_snapshot_schedule(request).await?;
+    Ok(())
+}
+
+/// Tests the bucket from every data node, and describes those that ran no test. `patient` gives
+/// each call its deadline.
+async fn test(
+    client: &Client,
+    request: &v1::SetSnapshotScheduleRequest,
     patient: impl Fn(Client) -> Client + Copy,
-) -> anyhow::Result<v1::SetSnapshotScheduleResponse> {
+) -> anyhow::Result<Vec<String>> {
     // Any data node may become the leader, so a missing allow-list entry must show now and not
     // during a zone loss.
     let test = &v1::SetSnapshotScheduleRequest { validate_only: true, ..request.clone() };
@@ -141,12 +173,12 @@ pub(crate) async fn test_and_set(
                     "node {node_id} cannot use the bucket, and the schedule was not changed"
                 )));
             }
-            Err(error) => untested.push(format!("node {node_id} did not test the bucket: {error}")),
+            Err(error) => {
+                untested.push(plain(&format!("node {node_id} did not test the bucket: {error}")))
+            }
         }
     }
-    let set = patient(client).set_snapshot_schedule(request).await?;
-    untested.iter().for_each(|warning| eprintln!("twinkeep: {}", plain(warning)));
-    Ok(set)
+    Ok(untested)
 }
 
 /// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an

@@ -66,6 +66,9 @@ pub(crate) struct Connect {
     #[arg(long = "proxy-timeout", value_name = "DURATION")]
     #[arg(value_parser = duration::millis(10..=10_000))]
     proxy_timeout_ms: Option<u32>,
+    /// Stop using the stored endpoint or path, if this is another one.
+    #[arg(long)]
+    replace: bool,
 }
 
 fn read(path: Option<PathBuf>) -> anyhow::Result<Option<Zeroizing<String>>> {
@@ -87,6 +90,7 @@ impl Connect {
             .unwrap_or_default();
         let before = super::describe(client, &self.instance).await?;
         let old = before.proxy.unwrap_or_default();
+        let old_route = (old.endpoint.clone(), old.endpoint_service.clone(), old.path.clone());
         let (endpoint, endpoint_service) =
             match (self.endpoint_service, self.domain.or(file.endpoint)) {
                 (Some(service), _) => (String::new(), service),
@@ -139,7 +143,10 @@ impl Connect {
             Some(secret) => secret,
             None => read_access_key_secret(self.secret_file, &proxy.access_key_id)?,
         };
+        // Everything else is removed only by a flag that names it.
+        let route = (proxy.endpoint.clone(), proxy.endpoint_service.clone(), proxy.path.clone());
         let request = v1::ConnectExternalRequest {
+            replace: self.replace || route == old_route,
             instance_id: before.instance.context(NO_INSTANCE)?.instance_id,
             proxy: Some(proxy),
             secret_access_key: secret.trim().to_owned(),

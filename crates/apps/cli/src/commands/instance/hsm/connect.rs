@@ -36,6 +36,9 @@ pub(crate) struct Connect {
     /// 1073741824.
     #[arg(long, value_name = "COUNT")]
     rotate_after: Option<u64>,
+    /// Stop using the stored endpoints that --via omits.
+    #[arg(long)]
+    replace: bool,
 }
 
 impl Connect {
@@ -51,6 +54,7 @@ impl Connect {
             security_domain_pem: self.security_domain.map(read).transpose()?.unwrap_or_default(),
             password: read_line(self.password_file, "password of the HSM's user")?.to_string(),
             rotate_after: self.rotate_after.unwrap_or_default(),
+            replace: self.replace,
             min_state_index: 0,
         };
         eprintln!("twinkeep: once the request is accepted, a node will log in and probe the HSM");

@@ -14,7 +14,8 @@ use crate::ui::exit::Advice;
 const NOT_RESUMED: Advice = Advice {
     what: "the cluster is restored, but has no backup",
     hint: "fix the cause, or choose another location with `twinkeep backup schedule set --bucket \
-           URL` and the context ops/ops.toml of the output directory. Then run this command again",
+           URL --replace` and the context ops/ops.toml of the output directory. Then run this \
+           command again",
 };
 
 /// Resumes the schedule unless it is running, and waits for the new incarnation's first snapshot.
@@ -23,8 +24,7 @@ pub(super) async fn resume(ops: &Client, source: &Access, wait: Duration) -> any
     if schedule.as_ref().is_none_or(|schedule| schedule.paused) {
         eprintln!("resuming the backup");
         let request = request(ops, schedule, source).await;
-        let set = test_and_set(ops.clone(), request, |client| client.with_deadline(TEST_CALL));
-        set.await.context(NOT_RESUMED)?;
+        test_and_set(ops, request).await.context(NOT_RESUMED)?;
     }
     let own = format!("_incarnation-{}_", ops.get_status(Default::default()).await?.incarnation);
     let works = async || {
@@ -62,6 +62,7 @@ async fn request(
         secret_access_key: source.secret.to_string(),
         ca_pem: source.ca_pem.clone(),
         continuous: schedule.is_none().then_some(true),
+        replace: true,
         ..Default::default()
     }
 }
