@@ -17,7 +17,7 @@ def check_policy_with_administrators_users_and_grants():
     )
     grants = actions("CreateGrant ListGrants RevokeGrant")
     text = policy(
-        statement("Allow", "user/ops/KeyAdmins", manage),
+        statement("Allow", "user/KeyAdmins", manage),
         statement("Allow", "user/Orders", actions("Encrypt Decrypt ReEncrypt* GenerateDataKey* DescribeKey")),
         statement("Allow", "user/Orders", grants, Condition={"Bool": {"kms:GrantIsForAWSResource": "true"}}),
     )

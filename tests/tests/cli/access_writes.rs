@@ -52,7 +52,7 @@ access list-jwt-issuers --output json | jq -c '.issuers[0].rules[0]'
 /// Writes without a scope and without `--replace`, each with whether it must succeed.
 const WRITES: [(&str, bool); 14] = [
     ("access grant $who --role KEY_USER", true),
-    ("access grant ann --role AUDITOR; access revoke ann --role AUDITOR", true),
+    ("access grant ann --role KEY_ADMIN; access revoke ann --role KEY_ADMIN", true),
     ("access put-policy --caller $who --template secret-reader", true),
     ("access put-policy --caller ann --name default --template decrypt-only", true),
     ("access put-policy --caller ann --file own-allow.json", false),
@@ -108,5 +108,51 @@ async fn access_writes_remove_nothing_unasked_and_stay_in_their_instance() -> an
 
     run("twinkeep --as admin audit enable --bucket file://$PWD/buckets/one")?;
     fails("twinkeep --as admin audit enable --bucket file://$PWD/buckets/two", 4, "buckets/one")?;
+    Ok(())
+}
+
+/// Each of these reported success without the effect that the user meant.
+#[tokio::test(flavor = "multi_thread")]
+async fn write_that_misses_its_scope_is_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    cluster.succeeds(&format!(
+        r#"{TOOLS}{SETUP}
+        policy '"Effect": "Deny", "Resource": "key/'$KEY'"' >key.json
+        access put-policy --caller eve --instance main --file key.json
+        access put-policy --caller eve --cluster-wide --file key.json
+        access login-role put sts/job --caller job --source-caller leaver
+        access grant leaver --role AUDITOR
+        access grant eve --role KEY_USER --instance main
+        access grant eve --role KEY_USER --key $KEY"#
+    ))?;
+    let mut missed = Vec::new();
+    for (script, code, words) in [
+        ("put-policy --caller eve --file key.json", 2, "would deny nothing"),
+        ("revoke leaver --all", 4, "sts/job in staging"),
+        ("login-role update sts/job --source-caller other", 4, "--source-caller leaver"),
+        ("grant eve --role OPERATOR", 2, "--cluster-wide"),
+        ("explain eve Seal", 2, "--cluster-wide"),
+        ("revoke ann --role AUDITOR", 4, "through AUDITOR in the whole cluster"),
+        ("revoke eve --role KEY_USER --key $KEY", 4, "through KEY_USER"),
+    ] {
+        missed.extend(cluster.fails(&format!("{TOOLS}access {script}"), code, words).err());
+    }
+    ensure!(missed.is_empty(), "{missed:#?}");
+    Ok(())
+}
+
+/// The Allows were removed only after the roles' revocation was in force.
+#[tokio::test(flavor = "multi_thread")]
+async fn revoke_all_stores_every_removal_before_it_waits() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let run = |script: &str| cluster.succeeds(&format!("{TOOLS}{script}"));
+    run("for template in encrypt-only secret-reader; do
+             access put-policy --caller ann --instance main --template $template
+         done")?;
+    cluster.kill([cluster.node("b1")?])?;
+    twinkeep_tests::eventually(|| cluster.create_key())?;
+    cluster.fails(&format!("{TOOLS}access revoke ann --all --timeout 3s"), 6, "not in force")?;
+    let left = run("access list-policies --caller ann")?;
+    ensure!(!left.contains("encrypt-only") && !left.contains("secret-reader"), "{left}");
     Ok(())
 }

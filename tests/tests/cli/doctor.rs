@@ -165,7 +165,7 @@ async fn doctor_notes_aws_and_vault_policies_with_warnings() -> anyhow::Result<(
     cluster.succeeds(
         r#"account=$(twinkeep key describe $KEY | grep -o 'arn:aws:.*' | cut -d: -f5)
         echo '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "kms:Decrypt",
-            "Principal": {"AWS": "arn:aws:iam::'$account':user/ops/web"}, "Resource": "*"},
+            "Principal": {"AWS": "arn:aws:iam::'$account':user/Web"}, "Resource": "*"},
             {"Effect": "Allow", "Action": "kms:*", "Resource": "*",
             "Principal": {"AWS": "arn:aws:iam::'$account':root"}}]}' >aws.json
         twinkeep --as admin access put-policy --key $KEY --file aws.json
@@ -178,7 +178,7 @@ async fn doctor_notes_aws_and_vault_policies_with_warnings() -> anyhow::Result<(
         let all = report["findings"].as_array().into_iter().flatten();
         let notes: Vec<_> = all.filter(|one| one["code"] == "key-policy-warnings").collect();
         ensure!(notes.len() == 2, "{report:#}");
-        for (note, words) in notes.iter().zip(["secret/metadata/team/", "user/ops/web"]) {
+        for (note, words) in notes.iter().zip(["secret/metadata/team/", "user/Web"]) {
             let note = note.to_string();
             let command = note.split('`').find(|part| part.starts_with("twinkeep access"));
             let shown = cluster.shell(&format!("{} --as admin", command.unwrap_or("false")))?;

@@ -271,6 +271,13 @@ impl Access {
             grants.iter().try_for_each(|grant| self.reach(call, grant.scope))?;
             call.audit_record().describe_change(|fields| fields.resolved_grants(grants));
         }
+        if !sees_whole_revision(call) && self.revokes_from_stranger(change)? {
+            // Another node may have acknowledged the grant.
+            self.changes.control().catch_up(call.deadline()).await?;
+            if self.revokes_from_stranger(change)? {
+                return Err(CallError::NeverGranted(change.caller.clone()));
+            }
+        }
         let explicit = field::revision(change.expected_revision);
         let mut guard = None;
         loop {
@@ -293,6 +300,19 @@ impl Access {
                 done => return self.set_by(call, held, done),
             }
         }
+    }
+
+    /// Tells whether a change revokes roles in instances where the caller has never had access. An
+    /// instance's admin cannot list bindings to find that out.
+    fn revokes_from_stranger(
+        &self,
+        Change { caller, edit, .. }: &Change,
+    ) -> Result<bool, CallError> {
+        let BindingEdit::Revoke(grants) = edit else { return Ok(false) };
+        let view = self.changes.control().view();
+        let Some(held) = Binding::load(&*view, caller)? else { return Ok(true) };
+        Ok(held.revision_in(&edit.scopes(&*view)?).is_none()
+            && !grants.iter().any(|grant| held.grants.contains(grant)))
     }
 
     /// Builds a change's command from this node's state, and returns the revision that it names.

@@ -230,6 +230,55 @@ async fn no_command_hands_a_roles_access_to_its_namesake() {
 }
 
 #[tokio::test]
+async fn role_does_not_take_the_access_of_a_cluster_wide_credential() {
+    let site = Tenants::start().await;
+    site.node.bind("web", &[on_instance(Role::KeyUser, OTHER)]);
+    site.node.ok("admin", "CreateToken", json!({"caller": "web"})).await;
+    site.grant("main", "web").await;
+    let put = |name: &str, caller: &str| {
+        let name = json!({"instanceId": "main", "mount": "approle", "name": name});
+        json!({"role": {"name": name, "caller": caller, "appRole": {}}, "replace": true})
+    };
+    site.node.ok("main-admin", "PutLoginRole", put("old", "other")).await;
+    for name in ["new", "old"] {
+        site.node.fails("main-admin", "PutLoginRole", put(name, "web"), "IN_USE", "revoke").await;
+    }
+    assert!(site.encrypts("web").await);
+
+    assert_eq!(site.change("RevokeRoles", "main", "web").await, "OK");
+    let role = site.role("main", "sts/web", "").await;
+    site.grant("main", "web").await;
+    assert!(site.encrypts(&role).await && !site.encrypts("web").await);
+}
+
+#[tokio::test]
+async fn instance_admin_cannot_revoke_a_mistyped_caller() {
+    let site = Tenants::start().await;
+    site.grant("main", "billing").await;
+    site.grant("other", "theirs").await;
+    // A repeat waits for the first revocation, and another tenant's caller looks like a typo.
+    for _ in 0..2 {
+        for (caller, reason) in
+            [("biling", "NOT_FOUND"), ("theirs", "NOT_FOUND"), ("billing", "OK")]
+        {
+            assert_eq!(site.change("RevokeRoles", "main", caller).await, reason, "{caller}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn user_with_a_path_must_be_a_login_role() {
+    let site = Tenants::start().await;
+    for statement in [allow("user/ops/Web"), deny_arn("ArnNotEquals", "user/ops/Web")] {
+        let request = json!({"target": {"keyId": site.key}, "document": document(&[statement])});
+        site.node.fails("main-admin", "PutPolicy", request, "INVALID_FIELD", "user/web").await;
+    }
+    let role = site.role("main", "jwt/web", "ops/Web").await;
+    site.put(&[allow("user/ops/Web")]).await;
+    assert!(site.encrypts(&role).await && !site.encrypts("web").await);
+}
+
+#[tokio::test]
 async fn cluster_wide_caller_keeps_its_only_instance_and_its_guard() {
     let site = Tenants::start().await;
     let jwt = site.signer.bearer(json!({"sub": "web"}));
@@ -252,7 +301,7 @@ async fn deny_tests_the_path_and_the_kind() {
     let user = site.role("main", "jwt/billing-x", "").await;
     let allowed = ["role/batch/billing-import", "role/billing-export", "user/billing-x"];
     let mut statements = allowed.map(allow).to_vec();
-    statements.extend([allow("user/ops/billing-y"), deny_arn("ArnNotLike", "role/billing-*")]);
+    statements.extend([allow("user/billing-y"), deny_arn("ArnNotLike", "role/billing-*")]);
     site.put(&statements).await;
     assert!(site.encrypts(&export).await);
     for sender in [&import, &user, "billing-y"] {

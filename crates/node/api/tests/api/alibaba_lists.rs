@@ -214,6 +214,10 @@ async fn total_omits_an_instance_whose_access_has_become_local() {
     assert_eq!(total().await, 3);
     let name = json!({"instanceId": "other", "mount": "approle", "name": "orders"});
     let role = json!({"name": name, "caller": "orders", "appRole": {}});
+    let grants = json!([{"role": "ROLE_KEY_ADMIN", "instanceId": "other"}]);
+    let grant = json!({"caller": "orders", "grants": grants});
+    node.ok("tenant", "RevokeRoles", grant.clone()).await;
     node.ok("tenant", "PutLoginRole", json!({"role": role})).await;
+    node.ok("tenant", "GrantRoles", grant).await;
     assert_eq!(total().await, 2);
 }

@@ -359,7 +359,7 @@ fn syntax_and_limits_are_checked_in_an_allow_too() {
 #[tokio::test]
 async fn principals_and_their_conditions_select_callers() {
     let setup = Setup::start().await;
-    let (bob, dev, root) = (iam("user/ops/Bob"), iam("user/a/b/DEV"), iam("root"));
+    let (bob, dev, root) = (iam("user/Bob"), iam("user/DEV"), iam("root"));
     let allow_if = |condition: Value| json!({"Principal": {"AWS": dev}, "Condition": condition});
     let anyone_like =
         |arn: &str| json!({"Principal": "*", "Condition": {"ArnLike": {"aws:PrincipalArn": arn}}});

@@ -115,7 +115,10 @@ async fn deleting_an_unused_binding_does_not_free_its_caller_for_another_tenant(
     let (node, own, _) = tenants().await;
     for (admin, name) in [("bob", "shop"), ("admin", "with-default")] {
         // This makes the binding count against her quota, so that she can have it deleted.
-        node.ok("eve", "RevokeRoles", key_user(name, "other")).await;
+        let deny = json!({"Statement": [{"Effect": "Deny", "Action": "kms:*", "Resource": "*"}]});
+        let target = json!({"caller": name, "instanceId": "other", "name": "deny"});
+        node.ok("eve", "PutPolicy", json!({"target": target, "document": deny.to_string()})).await;
+        node.ok("eve", "DeletePolicy", json!({"target": target})).await;
         node.ok(admin, "GrantRoles", key_user(name, "main")).await;
         node.ok(admin, "RevokeRoles", key_user(name, "main")).await;
     }
@@ -130,7 +133,7 @@ async fn deleting_an_unused_binding_does_not_free_its_caller_for_another_tenant(
     for name in ["shop", "with-default"] {
         assert_eq!(Binding::load(&*node.control.view(), &caller(name)).unwrap(), None);
         refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
-        node.ok("bob", "RevokeRoles", key_user(name, "main")).await;
+        node.ok("admin", "RevokeRoles", key_user(name, "main")).await;
         refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
     }
     node.ok("bob", "GrantRoles", key_user("shop", "main")).await;

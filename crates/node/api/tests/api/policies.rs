@@ -394,7 +394,6 @@ async fn one_instance_cannot_use_up_the_bindings_of_the_cluster() {
     node.ok("tenant", "GrantRoles", roles("last", "main")).await;
     for (rpc, body) in [
         ("GrantRoles", roles("more", "main")),
-        ("RevokeRoles", roles("more", "main")),
         ("PutPolicy", json!({"target": of("more", "main"), "template": "sign-only"})),
         (
             "PutPolicy",

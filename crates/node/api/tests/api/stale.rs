@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use serde_json::json;
 use tonic::Code;
+use twinkeep_core::access::Role;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::key::KeyEvent;
 use twinkeep_pipeline::ports::{Freshness, Laggard};
@@ -54,8 +56,8 @@ async fn stale_node_uses_a_key_for_30_seconds_and_reports_its_state_age() {
     assert_eq!(refused.code(), Code::Unavailable);
     assert_eq!(
         refused.message(),
-        "this node has not heard from a leader for 30 s, and its state is too stale to use this \
-         key; call another node"
+        "this node has not heard from a leader for 30 s, and its state is too stale for this \
+         call; call another node"
     );
     node.control.set_freshness(Freshness::Stale { age: None });
     let refused = encrypt(&node, &key_id).await.unwrap_err();
@@ -79,6 +81,28 @@ async fn override_keeps_all_but_fail_closed_keys_usable() {
     assert_eq!(reason_of(&encrypt(&node, &closed).await), "STALE_STATE");
     let status = node.clusters("admin").get_status(v1::GetStatusRequest::default()).await;
     assert_eq!(status.unwrap().into_inner().observations.unwrap().keep_serving_s, 30);
+}
+
+/// A revocation that had succeeded was not in force for these reads.
+#[tokio::test]
+async fn after_the_grace_period_admins_read_only_the_clusters_health() {
+    let node = crate::node::Json::start().await;
+    let check = async |expected: &str| {
+        for rpc in ["ListRoleBindings", "ListPolicies", "ListInstances", "ListApprovals"] {
+            assert_eq!(node.reason("admin", rpc, json!({})).await, expected, "{rpc}");
+        }
+        let tail = node.audits("auditor").tail_audit(v1::TailAuditRequest::default()).await;
+        assert_eq!(reason_of(&tail), expected);
+        for rpc in ["GetStatus", "ListMembers", "GetCallerIdentity"] {
+            node.ok("admin", rpc, json!({})).await;
+        }
+    };
+    node.control.set_freshness(stale(DEFAULT / 2));
+    check("OK").await;
+    node.control.set_freshness(stale(DEFAULT));
+    check("STALE_STATE").await;
+    *node.control.keep_serving.lock() = DEFAULT;
+    check("OK").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,6 +232,16 @@ async fn disable_waits_out_the_default_period_or_fails_as_stored() {
     node.control.set_laggards(vec![stopped]);
     assert!(disable(&node, &key_id).await.effective_everywhere);
     assert_eq!(began.elapsed().as_secs(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_deletion_of_an_alias_waits_for_an_instances_key_admin() {
+    let node = crate::node::Json::start().await;
+    node.bind("ann", &[crate::node::on_instance(Role::KeyAdmin, crate::node::MAIN)]);
+    node.control.set_laggards(laggard(0));
+    let began = tokio::time::Instant::now();
+    let reason = node.reason("ann", "DeleteAlias", json!({"alias": "main/alias/gone"})).await;
+    assert_eq!((reason.as_str(), began.elapsed().as_secs()), ("PERMISSION_DENIED", 25));
 }
 
 #[tokio::test(start_paused = true)]

@@ -84,6 +84,16 @@ pub enum CallError {
     /// The write would remove something, and the request does not ask for that.
     #[error("this would remove {0}; to confirm that, set replace (--replace)")]
     Removes(String),
+    /// A login role would make its caller's access local, which other credentials would lose.
+    #[error(
+        "this role would take the access of {0} in this instance from the certificates, \
+         AccessKeys and tokens of that name; give the role another caller, or revoke that access \
+         first, and grant it again once the role exists"
+    )]
+    TakesAccess(twinkeep_core::name::CallerName),
+    /// The caller whose roles are to be revoked may be mistyped.
+    #[error("{0} has never had a role in this instance; check the name")]
+    NeverGranted(twinkeep_core::name::CallerName),
     /// The serial number to revoke may be mistyped.
     #[error(
         "no certificate with the serial number {0} is on record; check the number, give the \
@@ -454,9 +464,9 @@ pub enum CallError {
     /// State that the call depends on changed while the call ran.
     #[error("the key or the caller's roles changed during the call; retry the call")]
     ConcurrentChange,
-    /// The node's state is stale, and the key must not be used on stale state.
+    /// The node's state is too stale for the key, or for a read that a revocation may have ended.
     #[error(
-        "this node has not heard from a leader {}, and its state is too stale to use this key; \
+        "this node has not heard from a leader {}, and its state is too stale for this call; \
          call another node",
         for_how_long(*.age)
     )]
@@ -470,6 +480,9 @@ pub enum CallError {
          node can use the earlier state"
     )]
     NotInForce(String),
+    /// A token has revoked itself, so it cannot repeat the call.
+    #[error("the token is revoked, but that is not in force yet: {0}; a repeat would be refused")]
+    LogoutNotInForce(String),
     /// A removal finds nothing to remove, but an earlier attempt may not be in force everywhere.
     #[error("nothing is left to remove, but an earlier removal may not be in force yet: {0}")]
     RemovalNotInForce(String),

@@ -144,7 +144,8 @@ impl Coded for CallError {
             Self::Invalid(_) => R::InvalidField,
             Self::OutdatedEtag => R::RevisionMismatch,
             Self::Removes(_) => R::ReplaceRequired,
-            Self::UnrecordedCertificate(_) => R::NotFound,
+            Self::TakesAccess(_) => R::InUse,
+            Self::UnrecordedCertificate(_) | Self::NeverGranted(_) => R::NotFound,
             Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext | Self::NotFormerKey(_) => R::InvalidCiphertext,
@@ -194,7 +195,9 @@ impl Coded for CallError {
             Self::ConcurrentChange => R::ConcurrentChange,
             Self::NotDurableYet { .. } | Self::VersionNotSeen { .. } => R::KeyVersionNotReady,
             Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,
-            Self::NotInForce(_) | Self::RemovalNotInForce(_) => R::NotInForce,
+            Self::NotInForce(_) | Self::LogoutNotInForce(_) | Self::RemovalNotInForce(_) => {
+                R::NotInForce
+            }
             Self::MigrationRequired => R::MigrationRequired,
             Self::Refused(refusal) => refusal.reason(),
             Self::Control(error) => error.reason(),

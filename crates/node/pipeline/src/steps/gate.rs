@@ -320,6 +320,7 @@ impl Gate {
         };
         let id = call.audit_record.request;
         let opened = handler.open(&call, &message).await;
+        let opened = opened.and_then(|responses| call.check_may_read().map(|()| responses));
         let error = opened.as_ref().err();
         self.attribute(&call, error);
         if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await {
@@ -356,6 +357,7 @@ impl Gate {
 
     fn still_allowed(&self, call: &AdmittedCall) -> Result<(), CallError> {
         self.time_left(&call.authenticated, &call.audit_record.peer)?;
+        call.check_may_read()?;
         if call.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
     }
 

@@ -304,6 +304,10 @@ impl Changes {
 /// success, and the call may repeat one that failed with [`CallError::NotInForce`].
 pub(super) fn may_repeat_removal(call: &AdmittedCall, error: &CallError) -> bool {
     use {ErrorReason as R, Permission as P};
+    // An alias that is gone looks like one that the caller must not see.
+    if matches!(error, CallError::Denied(P::DeleteAlias)) {
+        return true;
+    }
     matches!(
         call.permission(),
         P::ScheduleKeyDeletion

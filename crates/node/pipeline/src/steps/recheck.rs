@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use twinkeep_core::access::{Permission, Resource};
+use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
@@ -122,18 +122,18 @@ impl AdmittedCall {
                 return Err(CallError::ConcurrentChange);
             }
         }
-        if dependencies.is_empty()
-            && !self.operation.method.is_write
-            && self.operation.permission.class().has_resource()
-        {
-            self.check_may_describe()?;
+        if dependencies.is_empty() {
+            self.check_may_read()?;
         }
         Ok(response)
     }
 
-    /// A stale node describes keys and secrets only while it may use some key of their instance,
-    /// because revocations wait no longer than that.
-    fn check_may_describe(&self) -> Result<(), CallError> {
+    /// A stale node serves reads only while it may use some key of their instance, because
+    /// revocations wait no longer than that.
+    pub(super) fn check_may_read(&self) -> Result<(), CallError> {
+        if self.operation.method.is_write || is_served_when_stale(self.operation.permission) {
+            return Ok(());
+        }
         let control = self.records().control();
         let Freshness::Stale { age } = control.freshness() else { return Ok(()) };
         let is_in_grace = age.map(|age| self.is_in_grace(age)).transpose()?;
@@ -250,6 +250,23 @@ impl KeyDependency {
     fn same_material(&self, handles: &OpenKeys) -> Result<bool, CallError> {
         self.opened.as_ref().map_or(Ok(true), |opened| handles.is_still_valid(&self.key, opened))
     }
+}
+
+/// Tells whether a call reveals nothing but the caller's own identity, or the health of the
+/// cluster. Operators need the latter to find out why a node is stale.
+fn is_served_when_stale(permission: Permission) -> bool {
+    use Permission as P;
+    permission.class() == Class::Basic && permission != P::ListApprovals
+        || matches!(
+            permission,
+            P::GetClusterStatus
+                | P::ListMembers
+                | P::Diagnose
+                | P::DescribeRoot
+                | P::DescribeCas
+                | P::DescribeHsm
+                | P::GetSnapshotSchedule
+        )
 }
 
 fn chosen(key: &KeyRecord, instance: &InstanceRecord) -> Option<WhenStale> {

@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1::ErrorReason;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
+use twinkeep_core::login::STS_MOUNT;
 
 use self::settings::{Setting, Settings, remove_claim};
-use super::local_access::Before;
 use super::outcome::{Deleted, outcome};
 use crate::commands::scope::Scope;
-use crate::service::{instance_names, overwrite};
+use crate::service::{instance_names, lookup, overwrite};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, duration, plain, show};
 use crate::ui::parse::not_empty;
@@ -84,6 +84,9 @@ pub(crate) struct Update {
     /// Stop requiring a claim. Can be repeated.
     #[arg(long = "remove-claim", value_name = "CLAIM")]
     removed_claims: Vec<String>,
+    /// Remove the stored address ranges, audiences or source callers that the given ones omit.
+    #[arg(long)]
+    replace: bool,
 }
 
 fn mount_and_name(text: &str) -> Result<(String, String), &'static str> {
@@ -110,25 +113,19 @@ impl Which {
 
 impl Put {
     /// Also returns the caller's access beforehand, unless the role had that caller already.
-    async fn run(
-        self,
-        client: &Client,
-    ) -> anyhow::Result<(Option<Before>, v1::PutLoginRoleResponse)> {
+    async fn run(self, client: &Client) -> anyhow::Result<v1::PutLoginRoleResponse> {
         let (name, caller) = (Some(self.which.wire()), self.caller);
         let mut role = v1::LoginRole { name, caller, ..self.settings.blank() };
         self.settings.apply(&mut role)?;
-        let find = v1::ListLoginRolesRequest { filter: role.name.clone(), ..Default::default() };
-        let stored = client.list_login_roles(find).await.map(|mut found| found.roles.pop());
-        let before = match &stored {
-            Ok(Some(stored)) if stored.caller == role.caller => None,
-            _ => Some(Before::read(client, &role.caller).await),
-        };
         if !self.replace {
-            overwrite::check(client, "login role", stored.map(|role| role.is_some())).await?;
+            let find =
+                v1::ListLoginRolesRequest { filter: role.name.clone(), ..Default::default() };
+            let exists = client.list_login_roles(find).await.map(|found| !found.roles.is_empty());
+            overwrite::check(client, "login role", exists).await?;
         }
         let (role, replace) = (Some(role), self.replace);
         let request = v1::PutLoginRoleRequest { role, replace, ..Default::default() };
-        Ok((before, client.put_login_role(request).await?))
+        Ok(client.put_login_role(request).await?)
     }
 }
 
@@ -150,7 +147,15 @@ impl Update {
             let mut role = found.context("the response has no role")?;
             self.clear.iter().for_each(|setting| setting.clear(&mut role));
             self.removed_claims.iter().try_for_each(|claim| remove_claim(&mut role, claim))?;
+            let before = entries(&role);
             self.settings.apply(&mut role)?;
+            let after = entries(&role);
+            let lost = before.iter().find(|entry| !self.replace && !after.contains(entry));
+            if let Some((flag, value)) = lost {
+                let text =
+                    format!("this would remove {flag} {value}; give it too, or pass --replace");
+                return Err(Error::Precondition(text.into()).into());
+            }
             role.caller = self.caller.clone().unwrap_or(role.caller);
             let request = v1::PutLoginRoleRequest {
                 expected_etag: Some(std::mem::take(&mut role.etag)),
@@ -174,34 +179,35 @@ impl Update {
     }
 }
 
+/// Returns the entries of the lists that decide access, each with its flag.
+fn entries(role: &v1::LoginRole) -> Vec<(&'static str, String)> {
+    let lists = [
+        ("--cidr", Some(&role.token_cidrs)),
+        ("--source-caller", Some(&role.source_callers)),
+        ("--secret-id-cidr", role.app_role.as_ref().map(|app| &app.secret_id_cidrs)),
+        ("--audience", role.jwt.as_ref().map(|jwt| &jwt.audiences)),
+    ];
+    let of_list = |(flag, list): (_, Option<&Vec<String>>)| {
+        Vec::from_iter(list.into_iter().flatten().map(|value| (flag, value.clone())))
+    };
+    lists.into_iter().flat_map(of_list).collect()
+}
+
 async fn show_stored(
     client: &Client,
     format: Format,
-    before: Option<Before>,
     response: v1::PutLoginRoleResponse,
 ) -> anyhow::Result<()> {
     let role = response.role.unwrap_or_default();
     instance_names::load(client, format).await;
-    if let Some(before) = before {
-        before.warn(client, &role).await;
-    }
     show(format, outcome!(response, View::of(role)))
 }
 
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put(put) => {
-                let (before, response) = put.run(client).await?;
-                show_stored(client, format, before, response).await
-            }
-            Self::Update(update) => {
-                let before = match &update.caller {
-                    Some(caller) => Some(Before::read(client, caller).await),
-                    None => None,
-                };
-                show_stored(client, format, before, update.run(client).await?).await
-            }
+            Self::Put(put) => show_stored(client, format, put.run(client).await?).await,
+            Self::Update(update) => show_stored(client, format, update.run(client).await?).await,
             Self::Describe(which) => {
                 let role =
                     list(client, which.wire()).await?.pop().context("the response has no role")?;
@@ -220,6 +226,19 @@ impl Command {
             }
         }
     }
+}
+
+/// Names the roles in all instances that a caller's AccessKeys can assume.
+pub(super) async fn assumed_by(client: &Client, caller: &str) -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::new();
+    for instance in lookup::instances(client).await? {
+        let (instance_id, mount) = (instance.instance_id, STS_MOUNT.to_owned());
+        let roles = list(client, v1::LoginRoleName { instance_id, mount, ..Default::default() });
+        let mut roles = roles.await?;
+        roles.retain(|role| role.source_callers.iter().any(|source| source == caller));
+        found.extend(roles.iter().map(|role| format!("{} in {}", role.role, instance.name)));
+    }
+    Ok(found)
 }
 
 async fn list(client: &Client, filter: v1::LoginRoleName) -> anyhow::Result<Vec<View>> {

@@ -216,7 +216,11 @@ impl Revoke {
                 self.scope.grants(client, &self.roles).await?,
             ),
         };
+        let ends_all_access = self.all && self.roles.is_empty();
         if before.as_ref().is_some_and(|held| held.revision == 0) {
+            if ends_all_access {
+                own_allows::check_assumes_no_role(client, &self.caller).await?;
+            }
             let text = format!(
                 "{} has never had a role; check the name with `twinkeep access list`",
                 self.caller
@@ -229,14 +233,20 @@ impl Revoke {
             grants: grants.clone(),
             ..Default::default()
         };
-        let mut response = client.revoke_roles(request).await?;
-        let ends_all_access = self.all && self.roles.is_empty();
-        let mut policy_count = before.as_ref().and_then(|before| before.policy_count);
-        let mut lost_allows = false;
-        if ends_all_access {
-            if let Some(reach) = own_allows::remove(client, &self.caller).await? {
-                ((response.effective_everywhere, response.pending_in), lost_allows) = (reach, true);
+        // Together, so that each removal is stored while the others wait for a lost node.
+        let (response, reach) = tokio::join!(client.revoke_roles(request), async {
+            match ends_all_access {
+                true => own_allows::remove(client, &self.caller).await,
+                false => Ok(None),
             }
+        });
+        let (reach, mut response) = (reach?, response?);
+        let mut policy_count = before.as_ref().and_then(|before| before.policy_count);
+        let lost_allows = reach.is_some();
+        if let Some(reach) = reach.filter(|_| response.effective_everywhere) {
+            (response.effective_everywhere, response.pending_in) = reach;
+        }
+        if ends_all_access {
             policy_count = Binding::of(&held(client, &self.caller).await?).policy_count;
         }
         instance_names::load(client, context.format()).await;
@@ -244,6 +254,9 @@ impl Revoke {
         let left: Vec<_> = left.filter(|grant| self.names(grant.role)).map(Grant::of).collect();
         if let Some(count) = policy_count.filter(|_| ends_all_access) {
             own_allows::check_none_left(client, &self.caller, count).await?;
+        }
+        if ends_all_access {
+            own_allows::check_assumes_no_role(client, &self.caller).await?;
         }
         let after =
             response.binding.as_ref().map(|after| Binding { policy_count, ..Binding::of(after) });
@@ -264,11 +277,38 @@ impl Revoke {
                 self.caller
             );
         }
-        // Only the node can tell an instance's admin that the caller never had the role.
+        // Only the node can tell an instance's admin that the caller lacked this role.
         if before.is_none() && left.is_empty() {
             response.warnings.iter().for_each(|text| eprintln!("twinkeep: warning: {text}"));
         }
-        self.check(before.as_ref(), &grants, &left)
+        self.check(before.as_ref(), &grants, &left)?;
+        self.check_not_covered(client, &grants, &left).await
+    }
+
+    /// Fails if a wider grant still gives a revoked role in the named scope.
+    async fn check_not_covered(
+        &self,
+        client: &Client,
+        asked: &[v1::Grant],
+        left: &[Grant],
+    ) -> anyhow::Result<()> {
+        let key_id = asked.first().map(|grant| grant.key_id.clone()).unwrap_or_default();
+        let mut instance = None;
+        if !key_id.is_empty() && !left.is_empty() {
+            let request = v1::DescribeKeyRequest { key_id, ..Default::default() };
+            instance = client.describe_key(request).await?.key.map(|key| key.instance_id);
+        }
+        let covers = |kept: &&Grant| {
+            kept.key_id.is_empty()
+                && (kept.instance_id.is_empty() || Some(&kept.instance_id) == instance.as_ref())
+        };
+        let Some(kept) = left.iter().find(covers) else { return Ok(()) };
+        let text = format!(
+            "{} keeps this access through {}; revoke that grant too, or pass --all",
+            self.caller,
+            kept.describe()
+        );
+        Err(Error::Precondition(text.into()).into())
     }
 
     fn names(&self, role: i32) -> bool {

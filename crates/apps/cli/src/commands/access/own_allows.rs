@@ -1,38 +1,39 @@
-//! The part of `access revoke --all` that concerns policies.
+//! The part of `access revoke --all` that concerns policies and login roles.
 
+use futures::future::join_all;
 use serde_json::Value;
 use twinkeep_client::{Client, Error, v1};
 
+use super::login_roles::assumed_by;
 use super::policies::{self, Holder, Policy};
 
-/// Whether the last change is effective everywhere, and where it is not.
+/// Whether a change is effective everywhere, and where it is not.
 type Reach = (bool, Vec<v1::PendingZone>);
 
 /// Removes the Allow statements from a caller's own policies, and keeps their Denies. Returns the
-/// reach of the last change, which includes the earlier ones.
+/// reach of a change that is pending, if there is one.
 pub(super) async fn remove(client: &Client, caller: &str) -> anyhow::Result<Option<Reach>> {
-    let mut reach = None;
-    for mut policy in own(client, caller).await? {
-        if !policy.statements().iter().any(allows) {
-            continue;
-        }
-        let denies: Vec<_> =
-            policy.statements().iter().filter(|one| !allows(one)).cloned().collect();
-        let target = Some(policy.target.wire());
-        reach = Some(if denies.is_empty() {
-            let request = v1::DeletePolicyRequest { target, ..Default::default() };
-            let response = client.delete_policy(request).await?;
-            (response.effective_everywhere, response.pending_in)
-        } else {
-            policy.document["Statement"] = denies.into();
-            let document = policy.document.to_string();
-            let request =
-                v1::PutPolicyRequest { target, document, replace: true, ..Default::default() };
-            let response = client.put_policy(request).await?;
-            (response.effective_everywhere, response.pending_in)
-        });
+    let mut policies = own(client, caller).await?;
+    policies.retain(|policy| policy.statements().iter().any(allows));
+    // Together, so that each is stored while the others wait for a node that is cut off.
+    let removed = join_all(policies.into_iter().map(|policy| keep_denies(client, policy))).await;
+    let reaches = removed.into_iter().collect::<Result<Vec<_>, _>>()?;
+    Ok(reaches.into_iter().min_by_key(|(is_everywhere, _)| *is_everywhere))
+}
+
+async fn keep_denies(client: &Client, mut policy: Policy) -> Result<Reach, Error> {
+    let denies: Vec<_> = policy.statements().iter().filter(|one| !allows(one)).cloned().collect();
+    let target = Some(policy.target.wire());
+    if denies.is_empty() {
+        let request = v1::DeletePolicyRequest { target, ..Default::default() };
+        let response = client.delete_policy(request).await?;
+        return Ok((response.effective_everywhere, response.pending_in));
     }
-    Ok(reach)
+    policy.document["Statement"] = denies.into();
+    let document = policy.document.to_string();
+    let request = v1::PutPolicyRequest { target, document, replace: true, ..Default::default() };
+    let response = client.put_policy(request).await?;
+    Ok((response.effective_everywhere, response.pending_in))
 }
 
 /// Fails while any policy allows the caller something. `policy_count` is that of its binding.
@@ -61,6 +62,20 @@ pub(super) async fn check_none_left(
     let text = format!(
         "{caller} has lost its roles and its own Allows, but {cause}; remove it there with \
          `twinkeep access put-policy --replace`, and run this command again"
+    );
+    Err(Error::Precondition(text.into()).into())
+}
+
+/// Fails while the caller's AccessKeys can assume a role, which needs no other access.
+pub(super) async fn check_assumes_no_role(client: &Client, caller: &str) -> anyhow::Result<()> {
+    let roles = assumed_by(client, caller).await?;
+    if roles.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "{caller} can still assume the login role {}; remove it from the source callers with \
+         `twinkeep access login-role update --replace`, or delete the role",
+        roles.join(", and ")
     );
     Err(Error::Precondition(text.into()).into())
 }

@@ -11,9 +11,10 @@ use twinkeep_core::login::{
     RoleSettings, TTL_S_MAX,
 };
 use twinkeep_core::name::CallerName;
+use twinkeep_core::namesakes::has_cluster_credentials;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Glob;
-use twinkeep_core::record::Record as _;
+use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_pipeline::bearer::sha256;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -233,9 +234,17 @@ impl Handle<op::PutLoginRole> for Logins {
             }
             let stays_local =
                 request.keep_needs_instance && old.as_ref().is_some_and(|old| !old.is_default);
-            // A new role can take its caller's access from cluster-wide credentials.
-            let (view, held) = (self.ports.control.view(), call.records().caller(&valid.caller)?);
-            addition.set(old.is_none() && !held.binding.yields_to_role(&*view, key.instance)?);
+            let view = self.ports.control.view();
+            let is_new_caller = old.as_ref().is_none_or(|old| old.settings.caller != valid.caller);
+            let takes_access = match Binding::load(&*view, &valid.caller)? {
+                Some(held) if is_new_caller => held.yields_to_role(&*view, key.instance)?,
+                _ => false,
+            };
+            if takes_access && has_cluster_credentials(&*view, &valid.caller)? {
+                return Err(CallError::TakesAccess(valid.caller.clone()));
+            }
+            // An unrecorded certificate may still lose that access.
+            addition.set(old.is_none() && !takes_access);
             old.iter().try_for_each(|old| check_not_widened(call, old, &valid.method))?;
             let old = old.map(|old| old.settings);
             let settings = match old.as_ref().map(|old| &old.method) {

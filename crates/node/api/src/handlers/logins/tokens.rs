@@ -323,7 +323,12 @@ impl Handle<op::RevokeOwnToken> for Logins {
         };
         let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere_for_all_keys(call, reached).await?;
+            self.changes.everywhere_for_all_keys(call, reached).await.map_err(
+                |error| match error {
+                    CallError::NotInForce(why) => CallError::LogoutNotInForce(why),
+                    other => other,
+                },
+            )?;
         Ok(v1::RevokeOwnTokenResponse {
             effective_everywhere,
             pending_in,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use twinkeep_core::arn::{Account, role_name};
 use twinkeep_core::id::{InstanceId, KeyId};
-use twinkeep_core::login::LoginRole;
+use twinkeep_core::login::{LoginRole, RoleIdentity};
 use twinkeep_core::policy::{Arn, Condition, Effect, Policy, PolicyLocation, Sender, Target, Test};
 use twinkeep_core::record::Binding;
 use twinkeep_pipeline::error::CallError;
@@ -47,7 +47,8 @@ impl<'a> PolicyKey<'a> {
     }
 
     /// Describes the first role that gains from a policy and does not exist. Its ARN would match
-    /// nobody, or the cluster-wide credentials of a caller with the same name.
+    /// nobody, or the cluster-wide credentials of a caller with the same name. A user with a path
+    /// counts as a role, because only a login role's AWS name gives it one.
     fn unknown_role(&self, policy: &Policy) -> Result<Option<String>, CallError> {
         let view = self.records.control().view();
         for (index, statement) in policy.statements().iter().enumerate() {
@@ -56,12 +57,24 @@ impl<'a> PolicyKey<'a> {
                 let is_principal = matches!(condition.test, Test::Principal(_));
                 for arn in condition.test.arns().into_iter().flatten() {
                     let resource = arn.resource.as_str();
-                    let name = resource.strip_prefix("role/").filter(|_| !arn.is_pattern());
+                    let user = resource.strip_prefix("user/").filter(|name| name.contains('/'));
+                    let name =
+                        resource.strip_prefix("role/").or(user).filter(|_| !arn.is_pattern());
                     let Some(caller) = name.and_then(role_name) else { continue };
                     let roles = LoginRole::of_caller(&*view, self.instance, &caller, ROLES_MAX)?;
                     let bound = roles.iter().find(|role| Some(role.id) == arn.role);
                     let identity = bound.and_then(LoginRole::identity);
+                    let has_arn = |role: RoleIdentity| role.resource() == Some(resource);
                     let remedy = match identity.as_ref().and_then(|role| role.resource()) {
+                        _ if user.is_some() => {
+                            if roles.iter().filter_map(LoginRole::identity).any(has_arn) {
+                                continue;
+                            }
+                            format!(
+                                "write user/{caller} for the caller of that name, or first give \
+                                 its login role that path with --aws-name"
+                            )
+                        }
                         Some(own) if is_principal && own != resource => format!("write {own}"),
                         _ if arn.role.is_some() => continue,
                         _ => format!(

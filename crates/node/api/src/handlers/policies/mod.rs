@@ -11,10 +11,12 @@ mod vault_paths;
 mod vault_warnings;
 
 use twinkeep_core::access::Permission;
-use twinkeep_core::id::InstanceId;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::PolicyName;
-use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Subject, Target};
-use twinkeep_core::record::{Record as _, Token};
+use twinkeep_core::policy::{
+    Effect, Policy, PolicyChange, PolicyLocation, ResourceKind, Subject, Target,
+};
+use twinkeep_core::record::{KeyRecord, Record as _, Token};
 use twinkeep_core::secret::Secret;
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -257,6 +259,44 @@ fn content(
     )
 }
 
+fn denied_keys(policy: &Policy) -> impl Iterator<Item = KeyId> {
+    let denies = policy.statements().iter().filter(|one| one.effect == Effect::Deny);
+    denies.flat_map(|one| &one.resources).filter_map(|resource| match resource.kind {
+        ResourceKind::Key(id) => Some(id),
+        _ => None,
+    })
+}
+
+impl Policies {
+    /// Refuses a Deny that would deny nothing, because its key is not in the policy's scope. A key
+    /// that the stored policy denies may have been destroyed since.
+    async fn check_denied_keys(
+        &self,
+        call: &AdmittedCall,
+        place: &PolicyLocation,
+        policy: &Policy,
+    ) -> Result<(), CallError> {
+        if !matches!(place.target, Target::Caller(..)) || denied_keys(policy).next().is_none() {
+            return Ok(());
+        }
+        // The key may just have been created through another node.
+        self.changes.control().catch_up(call.deadline()).await?;
+        let view = self.changes.control().view();
+        let known: Vec<_> = place.stored(&*view)?.0.iter().flat_map(denied_keys).collect();
+        for id in denied_keys(policy).filter(|id| !known.contains(id)) {
+            let owner = KeyRecord::load(&*view, &id)?.map(|key| key.instance);
+            if !owner.is_some_and(|owner| [owner, InstanceId::CLUSTER].contains(&place.scope)) {
+                let problem = format!(
+                    "the Deny of key/{id} would deny nothing, because the policy's scope has no \
+                     such key; check the id, and the scope (--instance or --cluster-wide)"
+                );
+                return Err(Invalid::Text { field: "document", problem }.into());
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Handle<op::PutPolicy> for Policies {
     async fn handle(
         &self,
@@ -270,6 +310,7 @@ impl Handle<op::PutPolicy> for Policies {
             self.changes.control().catch_up(call.deadline()).await?;
         }
         let policy = content(call, &place, document, template, resources, principals)?;
+        self.check_denied_keys(call, &place, &policy).await?;
         let (token, warnings) =
             (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
         let (adds, may_list) = (!template.is_empty() && !request.replace, may_list(call, &place)?);

@@ -63,6 +63,13 @@ async fn change_of_the_path_that_a_deny_tests_waits() {
         let mut user = grant("main");
         user["caller"] = json!(name);
         node.ok(OWNER, "GrantRoles", user).await;
+        for (role, aws_name) in [("one", &path["user/".len()..]), ("two", &format!("x/{name}"))] {
+            let role = json!({
+                "name": {"instanceId": "main", "mount": "approle", "name": role},
+                "caller": name, "appRole": {}, "awsName": aws_name,
+            });
+            node.ok(OWNER, "PutLoginRole", json!({"role": role})).await;
+        }
         let allow = statement("Allow", &[path]);
         let deny = deny_if(operator, "aws:PrincipalArn", &iam(pattern));
         node.ok(OWNER, "PutPolicy", put(key, &[&allow, &deny])).await;

@@ -36,7 +36,7 @@ pub(super) fn allows() -> Vec<Value> {
     let only_if =
         |condition: Value| json!({"Principal": dev, "Action": "kms:*", "Condition": condition});
     vec![
-        to(json!({"AWS": iam("user/dev/Ann"), "Service": "dev"})),
+        to(json!({"AWS": iam("user/Ann"), "Service": "dev"})),
         only_if(json!({"Bool": {"kms:GrantIsForAWSResource": true}})),
         only_if(json!({"ArnNotLike": {"aws:PrincipalArn": iam("role/De*")}})),
         only_if(json!({
