@@ -257,4 +257,4 @@ for number, case in enumerate(cases):
 print(*failures, json.dumps(counts, indent=2), sep="\n")
 assert not failures, f"{len(failures)} differences with seed {SEED}"
 # Refusing or reporting everything must not pass.
-assert counts["both accept"] > CASES * 0.15 and counts["both allow"] > CASES * 0.35, counts
+assert counts["both accept"] > CASES * 0.5 and counts["both allow"] > CASES * 0.8, counts

@@ -2,6 +2,9 @@
 
 Independent random choices would deny almost every request. Each case therefore starts from one request,
 derives its statements from that request with small mistakes, and then varies the request.
+
+Twinkeep refuses a policy for any part that it cannot enforce. Most cases therefore use only the forms that
+docs/reference/policies.md lists, and the others use anything that AWS's grammar has.
 """
 
 import random
@@ -26,6 +29,7 @@ CONTEXT = {"tenant": ("acme", "acme-eu", "Acme", "globex"), "purpose": ("payroll
 PATHS = ("/", "/batch/", "/billing-jobs/", "/batch/eu/")
 SESSIONS = ("job-1", "job-2")
 REQUESTS_PER_CASE = 8
+SUPPORTED_SHARE = 0.6
 
 
 @dataclass(frozen=True)
@@ -61,7 +65,8 @@ def case(
 ) -> Case:
     """Returns one case. Policies name principals of `named`; requests come from `callers`, by default all."""
     rng = random.Random(f"{seed}/{number}")
-    return _Generator(rng, key, named, callers or named, operations).case()
+    generator = _SupportedGenerator if rng.random() < SUPPORTED_SHARE else _Generator
+    return generator(rng, key, named, callers or named, operations).case()
 
 
 @dataclass
@@ -120,7 +125,7 @@ class _Generator:
         if self.chance(0.98):
             statement["Resource"] = "*" if self.chance(0.96) else self.pick(self.key.arn, self.key.arn + "0")
         for _ in range(self.pick(0, 0, 1, 1, 1, 2)):
-            operator, name, values = self.condition(focus)
+            operator, name, values = self.condition(effect, focus)
             name = name.lower() if self.chance(0.1) else name
             block = statement.setdefault("Condition", {}).setdefault(operator, {})
             if name.lower() not in map(str.lower, block):
@@ -171,7 +176,7 @@ class _Generator:
         odd = ["*", own.upper(), own[:7] + "*", own[:5] + "?" + own[6:], "kms:*crypt", "kms:ReEncryptFrom"]
         return {"Action": self.pick(*odd, "kms:GenerateDataKey*", other)}
 
-    def condition(self, focus: Request) -> tuple[str, str, list[Any]]:
+    def condition(self, effect: str, focus: Request) -> tuple[str, str, list[Any]]:
         caller = focus.caller
         name = self.pick(*CONTEXT)
         value = focus.context.get(name) or self.pick(*CONTEXT[name])
@@ -256,6 +261,74 @@ class _Generator:
 
     def chance(self, probability: float) -> bool:
         return self.rng.random() < probability
+
+
+class _SupportedGenerator(_Generator):
+    """Keeps the mistakes that change a decision, and leaves out those that make Twinkeep refuse."""
+
+    def local(self, caller: Caller) -> Caller:
+        """Returns the caller, or a namesake in the key's account, which the caller must not pass as."""
+        local = [one for one in self.named if one.account == self.key.account]
+        return caller if caller in local else self.namesake(caller, local)
+
+    def plain_allow(self, focus: Request) -> Json:
+        return super().plain_allow(replace(focus, caller=self.local(focus.caller)))
+
+    def principal(self, effect: str, caller: Caller) -> Json:
+        if effect == "Deny" and self.chance(0.4):
+            return {"Principal": self.pick("*", {"AWS": "*"})}
+        caller = self.local(self.namesake(caller, self.named) if self.chance(0.15) else caller)
+        if effect == "Deny" and caller.kind == "user" and self.chance(0.4):
+            return {"NotPrincipal": {"AWS": [f"arn:aws:iam::{caller.account}:root", caller.arn]}}
+        others = [self.local(self.pick(*self.named))] if self.chance(0.25) else []
+        return {"Principal": {"AWS": self.one_or_list([one.arn for one in [caller, *others]])}}
+
+    def action(self, focus: Request) -> Json:
+        own, other = _action(focus.operation), _action(self.pick(*self.operations))
+        if self.chance(0.75):
+            return {"Action": self.one_or_list(self.pick([own], [own, other], ["kms:*"]))}
+        return {"Action": self.pick("*", own.upper(), "kms:*crypt", "kms:GenerateDataKey*", other)}
+
+    def condition(self, effect: str, focus: Request) -> tuple[str, str, list[Any]]:
+        name = self.pick(*CONTEXT)
+        value = focus.context.get(name) or self.pick(*CONTEXT[name])
+        pair, on_set = f"kms:EncryptionContext:{name}", self.pick("ForAllValues:", "ForAnyValue:")
+        keys = self.rng.sample([*CONTEXT, "Tenant", "ten*"], self.pick(1, 2))
+        arn_operator = self.pick("ArnLike", "ArnEquals", "ArnNotLike", "ArnNotEquals", "StringLike")
+        account_key = self.pick("kms:CallerAccount", "aws:PrincipalAccount")
+        weighted: list[tuple[float, tuple[str, str, list[Any]]]] = [
+            (5, (self.string_operator() + self.if_exists(), pair, self.near(value))),
+            (1.5, (on_set + "StringEquals", pair, [value])),
+            (3, (on_set + self.string_operator(), "kms:EncryptionContextKeys", keys)),
+            (3, (arn_operator + self.if_exists(), "aws:PrincipalArn", [self.arn_pattern(focus.caller)])),
+            (1.5, ("Null", self.pick(pair, "kms:EncryptionContextKeys"), [self.pick("true", False)])),
+            (1, ("Bool" + self.if_exists(), "aws:SecureTransport", [True])),
+        ]
+        if effect == "Allow":
+            weighted.append((1.5, ("StringEquals", account_key, [self.key.account])))
+            weighted.append((1.5, ("ForAnyValue:StringLike", "kms:ResourceAliases", self.near(ALIASES[0]))))
+        else:
+            weighted.append((3, (self.string_operator(), account_key, [self.pick(*self.named).account])))
+        return self.rng.choices([c for _, c in weighted], [weight for weight, _ in weighted])[0]
+
+    def arn_pattern(self, caller: Caller) -> str:
+        caller = self.local(caller)
+        if self.chance(0.3):
+            return caller.arn
+        kind = caller.kind if self.chance(0.8) else self.pick("user", "role")
+        name = caller.name if self.chance(0.85) else caller.name.swapcase()
+        return f"arn:aws:iam::{self.pick(caller.account, caller.account, '*')}:{kind}/{name[:8]}*"
+
+    def deny_others(self, focus: Request) -> Json:
+        statement = super().deny_others(focus)
+        operator, tests = statement["Condition"].popitem()
+        return statement | {"Condition": {operator.replace("StringNotEquals", "StringNotLike"): tests}}
+
+    def near(self, value: str) -> list[str]:
+        return [one.replace("?", "*") for one in super().near(value)]
+
+    def string_operator(self) -> str:
+        return "String" + self.pick("", "", "Not") + self.pick("Equals", "Like")
 
 
 def _action(operation: str) -> str:
