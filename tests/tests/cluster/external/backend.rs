@@ -283,7 +283,8 @@ async fn keys_work_through_an_independent_proxy_that_sees_no_plaintext() -> anyh
     cluster.fails("twinkeep decrypt big.enc", 4, "is not connected")?;
     cluster.fails("twinkeep instance external status ext", 1, "no working connection")?;
     let _mutual = Proxy::start(&cluster, 9003, &["--mutual-tls"])?;
-    let moved = format!("{connect} --proxy-config proxy.json --domain https://127.0.0.1:9003");
+    let moved =
+        format!("{connect} --proxy-config proxy.json --domain https://127.0.0.1:9003 --replace");
     cluster.fails(&moved, 4, "TLS failed")?;
     cluster.succeeds(&format!(
         "{moved} --client-certificate proxy/client.pem --client-key proxy/client.key"

@@ -48,6 +48,10 @@ impl Invocation {
             "access put-policy" => "to keep it, edit the output of `twinkeep access get-policy`; ",
             "access login-role put" => "to change single settings, use `login-role update`; ",
             "access put-jwt-issuer" => "`twinkeep access list-jwt-issuers` shows the settings; ",
+            // These keep the settings that were omitted.
+            _ if command.ends_with("connect") || command == "backup schedule set" => {
+                return format!("if you mean that, run `twinkeep {command} … --replace`");
+            }
             _ => "",
         };
         format!("{keep}to store only what you gave, run `twinkeep {command} … --replace`")
