@@ -495,6 +495,32 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations: { summary: 'Replication was degraded for over a quarter of the last ten minutes', runbook_url: docs/runbook.md#often-degraded }
 
+  - name: the other zone is often late, but never for long enough to change the mode
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1x30' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '1x30' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="a", node="a1", role="data"}', values: '1x30' }
+      - { series: 'twinkeep_raft_writes_total{job="twinkeep", zone="a", node="a1", durability="every_zone"}', values: '0+95x30' }
+      - { series: 'twinkeep_raft_writes_total{job="twinkeep", zone="a", node="a1", durability="single_zone"}', values: '0+5x30' }
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: TwinkeepSingleZoneWrites
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'Over 1% of the writes succeed before the other zone has stored them', runbook_url: docs/runbook.md#single-zone-writes }
+
+  - name: a cluster has one zone
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_raft_is_in_sync{job="twinkeep", zone="a", node="a1"}', values: '1x30' }
+      - { series: 'twinkeep_raft_applied_index{job="twinkeep", zone="a", node="a1"}', values: '1x30' }
+      - { series: 'twinkeep_server_node_info{job="twinkeep", zone="a", node="a1", role="data"}', values: '1x30' }
+      - { series: 'twinkeep_raft_writes_total{job="twinkeep", zone="a", node="a1", durability="every_zone"}', values: '0x30' }
+      - { series: 'twinkeep_raft_writes_total{job="twinkeep", zone="a", node="a1", durability="single_zone"}', values: '0+100x30' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: TwinkeepSingleZoneWrites }
+
   - name: a rolling restart takes each zone out for two minutes
     interval: 1m
     input_series:

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 use twinkeep_raft::{Freshness, RaftRole};
 
 use crate::invariants::Violation;
@@ -35,8 +36,14 @@ fn stall_all_disks(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
     for time in [SyncTime::Fast, SyncTime::Hung, SyncTime::Fast] {
         let world = &mut *scenario.world;
         world.note(format_args!("all syncs are {time:?}"));
-        world.nodes().into_iter().for_each(|node| world.set_sync_time(node, time));
-        let lasts = Duration::from_millis(world.random.random_range(1_000..7_000));
+        // One disk may store an entry that then cannot commit.
+        let last = *world.nodes().choose(&mut world.random).expect("there are nodes");
+        world.all_but(&[last]).into_iter().for_each(|node| world.set_sync_time(node, time));
+        let lasts = Duration::from_millis(world.random.random_range(1_000..8_000));
+        if time == SyncTime::Hung {
+            writers.run(scenario, Duration::from_millis(100))?;
+        }
+        scenario.world.set_sync_time(last, time);
         writers.run(scenario, lasts)?;
     }
     scenario.until_healthy()?;

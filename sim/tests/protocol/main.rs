@@ -19,6 +19,7 @@ mod lost_side;
 mod net;
 mod partial;
 mod partitions;
+mod pauses;
 mod predictions;
 mod profile;
 mod resizing;
@@ -98,6 +99,7 @@ fn main() -> ExitCode {
                 first(hung_disks::SEEDS.start, 4, 96),
                 first(predictions::SEEDS.start, 4, 240),
                 first(slow_disks::SEEDS.start, 6, 240),
+                first(pauses::SEEDS.start, 20, 200),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)
@@ -122,7 +124,9 @@ fn prepare(seed: u64, log: &str) -> Prepared {
     let event_log = EventLog::open(log, |to| {
         write!(to, "{:>6} ms  node {}:", clock::now().as_millis(), clock::whose_turn())
     });
-    let profiles = Profiles::of_group(seed / SIMULATION.seeds_per_process);
+    // The pauses are those of the default profile, which the first group has.
+    let group = if pauses::SEEDS.contains(&seed) { 0 } else { seed / SIMULATION.seeds_per_process };
+    let profiles = Profiles::of_group(group);
     let mut world = World::new(first, profiles, event_log.clone());
     world.note(format_args!("timing profiles: {profiles:?}"));
     let nodes = if resizing::SEEDS.contains(&seed) { &resizing::NODES[..1] } else { &NODES[..] };
@@ -186,6 +190,8 @@ fn run_scenario(
         predictions::run(scenario, faults, seed)?;
     } else if slow_disks::SEEDS.contains(&seed) {
         slow_disks::run(scenario, seed)?;
+    } else if pauses::SEEDS.contains(&seed) {
+        pauses::run(scenario, seed)?;
     } else if seed >= liveness::SEEDS.start {
         liveness::run(scenario, faults, seed)?;
     } else if let Some(case) = Case::of(seed) {

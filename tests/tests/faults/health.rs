@@ -110,17 +110,15 @@ fn link_that_only_a_failover_needs_is_reported_and_stops_a_drain() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hung_disk_of_an_idle_witness_is_reported() -> anyhow::Result<()> {
+async fn hung_disk_of_an_idle_witness_is_reported_and_stops_a_drain() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     let hang = hang_disk(&cluster, "w")?;
     until_zone_a_is_needed(&cluster, "node-slow", "node 3 has a disk that hangs")?;
     until_status(&cluster, &["DEGRADED", "the disk of node 3 hangs"])?;
-    eventually(|| {
-        let drained = cluster.twinkeep(&["zone", "drain", "b"])?;
-        ensure!(drained.contains("not a majority"), "{drained}");
-        Ok(())
-    })?;
-    cluster.twinkeep(&["zone", "undrain", "b"])?;
+    until_known(&cluster, cluster.node("a1")?, |of| of.node_id == 3 && of.disk_hung).await?;
+    let at = cluster.node("a1")?.client_address;
+    let drain = format!("twinkeep --as admin --endpoint {at} zone drain b");
+    cluster.fails(&drain, 4, "the disk of node 3 hangs")?;
     drop(hang);
     until_status(&cluster, &["HEALTHY"])
 }
@@ -143,13 +141,13 @@ async fn slow_drain_fails_while_leadership_cannot_move() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_single_node_with_a_hung_disk_is_not_fresh() -> anyhow::Result<()> {
+async fn idle_single_node_with_a_hung_disk_is_not_ready() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1", "--sync-delay"]).await?;
     let address = cluster.node("a1")?.metrics_address;
     eventually(|| prometheus::get(address, "/readyz?fresh"))?;
     let _hang = hang_disk(&cluster, "a1")?;
     eventually(|| {
-        let response = format!("{:?}", prometheus::get(address, "/readyz?fresh"));
+        let response = format!("{:?}", prometheus::get(address, "/readyz"));
         ensure!(response.contains("503"), "{response}");
         Ok(())
     })
@@ -159,8 +157,8 @@ async fn idle_single_node_with_a_hung_disk_is_not_fresh() -> anyhow::Result<()> 
 async fn removal_that_needs_a_hung_disk_is_refused() -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     cluster.twinkeep(&["zone", "drain", "b"])?;
+    // No probe has noticed the fault yet.
     let _hang = hang_disk(&cluster, "b1")?;
-    until_status(&cluster, &["the disk of node 2 hangs"])?;
     let at = cluster.node("a1")?.client_address;
     let removal =
         cluster.shell(&format!("twinkeep --as admin --endpoint {at} cluster remove 3 --yes"))?;

@@ -623,3 +623,19 @@ async fn slow_logout_and_hsm_disconnect_outlast_a_lost_node() -> anyhow::Result<
     ensure!(printed.matches("everywhere").count() == 2, "{printed}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_node_is_not_kept_serving() -> anyhow::Result<()> {
+    let mut cluster = Cluster::small().await?;
+    let learner = cluster.add_node("a2", "a")?;
+    cluster.until_caught_up().await?;
+    cluster.kill([cluster.node("a2")?])?;
+    cluster.succeeds(&format!("twinkeep --as admin cluster remove {learner} --yes"))?;
+    // Only the witness remains, and it cannot tell the node of its removal.
+    cluster.create_key()?;
+    sleep(Duration::from_millis(500)).await;
+    cluster.kill([cluster.node("a1")?, cluster.node("b1")?])?;
+    let _process = cluster.spawn(cluster.node("a2")?)?;
+    let keep = "twinkeep recover keep-serving --socket a2/data/admin.sock --for 1h --yes";
+    eventually(|| cluster.fails(keep, 1, "node 3 is running and refuses this node")).map(drop)
+}

@@ -48,6 +48,8 @@ pub enum LinkFault {
 pub struct Report {
     /// Its disk.
     pub disk: Disk,
+    /// Whether its disk has almost no free space.
+    pub is_disk_full: bool,
     /// Whether it does not vote yet after a restart.
     pub abstains: bool,
     /// Whether it started so recently that its peers' reports may still describe its downtime.
@@ -147,6 +149,8 @@ pub struct Survey {
     pub links: Vec<BrokenLink>,
     /// The nodes whose disk is slow or hung.
     pub disks: BTreeMap<u64, Disk>,
+    /// The nodes whose disk has almost no free space.
+    pub full: BTreeSet<u64>,
     /// The voters that lag although their disk and their link to the leader seem to work.
     pub lagging: BTreeSet<u64>,
     /// The data nodes whose freshness lease has expired.
@@ -168,7 +172,7 @@ impl Survey {
     }
 
     /// As [`Self::of`], but ignores what a witness reports. Refusals depend on this, except
-    /// that a removal or promotion believes a witness whose disk hangs.
+    /// that they believe a witness whose disk hangs.
     #[must_use]
     pub fn trusted(views: &[View], voters: &[Voter]) -> Self {
         Self::combine(views, voters, |_| Report::default())
@@ -194,6 +198,7 @@ impl Survey {
         let abstaining = reports.iter().filter(|(_, report)| report.abstains);
         let mut survey = Self {
             are_writes_blocked: false,
+            full: reports.iter().filter(|(_, of)| of.is_disk_full).map(|(node, _)| *node).collect(),
             lagging: lagging.collect(),
             stale: views.iter().filter(|view| view.is_stale).map(|view| view.node).collect(),
             abstaining: abstaining.map(|(node, _)| *node).collect(),

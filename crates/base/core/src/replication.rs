@@ -2,12 +2,13 @@
 //!
 //! Raft commits an entry on any majority of the voters, and that majority may be gone after the
 //! loss of one zone and the witness. The leader therefore delays the response until the entry is on
-//! disk in both zones, as long as both respond. The replicated [`Mode`] records whether they do,
+//! disk in both zones, as long as both keep up. The replicated [`Mode`] records whether they do,
 //! and [`Durability`] reports what a write reached.
 //!
-//! Keys need more. If a key were used before it is durable in both zones, a zone loss could leave
-//! ciphertexts without their key. A key version may therefore be used only once the replicated
-//! marker covers the entry that created it: [`usable_up_to`]. The marker never moves back.
+//! If a key were used before it may be acknowledged, a zone loss could leave ciphertexts without
+//! their key. Nodes learn from the leader's messages which key versions they may use. The state
+//! holds a lower bound, the marker ([`usable_up_to`]), which a recovery sets, and so do leaders below
+//! cluster version 27.
 
 use crate::closed_set::closed_set;
 pub use crate::record::Mode;
@@ -18,9 +19,9 @@ closed_set! {
     Durability, "durability", {
         /// On disk in every data zone, and on two voters outside the leader's zone.
         EveryZone = 1, "EVERY_ZONE";
-        /// On disk in every data zone, and on the only responding voter outside the leader's zone.
+        /// On disk in every data zone, and on only one voter outside the leader's zone.
         SingleCopyOutside = 2, "SINGLE_COPY_OUTSIDE";
-        /// On disk at a majority of the voters: a data zone is lost or has not caught up yet, or no
+        /// On disk at a majority of the voters: a data zone is lost, late or catching up, or no
         /// voter stands outside the leader's zone.
         SingleZone = 3, "SINGLE_ZONE";
     }
@@ -38,13 +39,6 @@ pub fn usable_up_to(state: &(impl Read + ?Sized)) -> Result<u64, Fault> {
     let bytes =
         row.try_into().map_err(|_| Fault::new("the marker of durability is not 8 bytes"))?;
     Ok(u64::from_be_bytes(bytes))
-}
-
-/// Tells whether a row is the marker's: it moves with each key, and most of what is known of the
-/// cluster does not.
-#[must_use]
-pub fn is_marker(table: Table, key: &[u8]) -> bool {
-    table == Table::Cluster && key == MARKER_ROW
 }
 
 /// Moves the marker.

@@ -40,7 +40,7 @@ impl Readiness {
         if !self.get() {
             (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
         } else if asks_for_fresh(uri) && self.0.is_fresh.get().is_some_and(|is_fresh| !is_fresh()) {
-            (StatusCode::SERVICE_UNAVAILABLE, "stale: no contact with the leader, or a hung disk\n")
+            (StatusCode::SERVICE_UNAVAILABLE, "stale: no contact with the leader\n")
         } else {
             (StatusCode::OK, "ready\n")
         }

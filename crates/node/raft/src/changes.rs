@@ -13,7 +13,6 @@ use twinkeep_core::audit::Destination;
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::list::List;
 use twinkeep_core::record::InstanceRecord;
-use twinkeep_core::replication::is_marker;
 use twinkeep_core::state::{RowMark, Table};
 
 /// Number of slots, 8 MiB in total. Collisions must be rare: a row that is first read just after
@@ -84,10 +83,8 @@ pub(crate) struct Touched {
     pub(crate) rows: Vec<RowMark>,
     /// Whether a node record changes.
     pub(crate) roster: bool,
-    /// Whether the cluster table changes, other than the durability marker and key counts.
+    /// Whether the cluster table changes, other than key counts.
     pub(crate) cluster: bool,
-    /// Whether the durability marker moves.
-    pub(crate) marker: bool,
     /// Whether key versions change.
     pub(crate) versions: bool,
 }
@@ -102,9 +99,7 @@ impl Touched {
             self.rows.push(Destination::group_mark());
         }
         self.roster |= table == Table::Nodes;
-        let is_marker = is_marker(table, key);
-        self.marker |= is_marker;
-        self.cluster |= table == Table::Cluster && !is_marker && !key.starts_with(KeyCount::PREFIX);
+        self.cluster |= table == Table::Cluster && !key.starts_with(KeyCount::PREFIX);
         self.versions |= table == Table::KeyVersions;
     }
 

@@ -28,6 +28,8 @@ pub struct Config {
     /// Initial time for which the preferred zone must be stable before leadership returns to it.
     /// Default 30 s.
     pub fail_back_after: Duration,
+    /// How long writes wait for a voter that suddenly stores no entries. Default 250 ms.
+    pub stall_timeout: Duration,
     /// Entries between two snapshots of a data node; none is built of the first `log_kept`. Default
     /// 20 000.
     pub snapshot_every: u64,
@@ -51,6 +53,7 @@ impl Default for Config {
             timing: Timing::DEFAULT,
             snapshot_timeout: Duration::from_secs(60),
             fail_back_after: Duration::from_secs(30),
+            stall_timeout: SYNC_LEASE,
             snapshot_every: 20_000,
             log_kept: 10_000,
             erasure_deadline: Duration::from_secs(300),

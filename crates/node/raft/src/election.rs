@@ -88,9 +88,14 @@ impl Election {
         *slack = SLACK_MAX.min(kept + late.saturating_sub(LATENESS_MIN).min(LATENESS_MAX));
     }
 
+    /// Returns how much later than usual other processes may be, because this one is starved.
+    pub(crate) fn slack(&self) -> Duration {
+        self.state.lock().slack
+    }
+
     /// Returns the silence after which a leader, or a leader's majority, counts as lost.
     pub(crate) fn timeout(&self) -> Duration {
-        self.lease + self.state.lock().slack
+        self.lease + self.slack()
     }
 
     /// Returns when this node stops expecting a message from a leader, or the result of the

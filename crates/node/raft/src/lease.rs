@@ -1,8 +1,8 @@
 //! Sync leases: let a zone determine, from its own disk, until when it holds every acknowledged
 //! write.
 //!
-//! While every zone is required, the leader acknowledges no write that a zone lacks. It promises so
-//! in its messages: *until this time, no write is acknowledged without your zone*. If the leader's
+//! A zone that holds every acknowledged write gets a promise in the leader's
+//! messages: *until this time, no write is acknowledged without your zone*. If the leader's
 //! zone and the witness are lost together, the other zone has no majority to ask, but its last
 //! lease says up to when no write is missing.
 //!
@@ -12,9 +12,10 @@
 //! - The holder uses its own clock. Each response carries a reading of that clock, and a grant
 //!   names the reading that it counts from. The reading is older than the leader's receipt of it,
 //!   so the lease expires on the holder first.
-//! - Only voters in responding zones get leases, and a zone is marked unavailable only after its
-//!   last lease has expired. A transfer ends the voters' election leases, so the leader first waits
-//!   until all its grants have expired, including those to itself.
+//! - A lease ends no later than the leader's wait for the entries that the zone lacks, so it delays
+//!   no write further. One step both extends the leases and releases entries ([`Grants::evaluate`]).
+//! - A transfer ends the voters' election leases, so the leader first waits until all its grants
+//!   have expired, including those to itself.
 //!
 //! The newest lease is persisted in the log database once a second.
 
@@ -26,11 +27,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::control::{Guarantee, is_off};
-use twinkeep_core::id::Revision;
 use twinkeep_core::name::ZoneName;
-use twinkeep_state::command::Batch;
 
+use crate::replication::Applied;
 use crate::timing::{SYNC_LEASE, TRANSFER_WINDOW};
+use crate::zones::{DurabilityStatus, View, complete_zones, evaluate_durability};
 
 /// Percentage of a grant that the holder may use: its clock may run slower than the leader's.
 const HOLDER_PERCENT: u32 = 99;
@@ -166,109 +167,94 @@ impl Awake {
     }
 }
 
-/// How long a proposal with an unknown outcome can still be applied, provided that the replicated
-/// clock advances. If it does not, [`Grants::refuse`] is called again for as long as the zone is
-/// silent.
-const PROPOSAL_LIFETIME: Duration = Duration::from_millis(Batch::TTL_MS);
-
-/// The terms on which a leader can grant leases at one moment.
-#[derive(Clone, Copy, Debug)]
-pub struct Offer {
-    /// The term in which it leads.
-    pub term: u64,
-    /// When the leases expire.
-    pub end: Instant,
-    /// The revision of the replication mode under which the zones were found complete.
-    pub mode_revision: Option<Revision>,
-}
-
-/// What a node has granted as leader.
+/// What a leader has granted in its term.
 #[derive(Clone, Debug, Default)]
 pub struct Grants {
-    zones: BTreeMap<ZoneName, ZoneGrants>,
+    /// The latest expiry of each zone's lease.
+    until: BTreeMap<ZoneName, Instant>,
+    /// An index that covers every acknowledged write; `None` while that is unknown.
+    acknowledged: Option<u64>,
+    /// When the newest heartbeat that a majority acknowledged was sent.
+    confirmed_at: Option<Instant>,
     /// Until when nothing is granted, because a transfer waits for earlier grants to expire.
     paused_until: Option<Instant>,
-    /// The last term in which a transfer was allowed. Nothing more is granted in that term.
-    ended_term: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct ZoneGrants {
-    /// The latest expiry of any grant.
-    until: Option<Instant>,
-    /// The revision of the replication mode under which the zone is being marked unavailable, and
-    /// until when that proposal can be applied. The zone gets no lease until then.
-    refused: Option<(Option<Revision>, Instant)>,
+    /// Whether a transfer was allowed.
+    is_ended: bool,
 }
 
 impl Grants {
-    /// Records a grant to a node of a zone, and returns whether it is allowed. It is not while the
-    /// zone is being marked unavailable, or leadership is being transferred.
-    pub fn grant(&mut self, zone: ZoneName, offer: Offer, now: Instant) -> bool {
-        if self.ended_term >= Some(offer.term) || self.paused_until > Some(now) {
-            return false;
+    /// Returns what may be acknowledged, and extends the leases of the zones that hold all of that.
+    /// `confirmed_at` is `None` if this leader may not promise anything.
+    pub fn evaluate(
+        &mut self,
+        view: View,
+        applied: &Applied,
+        confirmed_at: Option<Instant>,
+        now: Instant,
+    ) -> DurabilityStatus {
+        let view = View { leased: self.leased(now), ..view };
+        let status = evaluate_durability(&view, applied);
+        self.acknowledged = self
+            .acknowledged
+            .or(view.applied_in_term)
+            .map(|index| status.released.map_or(index, |released| index.max(released)));
+        if let Some((acknowledged, at)) = self.acknowledged.zip(confirmed_at) {
+            self.confirmed_at = confirmed_at;
+            for (zone, wait_left) in complete_zones(&view, &applied.mode, acknowledged) {
+                self.extend(zone, (at + SYNC_LEASE).min(now + wait_left), now);
+            }
         }
-        let zone = self.zones.entry(zone).or_default();
-        if zone.refused.is_some_and(|(under, until)| under == offer.mode_revision && until > now) {
-            return false;
-        }
-        zone.until = zone.until.max(Some(offer.end));
-        true
+        status
     }
 
-    /// Stops granting to a zone for as long as a mode change at revision `under` can mark it
-    /// unavailable. Returns `false`, and changes nothing, if the zone still holds a lease. Must
-    /// succeed before the mode change is proposed: a lease promises that no write is acknowledged
-    /// without the zone.
-    pub fn refuse(&mut self, zone: &ZoneName, under: Option<Revision>, now: Instant) -> bool {
-        let zone = self.zones.entry(zone.clone()).or_default();
-        if zone.until > Some(now) {
-            return false;
+    /// Extends a zone's lease, unless leadership is being transferred.
+    pub fn extend(&mut self, zone: &ZoneName, end: Instant, now: Instant) {
+        if !self.is_ended && self.paused_until <= Some(now) && self.expiry(zone) < Some(end) {
+            self.until.insert(zone.clone(), end);
         }
-        zone.refused = Some((under, now + PROPOSAL_LIFETIME));
-        true
+    }
+
+    /// Returns when a zone's lease ends.
+    #[must_use]
+    pub fn expiry(&self, zone: &ZoneName) -> Option<Instant> {
+        self.until.get(zone).copied()
+    }
+
+    /// Returns whether a majority has confirmed this leader since a moment.
+    pub(crate) fn is_confirmed_since(&self, since: Instant) -> bool {
+        self.confirmed_at >= Some(since)
     }
 
     /// Stops granting for long enough to prepare a transfer, which may yet be cancelled. Returns
     /// when the last lease expires.
     pub fn pause(&mut self, now: Instant) -> Option<Instant> {
         self.paused_until = Some(now + TRANSFER_WINDOW);
-        self.zones.values().filter_map(|zone| zone.until).max()
+        self.until.values().copied().max()
     }
 
-    /// Stops granting for the rest of a term. Returns `false`, and changes nothing, if a zone still
-    /// holds a lease. Must succeed before leadership is transferred.
-    pub fn end(&mut self, term: u64, now: Instant) -> bool {
-        let have_expired = self.leased(now).is_empty();
-        if have_expired {
-            (self.ended_term, self.paused_until) = (self.ended_term.max(Some(term)), None);
-        }
-        have_expired
+    /// Stops granting for the rest of the term. Returns `false`, and changes nothing, if a zone
+    /// still holds a lease. Must succeed before leadership is transferred.
+    pub fn end(&mut self, now: Instant) -> bool {
+        self.is_ended |= self.leased(now).is_empty();
+        self.is_ended
     }
 
-    /// Returns the zones whose leases are valid.
-    #[must_use]
-    pub fn leased(&self, now: Instant) -> Vec<ZoneName> {
-        let leased = self.zones.iter().filter(|(_, zone)| zone.until > Some(now));
-        leased.map(|(name, _)| name.clone()).collect()
+    fn leased(&self, now: Instant) -> Vec<ZoneName> {
+        self.until.iter().filter(|(_, until)| **until > now).map(|(zone, _)| zone.clone()).collect()
     }
 }
 
-/// The sync leases of one node: the lease that it holds, and those that it grants as leader.
+/// What a node needs for sync leases in every term.
 pub(crate) struct Leases {
     pub(crate) holder: Holder,
     awake: Mutex<Awake>,
-    /// Lock this before reading the membership that a grant relies on. The gate reads them in the
-    /// opposite order, so it sees either the grant or the same membership.
-    pub(crate) grants: Mutex<Grants>,
     /// When this node last received a leadership transfer request.
     asked_to_lead: Mutex<Option<Instant>>,
 }
 
 impl Leases {
     pub(crate) fn new(holder: Holder, awake: Awake) -> Self {
-        let (grants, asked_to_lead) = Default::default();
-        Self { holder, awake: Mutex::new(awake), grants, asked_to_lead }
+        Self { holder, awake: Mutex::new(awake), asked_to_lead: Mutex::default() }
     }
 
     /// Returns since when this machine has certainly been awake. Responses to messages sent before
@@ -296,6 +282,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::zones::testing::view;
 
     const BOOT: [u8; 16] = [7; 16];
     const MS: Duration = Duration::from_millis(1);
@@ -313,43 +300,45 @@ mod tests {
         assert!(Grant::until(now, &response(MS), now).is_none());
     }
 
-    /// Grants zone b a lease of 10 ms.
-    fn grant(grants: &mut Grants, term: u64, mode_revision: Option<Revision>, at: Instant) -> bool {
-        grants.grant("b".parse().unwrap(), Offer { term, end: at + 10 * MS, mode_revision }, at)
+    /// Evaluates a leader that has applied entry 100, with zone b's last entry and remaining wait.
+    /// Returns the last released entry.
+    fn evaluate(grants: &mut Grants, held: u64, wait_left: Duration, now: Instant) -> Option<u64> {
+        let mut view = View { applied_in_term: Some(10), ..view([100, held, held, 100]) };
+        view.others[1..3].iter_mut().for_each(|voter| voter.wait_left = wait_left);
+        let initial = crate::Replication::default().applied().borrow().clone();
+        grants.evaluate(view, &Applied { has_watermark: true, ..initial }, Some(now), now).released
     }
 
     #[test]
-    fn zone_is_never_both_leased_and_marked_unavailable() {
-        let (grants, now) = (&mut Grants::default(), Instant::now());
-        let (first, next) = (Some(Revision::FIRST), Revision::FIRST.next());
-        let zone: ZoneName = "b".parse().unwrap();
-        assert!(grant(grants, 1, first, now));
-        assert!(!grants.refuse(&zone, first, now + 9 * MS), "its lease lasts");
-        let over = now + 10 * MS;
-        assert!(grants.refuse(&zone, first, over));
-        assert!(!grant(grants, 1, first, over + MS));
-        assert!(grants.refuse(&zone, first, over + 2 * MS), "what was refused is no lease");
-        // The zone was marked unavailable and is required again.
-        assert!(grant(grants, 1, next, over + 3 * MS));
-        // Or the proposal was lost and has expired.
-        assert!(grant(grants, 1, first, over + 2 * MS + PROPOSAL_LIFETIME));
+    fn lease_ends_with_the_wait_and_returns_once_the_zone_has_every_write() {
+        let (grants, now, b) = (&mut Grants::default(), Instant::now(), "b".parse().unwrap());
+        evaluate(grants, 9, SYNC_LEASE, now);
+        assert_eq!(grants.expiry(&b), None, "it may lack an earlier leader's writes");
+        assert_eq!(evaluate(grants, 50, 100 * MS, now), Some(50));
+        assert_eq!(evaluate(grants, 50, Duration::ZERO, now + 99 * MS), Some(50));
+        assert_eq!(evaluate(grants, 50, Duration::ZERO, now + 100 * MS), Some(100));
+        evaluate(grants, 99, SYNC_LEASE, now + 200 * MS);
+        assert_eq!(grants.expiry(&b), Some(now + 100 * MS));
+        evaluate(grants, 100, 2 * SYNC_LEASE, now + 300 * MS);
+        assert_eq!(grants.expiry(&b), Some(now + 300 * MS + SYNC_LEASE));
     }
 
     #[test]
     fn transfer_waits_for_the_leases_and_ends_granting_for_the_term() {
-        let (grants, now) = (&mut Grants::default(), Instant::now());
-        assert!(grant(grants, 1, None, now));
-        assert!(!grants.end(1, now + MS));
+        let (grants, now, b) = (&mut Grants::default(), Instant::now(), "b".parse().unwrap());
+        let grant = |grants: &mut Grants, at| {
+            grants.extend(&b, at + 10 * MS, at);
+            grants.expiry(&b) == Some(at + 10 * MS)
+        };
+        assert!(grant(grants, now));
+        assert!(!grants.end(now + MS));
         assert_eq!(grants.pause(now + MS), Some(now + 10 * MS));
-        assert!(!grant(grants, 1, None, now + 2 * MS));
-        assert_eq!(grants.leased(now + 9 * MS).len(), 1);
+        assert!(!grant(grants, now + 2 * MS));
         // The transfer was cancelled.
         let later = now + MS + TRANSFER_WINDOW;
-        assert!(grant(grants, 1, None, later));
-        assert_eq!(grants.leased(later + 10 * MS), []);
-        assert!(grants.end(1, later + 10 * MS));
-        assert!(!grant(grants, 1, None, later + 10 * TRANSFER_WINDOW));
-        assert!(grant(grants, 2, None, later + 11 * MS));
+        assert!(grant(grants, later));
+        assert!(grants.end(later + 10 * MS));
+        assert!(!grant(grants, later + 10 * TRANSFER_WINDOW));
     }
 
     #[test]

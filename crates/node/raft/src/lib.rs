@@ -44,6 +44,7 @@ pub mod timing;
 mod trace;
 pub mod transport;
 pub mod types;
+mod watermark;
 mod witness;
 mod zones;
 

@@ -13,11 +13,11 @@ use metrics::{
 
 use twinkeep_core::health::Disk;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::replication::Mode;
+use twinkeep_core::replication::{Durability, Mode};
 
 use crate::freshness::Freshness;
 use crate::node::{Node, ProposeError, RaftRole};
-use crate::proposal_queue::{ProposalQueue, QueueError};
+use crate::proposal_queue::{CommandResult, ProposalQueue, QueueError};
 use crate::zones::Stall;
 
 /// Whether this node leads a majority.
@@ -66,7 +66,9 @@ pub const LEADER_CHANGES_TOTAL: &str = "twinkeep_raft_leader_changes_total";
 pub const WAITING_PROPOSALS: &str = "twinkeep_raft_waiting_proposals";
 /// Time of a command from the queue to its outcome.
 pub const PROPOSAL_SECONDS: &str = "twinkeep_raft_proposal_seconds";
-/// Whether acknowledged changes are in every zone.
+/// Writes that were acknowledged through this node.
+pub const WRITES_TOTAL: &str = "twinkeep_raft_writes_total";
+/// Whether the replication mode is `sync`.
 pub const IS_IN_SYNC: &str = "twinkeep_raft_is_in_sync";
 /// Age of the state after the freshness lease has expired.
 pub const STATE_AGE_SECONDS: &str = "twinkeep_raft_state_age_seconds";
@@ -154,10 +156,14 @@ pub fn describe() {
         PROPOSAL_SECONDS,
         "Time from queuing a command to its outcome at the leader, by `outcome`"
     );
+    describe_counter!(
+        WRITES_TOTAL,
+        "Commands that the node proposed and the leader acknowledged, by `durability` \
+         (`every_zone`, `single_copy_outside`, `single_zone`)"
+    );
     describe_gauge!(
         IS_IN_SYNC,
-        "1 while the node's applied replication mode is `sync`: acknowledged writes are in every \
-         zone"
+        "1 while the node's applied replication mode is `sync`: writes wait for every zone"
     );
     describe_gauge!(
         STATE_AGE_SECONDS,
@@ -382,19 +388,34 @@ impl Outcome {
     }
 }
 
-/// Records proposal latencies. Clones share the histograms.
+/// Records the latency and durability of proposals. Clones share the metrics.
 #[derive(Clone)]
-pub(crate) struct ProposalMeter([Histogram; Outcome::ALL.len()]);
+pub(crate) struct ProposalMeter {
+    seconds: [Histogram; Outcome::ALL.len()],
+    writes: [(Durability, Counter); 3],
+}
 
 impl Default for ProposalMeter {
     fn default() -> Self {
-        Self(Outcome::ALL.map(|(_, name)| histogram!(PROPOSAL_SECONDS, "outcome" => name)))
+        let labels = [
+            (Durability::EveryZone, "every_zone"),
+            (Durability::SingleCopyOutside, "single_copy_outside"),
+            (Durability::SingleZone, "single_zone"),
+        ];
+        Self {
+            seconds: Outcome::ALL.map(|(_, name)| histogram!(PROPOSAL_SECONDS, "outcome" => name)),
+            writes: labels.map(|(of, name)| (of, counter!(WRITES_TOTAL, "durability" => name))),
+        }
     }
 }
 
 impl ProposalMeter {
-    pub(crate) fn ended<T>(&self, result: &Result<T, QueueError>, elapsed: Duration) {
-        self.0[Outcome::of(result) as usize].record(elapsed);
+    pub(crate) fn ended(&self, result: &Result<CommandResult, QueueError>, elapsed: Duration) {
+        self.seconds[Outcome::of(result) as usize].record(elapsed);
+        let reached = result.as_ref().ok().and_then(|done| done.durability);
+        if let Some((_, writes)) = self.writes.iter().find(|(of, _)| Some(*of) == reached) {
+            writes.increment(1);
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::transport::NodeIdentity;
 /// Commands that may wait; further callers wait for room until their deadline.
 pub const WAITING_MAX: usize = 4_096;
 /// Batches in flight at one time: one is being written while the next is being sent.
-const IN_FLIGHT_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 2;
 /// Bytes of commands in one batch: the batch limit less room for framing.
 const COMMAND_BYTES_MAX: usize = Batch::BYTES_MAX - 4_096;
 

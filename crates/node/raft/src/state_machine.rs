@@ -8,14 +8,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
-use twinkeep_core::outcome::{self, Outcome};
+use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
-use twinkeep_core::replication::usable_up_to;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::{Fault, Read, RowMark, Rows, Table, Write};
 use twinkeep_state::apply::{Trust, apply_entry};
@@ -30,7 +30,7 @@ use crate::replication::Replication;
 use crate::roster::Roster;
 use crate::signing::{CommandSigner, current_key};
 use crate::snapshot::{Snapshot, SnapshotData, Snapshots};
-use crate::types::{Entry, LogId, Outcomes, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// openraft with the types of this crate.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -64,24 +64,13 @@ impl StateMachine {
         let mut overlay =
             TrackingTransaction { inner: self.state.begin(), touched: Touched::default() };
         let mut responses = Vec::with_capacity(run.len());
-        let mut created = None;
         for (entry, responder) in run {
             let is_new = Some(entry.log_id.index) > applied.last_log_id.map(|id| id.index);
-            overlay.touched.versions = false;
             let outcomes = if is_new {
                 apply_one(&mut overlay, &mut applied, entry, &self.trust, &*self.verifier)?
             } else {
                 Vec::new()
             };
-            if let Some(id) = applied.last_log_id.filter(|_| overlay.touched.versions) {
-                created = Some((created.map_or(id.index, |(first, _)| first), id.index));
-            }
-            // This includes an outcome that repeats an earlier entry's, since that entry may not be
-            // marked yet.
-            let is_key =
-                |outcome: &Outcome| matches!(outcome, Outcome::Applied(outcome::Applied::Key(_)));
-            let needs_marker = outcomes.iter().any(is_key);
-            let outcomes = Outcomes { outcomes, needs_marker };
             responses.extend(responder.map(|responder| (responder, outcomes)));
         }
         if let Some(last) = applied.last_log_id.filter(|_| applied != self.applied) {
@@ -96,13 +85,13 @@ impl StateMachine {
             if touched.roster {
                 self.state.view(|state| self.roster.refresh(state))?;
             }
-            if touched.cluster {
-                self.state.view(|state| self.replication.refresh(state, Some(last.index)))?;
-            } else if touched.marker {
-                self.replication.marked(usable_up_to(&self.state.latest())?, last.index);
+            if touched.versions {
+                self.replication.last_created.fetch_max(last.index, Ordering::AcqRel);
             }
-            if let Some((first, last)) = created {
-                self.replication.await_marker(first, last);
+            // First, so that whoever sees a new marker also sees the index that reflects it.
+            self.replication.change_usable(|usable| usable.apply(last));
+            if touched.cluster {
+                self.state.view(|state| self.replication.refresh(state))?;
             }
             // After the commit and before any notification: caches rely on this order.
             self.changes.end(&touched.rows, last.index);
@@ -206,7 +195,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.changes.end_all(index);
             let refreshed = self.state.view(|state| {
                 self.roster.refresh(state)?;
-                self.replication.refresh(state, applied.last_log_id.map(|id| id.index))
+                if let Some(last) = applied.last_log_id {
+                    self.replication.change_usable(|usable| usable.apply(last));
+                }
+                self.replication.refresh(state)
             });
             refreshed.map_err(io::Error::other)
         })?;

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
 use twinkeep_state::apply::Trust;
-use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
+use twinkeep_storage::{LogDb, Note, SnapshotStore, StateDb};
 
 use crate::changes::Changes;
 use crate::codec::{Applied, Malformed};
@@ -90,7 +90,7 @@ pub struct Opened {
     pub applied: watch::Receiver<Option<u64>>,
     /// Which rows have changed.
     pub changes: Arc<Changes>,
-    /// The replication mode and the durability marker.
+    /// The replication mode and the usable key versions.
     pub replication: Arc<Replication>,
     pub(crate) snapshots: Arc<Snapshots>,
 }
@@ -110,8 +110,13 @@ impl Stores {
         let replication = Arc::new(Replication::default());
         self.state.view(|state| {
             self.roster.refresh(state)?;
-            replication.refresh(state, applied_index)
+            replication.refresh(state)
         })?;
+        let stored = self.log.note(Note::Watermark).and_then(|note| note[..].try_into().ok());
+        replication.change_usable(|usable| {
+            applied.last_log_id.into_iter().for_each(|last| usable.apply(last));
+            usable.release(stored.map_or(0, u64::from_be_bytes).min(usable.applied_index()));
+        });
         let snapshots = Snapshots::new(self);
         self.check_purged(&snapshots)?;
         let (applied_sender, applied_receiver) = watch::channel(applied_index);

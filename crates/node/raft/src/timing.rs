@@ -44,8 +44,7 @@ pub struct Timing {
     pub(crate) exchange: Duration,
     /// How long a new leader waits for a voter's first response.
     pub(crate) first_response: Duration,
-    /// The same after a transfer: no election lease has expired, so the sync leases of a leader
-    /// that runs release 0.4.0 or older may still hold.
+    /// The same after a transfer, which gives no reason to expect that a zone is lost.
     pub(crate) first_response_after_transfer: Duration,
     /// Silence after which a node is not chosen as the next leader.
     pub(crate) successor_silence: Duration,
@@ -138,17 +137,11 @@ impl Timing {
     }
 
     /// Without these, a write could be acknowledged without a zone that still holds a sync lease.
-    fn safety(&self) -> [Rule; 5] {
+    fn safety(&self) -> [Rule; 3] {
         // The margin is many times what clocks drift.
         let sync_lease = SYNC_LEASE + SYNC_LEASE / 10;
         [
             (self.election_max, sync_lease, "the election lease must outlast a sync lease"),
-            (
-                self.first_response_after_transfer,
-                sync_lease,
-                "a successor must wait out the old leader's sync leases",
-            ),
-            (SILENCE_MAX, 2 * SYNC_LEASE, "a zone's sync lease must end before it counts as lost"),
             // The request, the successor's wait for the log, and its vote.
             (TRANSFER_WINDOW, 3 * self.election_min, "a transfer must end within its window"),
             (
@@ -206,12 +199,8 @@ mod tests {
 
     #[test]
     fn timers_that_end_before_a_sync_lease_are_refused() {
-        for timing in [
-            Timing { election_max: SYNC_LEASE, ..Timing::DEFAULT },
-            Timing { first_response_after_transfer: SYNC_LEASE, ..Timing::WIDE_AREA },
-        ] {
-            assert!(timing.violation().unwrap().contains("sync lease"), "{timing:?}");
-        }
+        let timing = Timing { election_max: SYNC_LEASE, ..Timing::DEFAULT };
+        assert!(timing.violation().unwrap().contains("sync lease"), "{timing:?}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ openraft::declare_raft_types!(
     /// The type configuration of the cluster's one Raft group.
     pub TypeConfig:
         D = SignedBytes,
-        R = Outcomes,
+        R = Vec<Outcome>,
         NodeId = u64,
         Node = Contact,
         Term = u64,
@@ -58,15 +58,6 @@ impl fmt::Display for SignedBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
-}
-
-/// The result of applying an entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcomes {
-    /// The outcome of each command, in their order; empty for an entry without commands.
-    pub outcomes: Vec<Outcome>,
-    /// Whether an outcome includes keys, whose versions may have to wait for the durability marker.
-    pub needs_marker: bool,
 }
 
 /// A node's initial address, as stored in the membership.

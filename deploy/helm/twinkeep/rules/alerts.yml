@@ -56,6 +56,19 @@ groups:
         annotations:
           summary: 'Replication was degraded for over a quarter of the last ten minutes'
           runbook_url: docs/runbook.md#often-degraded
+      - alert: TwinkeepSingleZoneWrites
+        # A cluster in one zone has no other writes. The two alerts above cover the other modes.
+        expr: >-
+          sum(rate(twinkeep_raft_writes_total{job="twinkeep", durability="single_zone"}[10m]))
+          / sum(rate(twinkeep_raft_writes_total{job="twinkeep"}[10m])) > 0.01
+          and on() sum(twinkeep_raft_writes_total{job="twinkeep", durability!="single_zone"}) > 0
+          and on() min_over_time(cluster:twinkeep_raft_is_in_sync:newest[10m]) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Over 1% of the writes succeed before the other zone has stored them'
+          runbook_url: docs/runbook.md#single-zone-writes
       - alert: TwinkeepLinkBroken
         # The average also catches a link that flaps.
         expr: avg_over_time(link:twinkeep_raft_link_is_broken:peer_up[1m]) > 0.2

@@ -1,6 +1,6 @@
-//! No ciphertext without a key: a version is used only once it is as durable as the replication
-//! mode requires, which in sync mode means in every zone (docs/internals/protocol.md,
-//! "Durability guarantees").
+//! No ciphertext without a key: a version is used only once it may be acknowledged. It is then on a
+//! majority, and in every zone that has a sync lease (docs/internals/protocol.md, "Durability
+//! guarantees").
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::world::World;
 #[derive(Default)]
 pub(super) struct Usable {
     seen: BTreeSet<u8>,
-    /// The highest marker that was checked.
+    /// The highest watermark that was checked.
     up_to: u64,
 }
 
@@ -28,7 +28,7 @@ impl Usable {
         log: &Applied,
         load: &Load,
     ) -> Result<(), Violation> {
-        // A node cannot use a key that it has not applied, whatever its marker says.
+        // A node cannot use a key that it has not applied, whatever its watermark says.
         let usable_up_to =
             |node: &Node| node.applied_index().unwrap_or(0).min(node.replication().usable_up_to());
         let nodes = world.running.values().map(|running| &running.node);
@@ -41,9 +41,11 @@ impl Usable {
         }
         self.up_to = up_to;
         let applied = furthest.replication().applied().borrow().clone();
-        // Writes acknowledged while a zone was not required precede the entry that makes it
-        // required again.
-        let is_in_sync = |index| applied.mode == Mode::Sync && index > applied.mode_index;
+        // Only a watermark can precede a zone in sync mode. Writes acknowledged in another mode
+        // precede the entry that ends it.
+        let is_in_sync = |index| {
+            !applied.has_watermark && applied.mode == Mode::Sync && index > applied.mode_index
+        };
         for number in load.keys.keys() {
             let index = created_index(world, *number).filter(|index| *index <= up_to);
             let Some(index) = index.filter(|_| self.seen.insert(*number)) else { continue };
@@ -56,6 +58,10 @@ impl Usable {
             }
             if let Some(zone) = copies.zone_without(world).filter(|_| is_in_sync(index)) {
                 return Err(format!("key {number} may be used and is not in zone {zone}"));
+            }
+            // A marker becomes known long after it was judged.
+            if applied.has_watermark {
+                super::leases::check(world, *number)?;
             }
         }
         Ok(())

@@ -62,6 +62,7 @@ pub fn combine(
 fn view(seen: &v1::GetStatusResponse, members: &[v1::Member]) -> View {
     let report = |probes: &v1::ProbeResults| Report {
         disk: Disk::of(probes.disk_slow, probes.disk_hung),
+        is_disk_full: probes.disk_full,
         abstains: probes.abstains,
         is_starting: probes.starting,
         links: Report::links_of(&probes.unstable_node_ids, &probes.down_node_ids),

@@ -60,7 +60,7 @@ pub trait ControlPlane: Send + Sync {
     fn shown_at(&self, row: RowMark) -> u64;
 
     /// Returns the index up to which created key versions may be used: later ones are not known to
-    /// be durable in every zone.
+    /// be durable yet.
     fn usable_up_to(&self) -> u64;
 
     /// Returns the replication mode as this node has applied it; `None` in a cluster that has none.

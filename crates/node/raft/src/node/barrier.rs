@@ -22,6 +22,7 @@ use super::Shared;
 use crate::blocking::blocking;
 use crate::freshness::latest_expiry;
 use crate::transport::Purpose;
+use crate::zones::LeaderTerm;
 
 /// Pause before the leader is asked again. Adds to the write pause during a leadership transfer.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -103,7 +104,8 @@ impl Shared {
         if self.applied_index() < Some(index) {
             return None;
         }
-        let (term, led_since) = (self.led_term()?, self.led_since()?);
+        let leader = self.leading()?;
+        let LeaderTerm { term, since, .. } = leader.led;
         // First, so that all nodes sync at the same time.
         self.synced_by.request(index);
         self.sync_applied(index).await.ok()?;
@@ -112,7 +114,7 @@ impl Shared {
         let serving = records.values().filter(|record| record.role == NodeRole::Data);
         let others = serving.map(|record| record.id.get()).filter(|id| *id != self.me.node.get());
         let asked = others.map(|node| {
-            let expiry = self.granted.expiry(node, length, led_since);
+            let expiry = leader.freshness_leases.expiry(node, length, since);
             // A removed node requested its last lease before this process learned of the removal.
             let removed = self.roster.removed_at(node);
             let expiry =

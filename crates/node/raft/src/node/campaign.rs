@@ -31,6 +31,7 @@ impl Shared {
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             let now = Instant::now();
             let mut wake = now + POLL_INTERVAL;
+            self.watch_disk(now);
             let leads = self.watch_majority(&mut led, now);
             // Only openraft's own timer can make a leader campaign, after a transfer has failed.
             self.raft.runtime_config().elect(leads && !self.draining());
@@ -47,6 +48,10 @@ impl Shared {
                     if self.can_campaign() && self.due(unable_at, tried_at) <= Instant::now() {
                         // A sole voter also replaces a leader that has become a learner.
                         let with_pre_vote = self.voters() != [self.me.node.get()];
+                        // Candidates whose links pass large packets go first.
+                        let patience = self.config.timing.last_resort();
+                        let expired = self.election.expires_at();
+                        self.links.set_padding(expired.is_some_and(|at| now < at + patience));
                         let _ = self.raft.trigger().elect(with_pre_vote).await;
                         tried_at = Some(now);
                     }

@@ -55,17 +55,17 @@ impl super::Node {
 }
 
 impl Shared {
-    /// Proposes signed batches on this node, preceded by a clock command if the replicated clock is
-    /// stale. Returns the result of the last.
+    /// Proposes a signed batch on this node, preceded by a clock command if the replicated clock is
+    /// stale.
     ///
-    /// All go to Raft in one message, so it accepts all or none. A batch appended without its
+    /// Both go to Raft in one message, so it accepts both or none. A batch appended without its
     /// clock command would get the previous time, however old. Concurrent batches may each bring a
     /// clock command; the clock never goes back.
-    pub(super) async fn write<const N: usize>(
+    pub(super) async fn write(
         &self,
-        batches: [Bytes; N],
+        batch: Bytes,
     ) -> Result<WriteResponse<TypeConfig>, WriteError> {
-        let entries = self.due_time().into_iter().chain(batches.map(SignedBytes));
+        let entries = self.due_time().into_iter().chain([SignedBytes(batch)]);
         let results = self.raft.client_write_many(entries, WriteOption::default()).await?;
         let mut results: Vec<_> = results.try_collect().await?;
         results.pop().expect("each entry has a result").map_err(RaftError::APIError)

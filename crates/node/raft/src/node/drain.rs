@@ -25,8 +25,9 @@ impl Shared {
     /// If this node leads, chooses a successor and waits until it has caught up and the sync leases
     /// have expired. Writes continue meanwhile.
     pub(super) async fn prepare_successor(&self) {
-        let successor = self.successor().filter(|_| self.leads() && !self.is_removed());
-        *self.successor.lock() = successor;
+        let Some(leader) = self.leading().filter(|_| !self.is_removed()) else { return };
+        let successor = self.successor();
+        *leader.successor.lock() = successor;
         if let Some(successor) = successor {
             self.end_sync_leases().await;
             self.wait_successor_ready(successor).await;
@@ -115,18 +116,6 @@ impl Shared {
         self.roster.is_removed(self.me.node.get())
     }
 
-    /// Starts a transfer to an unsealed data node, if this node leads and there is one. The caller
-    /// must retry until another node leads.
-    pub(super) async fn yield_to_unsealed(&self) {
-        let sealed = |node| self.links.peer_infos().get(&node).is_none_or(|r| r.is_sealed);
-        let may_lead = self.leads() && !self.is_removed();
-        let successor = self.successor().filter(|node| may_lead && !sealed(*node));
-        if let Some(successor) = successor {
-            tracing::info!(successor, "transferring leadership, since this node is sealed");
-            self.start_transfer(successor).await;
-        }
-    }
-
     /// Asks a node to take over, once that cannot cut a sync lease short.
     pub(super) async fn start_transfer(&self, successor: u64) {
         let term = self.end_sync_leases().await;
@@ -140,7 +129,7 @@ impl Shared {
     /// ready.
     fn successor(&self) -> Option<u64> {
         let candidates = self.candidates();
-        let prepared = *self.successor.lock();
+        let prepared = *self.leading()?.successor.lock();
         let prepared = candidates.iter().find(|c| Some(c.node) == prepared && c.is_ready());
         if let Some(prepared) = prepared {
             return Some(prepared.node);

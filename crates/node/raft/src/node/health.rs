@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use twinkeep_core::health::{Disk, Report, View};
+use twinkeep_state::command::Command;
 
 use super::Shared;
 use crate::freshness::Freshness;
@@ -15,12 +16,14 @@ use crate::timing::SILENCE_MAX;
 
 /// The pause between two probes of the disk. An idle node would not notice a fault without them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A disk is slow if this many of its last five probes were, or while one takes [`SILENCE_MAX`].
 const SLOW_PROBES_MIN: usize = 3;
 const HUNG_AFTER: Duration = Duration::from_secs(3);
+/// With less free space, the next flush of a database may fail and stop the node.
+const FREE_BYTES_MIN: u64 = 64 << 20;
 /// Two `Hello` intervals, so that one late response does not drop a report.
-const REPORT_AGE_MAX: Duration = Duration::from_millis(2200);
+pub(super) const REPORT_AGE_MAX: Duration = Duration::from_millis(2200);
 /// How long the peers' reports take to reflect that this node is back.
 const STARTING_FOR: Duration = Duration::from_secs(3);
 /// How long a majority's acknowledgement confirms a leader.
@@ -30,6 +33,8 @@ const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct DiskHistory {
     pending_since: Option<Instant>,
+    /// The last synced entry, and since when later ones have waited for the disk.
+    waiting: Option<(Option<u64>, Instant)>,
     were_slow: [bool; 5],
     /// How long the last probe took.
     pub(super) latest: Duration,
@@ -43,7 +48,8 @@ impl DiskHistory {
     }
 
     fn state(&self, now: Instant) -> Disk {
-        let pending_for = self.pending_since.map_or(Duration::ZERO, |since| now - since);
+        let pending = self.pending_since.into_iter().chain(self.waiting.map(|(_, since)| since));
+        let pending_for = pending.min().map_or(Duration::ZERO, |since| now - since);
         let slow = self.were_slow.iter().filter(|was_slow| **was_slow).count();
         if pending_for >= HUNG_AFTER {
             Disk::Hung
@@ -55,21 +61,52 @@ impl DiskHistory {
     }
 }
 
+impl super::Node {
+    /// Returns whether a sync of this node's log does not return.
+    #[must_use]
+    pub fn is_disk_hung(&self) -> bool {
+        self.shared.disk_history.lock().state(Instant::now()) == Disk::Hung
+    }
+
+    /// Writes an entry that changes nothing, and returns its index. A node that applies it has
+    /// stored an entry since this call.
+    pub async fn write_probe(&self, deadline: Instant) -> Option<u64> {
+        let batch = self.shared.sign_internal(Command::Clock { unix_ms: 0 })?;
+        Some(self.propose(batch, deadline).await.ok()?.index)
+    }
+}
+
 impl Shared {
+    /// Notes whether entries wait for the disk, which shows a fault before the next probe does.
+    pub(super) fn watch_disk(&self, now: Instant) {
+        let (synced, (appended, _)) = (self.disk.synced_index(), self.disk.appended());
+        let waiting = &mut self.disk_history.lock().waiting;
+        waiting.take_if(|(last, _)| *last != synced);
+        *waiting = waiting.or(Some((synced, now))).filter(|_| synced < appended);
+    }
+
     /// Times a sync of the log at intervals, until the log fails.
     pub(super) async fn probe_disk(self: Arc<Self>) {
         loop {
+            let (earlier, _) = self.disk.appended();
             sleep(PROBE_INTERVAL).await;
+            let entry =
+                if self.disk.appended().0 == earlier { None } else { self.next_entry().await };
             let began = Instant::now();
             self.disk_history.lock().pending_since = Some(began);
             // A full queue would block this thread.
             while !self.disk.has_room() {
-                sleep(ROOM_POLL_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             let (done, synced) = oneshot::channel();
             let done = Box::new(move |result| drop(done.send(result)));
-            // A log failure stops the node and is reported there.
-            if self.disk.save_notes_then(Vec::new(), done).is_err() || synced.await.is_err() {
+            match entry {
+                Some(index) => self.disk.when_synced(index, done),
+                // A log failure stops the node and is reported there.
+                None if self.disk.save_notes_then(Vec::new(), done).is_err() => return,
+                None => {}
+            }
+            if synced.await.is_err() {
                 return;
             }
             let mut history = self.disk_history.lock();
@@ -78,10 +115,27 @@ impl Shared {
         }
     }
 
+    /// Waits for an entry whose sync can serve as the probe. On a slow disk that is in use, a sync of
+    /// its own would delay a write.
+    async fn next_entry(&self) -> Option<u64> {
+        let latest = self.disk_history.lock().latest;
+        let (before, end) = (self.disk.appended().0, Instant::now() + PROBE_INTERVAL);
+        while latest > self.config.timing.exchange && Instant::now() < end {
+            sleep(POLL_INTERVAL).await;
+            if let Some(index) = self.disk.appended().0.filter(|last| Some(*last) != before) {
+                return Some(index);
+            }
+        }
+        None
+    }
+
     /// Returns the results of this node's probes.
     pub(crate) fn health_report(&self) -> Report {
         Report {
             disk: self.disk_history.lock().state(Instant::now()),
+            is_disk_full: self.machine.lock().is_some_and(|machine| {
+                machine.disk_size_bytes > 0 && machine.disk_free_bytes < FREE_BYTES_MIN
+            }),
             abstains: !self.boot.is_participating(),
             is_starting: self.opened.elapsed() < STARTING_FOR,
             links: self.links.faults(),
@@ -100,7 +154,7 @@ impl Shared {
             term: status.term,
             leader: status.leader,
             is_confirmed_leader: self.is_confirmed_leader(),
-            is_commit_stalled: self.led_term().is_some_and(|term| self.is_commit_late(term)),
+            is_commit_stalled: self.leading().is_some_and(|it| it.progress.lock().is_commit_late),
             is_stale: !matches!(freshness, Freshness::Fresh),
             lagging: lagging.map(|member| member.node).collect(),
             reports: reports.chain([(node, self.health_report())]).collect(),

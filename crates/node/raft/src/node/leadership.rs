@@ -58,6 +58,9 @@ impl Shared {
                 if let Some(successor) = successor {
                     self.transfer(successor, "this zone is drained").await;
                 }
+            } else if self.signer.is_sealed() && !self.is_removed() {
+                // It can sign neither modes nor the time.
+                self.transfer_if_ready("this node is sealed").await;
             }
         }
     }
@@ -99,7 +102,7 @@ impl Shared {
     pub(super) fn candidates(&self) -> Vec<Candidate> {
         let peer_infos = self.links.peer_infos();
         let records = self.roster.records();
-        let assessments = self.led_term().map(|term| self.assessments(term)).unwrap_or_default();
+        let assessments = self.assessments();
         let keeps_up =
             |node| assessments.get(&node).is_some_and(|of| of.progress == Progress::KeepingUp);
         observe(&self.raft, |metrics| {

@@ -11,8 +11,11 @@ mod drain;
 mod fatal;
 mod granting;
 mod health;
+mod leader;
 mod leadership;
 mod marker;
+mod modes;
+mod notes;
 mod open;
 mod progress;
 mod propose;
@@ -34,7 +37,7 @@ pub use drain::StillLeader;
 pub use fatal::Fatal;
 pub use open::{OpenError, Parts};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 pub(crate) use propose::propose_response;
 pub use propose::{ProposeError, Proposed};
 pub use read::ReadError;
@@ -67,7 +70,7 @@ use crate::changes::Changes;
 use crate::config::Config;
 use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::election::Election;
-use crate::freshness::{self, Freshness, Granted};
+use crate::freshness::{self, Freshness};
 use crate::lease::{Lease, Leases};
 use crate::log_store::LogStore;
 use crate::observe::{observe, raft_leads, until_raft_leads};
@@ -79,7 +82,6 @@ use crate::snapshot::{Snapshots, UnusableSnapshot};
 use crate::state_machine::Raft;
 use crate::timing::LEARNER_HEARTBEAT;
 use crate::transport::{NodeIdentity, Peer, PeerLinks, PeerServer, Transport, membership_out};
-use crate::zones::ProgressMonitor;
 
 /// How long the leader works on a batch that a peer forwarded; the peer's own deadline is shorter.
 pub(crate) const FORWARDED_PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -131,12 +133,15 @@ pub(crate) struct Shared {
     applied: watch::Receiver<Option<u64>>,
     changes: Arc<Changes>,
     replication: Arc<Replication>,
-    gate: zone_gate::Gate,
-    /// The term of this node's newest leadership, and how the voters fare under it.
-    progress: Mutex<Option<(u64, ProgressMonitor)>>,
+    /// Set while this node leads; read it through [`Shared::leading`].
+    leading: RwLock<Option<Arc<leader::Leader>>>,
+    zone_failures: Mutex<modes::ZoneProbation>,
+    /// Records how long writes wait at the zone gate.
+    zone_wait: ::metrics::Histogram,
+    /// This node's last write that succeeded without a zone.
+    single_zone_index: AtomicU64,
     pub(crate) leases: Leases,
     fresh: freshness::Lease,
-    granted: Granted,
     /// What the other data nodes have applied.
     applied_by: Confirmations,
     /// What they have applied and synced.
@@ -155,8 +160,6 @@ pub(crate) struct Shared {
     skew_logged_ms: AtomicU64,
     /// When this learner last asked the leader to flush new entries. Locked during the request.
     last_flush_request: tokio::sync::Mutex<Option<Instant>>,
-    /// The successor that was prepared for a leadership transfer.
-    successor: Mutex<Option<u64>>,
     draining: AtomicBool,
     /// Whether Raft is being stopped, or has been.
     stopping: AtomicBool,
@@ -383,7 +386,7 @@ impl Node {
         &self.shared.changes
     }
 
-    /// Returns the replication mode and the durability marker, as this node has applied them.
+    /// Returns the replication mode and the usable key versions, as this node has applied them.
     #[must_use]
     pub fn replication(&self) -> &Replication {
         &self.shared.replication
@@ -473,7 +476,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<(u64, Option<Durability>), ProposeError> {
         let index = self.applied_index().unwrap_or(0);
-        let reached = self.shared.acknowledge(index, true, deadline).await;
+        let reached = self.shared.acknowledge(index, deadline).await;
         reached
             .map(|reached| (reached.index, reached.durability))
             .map_err(|_| ProposeError::Timeout)
@@ -579,7 +582,7 @@ impl Node {
     /// Returns the node that [`Self::prepare_successor`] chose.
     #[must_use]
     pub fn successor(&self) -> Option<u64> {
-        *self.shared.successor.lock()
+        *self.shared.leading()?.successor.lock()
     }
 
     /// Stops accepting proposals and transfers leadership, if this node has it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::topology::NodeRole;
@@ -17,12 +17,13 @@ use crate::boot::{Boot, Ledger, Start};
 use crate::config::{Config, InvalidConfig};
 use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::election::Election;
-use crate::freshness::{self, Granted};
+use crate::freshness;
 use crate::lease::{Awake, Holder, Leases};
-use crate::snapshot_keeper;
 use crate::stores::{Opened, Stores, StoresError};
 use crate::transport::{Network, PeerLinks, Transport};
 use crate::witness::Handover;
+use crate::zones::Probation;
+use crate::{metrics, snapshot_keeper};
 
 /// The dependencies of a node.
 pub struct Parts {
@@ -99,12 +100,14 @@ impl Node {
             Arc::clone(&roster),
             Arc::clone(&clock),
             Arc::clone(&boot),
+            Arc::clone(&replication),
             config.timing,
         );
         let network = Network { links: Arc::clone(&links) };
         let raft = openraft::Raft::build(node, openraft_config, network, log, state_machine)
             .await
             .map_err(|fatal| OpenError::Raft(fatal.to_string()))?;
+        metrics::register_counters();
         let shared = Arc::new(Shared {
             me,
             role,
@@ -124,11 +127,12 @@ impl Node {
             applied,
             changes,
             replication,
-            gate: super::zone_gate::Gate::default(),
-            progress: Mutex::default(),
+            leading: RwLock::default(),
+            zone_failures: Mutex::new(Probation::of_zone()),
+            zone_wait: ::metrics::histogram!(metrics::ZONE_WAIT_SECONDS),
+            single_zone_index: AtomicU64::new(0),
             leases: Leases::new(holder, awake),
             fresh,
-            granted: Granted::default(),
             applied_by: Confirmations::new(),
             synced_by: Confirmations::new(),
             synced: SyncedIndex::default(),
@@ -140,7 +144,6 @@ impl Node {
             report: Mutex::default(),
             skew_logged_ms: AtomicU64::new(0),
             last_flush_request: tokio::sync::Mutex::default(),
-            successor: Mutex::default(),
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         });
@@ -165,6 +168,7 @@ impl Node {
         tasks.spawn(Arc::clone(shared).campaign());
         tasks.spawn(shared.log.clone().purge_in_background());
         tasks.spawn(Arc::clone(shared).resign_halted_leaderships());
+        tasks.spawn(Arc::clone(shared).lead());
         tasks.spawn(Arc::clone(shared).watch_progress());
         tasks.spawn(Arc::clone(shared).persist_notes());
         tasks.spawn(Arc::clone(shared).probe_disk());
@@ -172,9 +176,6 @@ impl Node {
             NodeRole::Data => {
                 let following = Arc::clone(shared);
                 tasks.spawn(async move { following.reconcile_membership().await });
-                tasks.spawn(Arc::clone(shared).track_durability());
-                tasks.spawn(Arc::clone(shared).mark_durable());
-                tasks.spawn(Arc::clone(shared).manage_replication_mode());
                 tasks.spawn(Arc::clone(shared).manage_leadership());
                 tasks.spawn(Arc::clone(shared).renew_freshness_lease());
                 tasks.spawn(Arc::clone(shared).collect_confirmations(Stored::InMemory));

@@ -4,24 +4,24 @@
 //! This task never waits for the disk. It waits for openraft's core only after it has resigned, or
 //! with a timeout.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Instant as _;
 use tokio::time::{Instant, sleep, timeout};
+use twinkeep_core::health::Disk;
 use twinkeep_core::id::Revision;
 
 use super::Shared;
+use super::health::REPORT_AGE_MAX;
+use super::leader::Leader;
 use crate::metrics;
 use crate::observe::observe;
 use crate::timing::SILENCE_MAX;
 use crate::zones::{
-    Assessment, BEHIND_MAX, Probation, ProgressMonitor, Sample, Stall, Timeline, VoterSample,
-    has_quorum,
+    LEADER_GRACE, POLL_INTERVAL, Probation, Sample, Stall, Timeline, VoterSample, has_quorum,
 };
 
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// After a resignation that elected nobody, a leader waits this long before the next. The wait
 /// doubles up to the maximum, since no freshness lease is renewed during a resignation.
 const RETRY_MIN: Duration = Duration::from_secs(8);
@@ -48,20 +48,24 @@ impl Shared {
     pub(super) async fn watch_progress(self: Arc<Self>) {
         let (probation, commits) = (Probation::of_leader(), Timeline::default());
         let mut recovery = Recovery { probation, commits, well_since: None };
-        let mut withdrawal = None::<Withdrawal>;
+        let (mut withdrawal, mut not_before) = (None::<Withdrawal>, Instant::now());
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             if self.links.resignation.is_on_probation() {
                 self.poll_recovery(&mut recovery);
             } else if !self.until_leading().await {
                 return;
             }
-            if let Some((term, sample)) = self.led_term().zip(self.sample()) {
+            if let Some((leader, sample)) = self.leading().zip(self.sample()) {
+                let term = leader.led.term;
                 withdrawal.take_if(|last| last.term != term);
-                let may_resign = || {
-                    withdrawal.is_none_or(|last| last.at.elapsed() >= last.retry_after)
-                        && self.is_replaceable()
-                };
-                if let Some(stall) = self.judge(term, &sample).filter(|_| may_resign()) {
+                let stall = self.judge(&leader, &sample);
+                if stall.is_some() && !self.is_replaceable() {
+                    // Disks that have just returned need a moment to commit.
+                    not_before = Instant::now() + SILENCE_MAX;
+                }
+                let may_resign = Instant::now() >= not_before
+                    && withdrawal.is_none_or(|last| last.at.elapsed() >= last.retry_after);
+                if let Some(stall) = stall.filter(|_| may_resign) {
                     self.resign(term, stall, &mut recovery).await;
                     let retry_after =
                         withdrawal.map_or(RETRY_MIN, |last| RETRY_MAX.min(2 * last.retry_after));
@@ -74,35 +78,11 @@ impl Shared {
         }
     }
 
-    /// Returns how the voters fare under the leadership of a term, including this node.
-    pub(super) fn assessments(&self, term: u64) -> BTreeMap<u64, Assessment> {
-        let progress = self.progress.lock();
-        let Some((_, monitor)) = progress.as_ref().filter(|(of, _)| *of == term) else {
-            return BTreeMap::new();
-        };
-        let mut all = monitor.voters.clone();
-        all.insert(self.me.node.get(), monitor.own);
-        all
-    }
-
-    /// Returns how another voter fares under the leadership of a term.
-    pub(super) fn assessment(&self, term: u64, node: u64) -> Assessment {
-        let progress = self.progress.lock();
-        let monitor = progress.as_ref().filter(|(of, _)| *of == term);
-        monitor.and_then(|(_, monitor)| monitor.voters.get(&node).copied()).unwrap_or_default()
-    }
-
-    /// Returns whether an entry of the leadership of a term has waited too long for a majority.
-    pub(super) fn is_commit_late(&self, term: u64) -> bool {
-        let progress = self.progress.lock();
-        progress.as_ref().is_some_and(|(of, monitor)| *of == term && monitor.is_commit_late)
-    }
-
-    fn judge(&self, term: u64, sample: &Sample) -> Option<Stall> {
-        let (mut progress, now) = (self.progress.lock(), Instant::now());
-        progress.take_if(|(of, _)| *of != term);
-        let new = || (term, ProgressMonitor::new(self.config.timing, now));
-        progress.get_or_insert_with(new).1.poll(sample, now)
+    fn judge(&self, leader: &Leader, sample: &Sample) -> Option<Stall> {
+        let mut monitor = leader.progress.lock();
+        let stall = monitor.poll(sample, Instant::now());
+        self.links.set_padding(monitor.suspects_links);
+        stall
     }
 
     /// Returns `None` if this node no longer leads.
@@ -114,6 +94,7 @@ impl Shared {
         let applied_elsewhere = data.filter_map(|(_, info)| info.applied_index).max();
         // Any call that is older than this has a working connection.
         let connected_after = self.config.timing.dead_connection();
+        let slack = self.election.slack();
         observe(&self.raft, |metrics| {
             let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
             let voter = |node: u64| VoterSample {
@@ -125,6 +106,7 @@ impl Shared {
             let committed = metrics.cluster_committed;
             Some(Sample {
                 has_quorum: has_quorum(metrics) == Some(true),
+                slack,
                 appended,
                 appended_bytes,
                 committed: committed.map(|id| id.index).max(applied),
@@ -138,17 +120,21 @@ impl Shared {
         })
     }
 
-    /// Returns whether the other voters are a majority with a data node that may be unsealed. They
-    /// need not respond to this node: they may still reach each other.
+    /// Returns whether the other voters whose disks may work are a majority with a data node that
+    /// may be unsealed. They need not respond to this node: they may still reach each other.
     fn is_replaceable(&self) -> bool {
         let peer_infos = self.links.peer_infos();
         let may_lead = |node: &u64| {
             self.roster.is_data(*node) && peer_infos.get(node).is_none_or(|info| !info.is_sealed)
         };
+        let hangs = |node: &u64| {
+            let info = peer_infos.get(node).filter(|info| info.at.elapsed() <= REPORT_AGE_MAX);
+            info.is_some_and(|info| info.health.disk == Disk::Hung)
+        };
         observe(&self.raft, |metrics| {
             let sets = metrics.membership_config.membership().get_joint_config();
             sets.iter().all(|set| {
-                let mut others = set.iter().filter(|node| **node != metrics.id);
+                let mut others = set.iter().filter(|node| **node != metrics.id && !hangs(node));
                 others.clone().count() > set.len() / 2 && others.any(may_lead)
             })
         })
@@ -179,7 +165,6 @@ impl Shared {
 
     /// Waits until openraft's core responds, and leads again if it knows of no other vote.
     async fn resume_unless_replaced(&self, term: u64) {
-        *self.progress.lock() = None;
         let current = self.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
         if current.is_ok_and(|vote| (vote.term, vote.node_id) == (term, self.me.node.get())) {
             self.links.resignation.withdraw();
@@ -195,7 +180,10 @@ impl Shared {
         });
         recovery.commits.record(committed.map(|id| id.index), 0, uptime);
         let behind = recovery.commits.age_after(self.applied_index(), uptime);
-        if committed.is_none() || self.leader().is_none() || behind >= BEHIND_MAX {
+        // As leader, it would resign again. An idle node knows that only from its probes.
+        let is_slow = behind.max(self.disk_history.lock().latest)
+            >= self.config.stall_timeout + LEADER_GRACE + self.election.slack();
+        if committed.is_none() || self.leader().is_none() || is_slow {
             recovery.well_since = None;
             return;
         }

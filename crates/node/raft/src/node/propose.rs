@@ -5,6 +5,7 @@
 //! effect twice. The result is then [`ProposeError::Timeout`].
 
 use std::future::pending;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,8 +25,7 @@ use super::clock::WriteError;
 use super::{GateError, Reached, Shared};
 use crate::config::BATCH_BYTES_MAX;
 use crate::trace;
-use crate::transport::{Purpose, reached_in, reached_out};
-use crate::types::Outcomes;
+use crate::transport::{Purpose, reached_out};
 
 /// Pause before the leader is looked up again. An election takes hundreds of milliseconds, but a
 /// transfer only ten, and few batches of a node wait at a time.
@@ -34,8 +34,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// A batch that is applied at the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// A node that has applied this index shows the batch's changes and allows use of the key
-    /// versions that it created. The index of the batch itself, or a later one.
+    /// A node that has applied this index shows the batch's changes. The index of the batch itself,
+    /// or a later one.
     pub index: u64,
     /// The outcome of each command, in order; a single refusal when the batch as a whole was
     /// refused.
@@ -50,8 +50,6 @@ pub(crate) struct Written {
     /// The entry that carries it.
     pub(crate) index: u64,
     pub(crate) outcomes: Vec<Outcome>,
-    /// Whether it created key versions.
-    pub(crate) needs_marker: bool,
     /// `None` when the leader lost leadership before the batch passed the zone gate.
     pub(crate) reached: Option<Reached>,
 }
@@ -129,14 +127,14 @@ impl Shared {
 
     /// Waits until a batch may be acknowledged, if its leader could not confirm that.
     async fn settle(&self, written: Written, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let Written { index, outcomes, needs_marker, reached } = written;
+        let Written { index, outcomes, reached } = written;
         let reached = match reached {
             Some(reached) => reached,
-            None => self
-                .acknowledge(index, needs_marker, deadline)
-                .await
-                .map_err(|_| ProposeError::Timeout)?,
+            None => self.acknowledge(index, deadline).await.map_err(|_| ProposeError::Timeout)?,
         };
+        if reached.durability == Some(Durability::SingleZone) {
+            self.single_zone_index.fetch_max(reached.index, Ordering::Relaxed);
+        }
         Ok(Proposed { index: reached.index, outcomes, durability: reached.durability })
     }
 
@@ -156,7 +154,6 @@ impl Shared {
         batch: Bytes,
         deadline: Instant,
     ) -> Result<Written, ProposeFailure> {
-        self.until_marker_is_due(deadline).await;
         let mut resigned = self.links.resignation.subscribe();
         // openraft's core may be blocked on the disk, so only a leader asks it.
         if self.role == NodeRole::Witness || self.draining() || !self.leads() {
@@ -169,7 +166,7 @@ impl Shared {
         }
         let written = tokio::select! {
             biased;
-            written = timeout_at(deadline, self.write_with_marker(batch)) => written,
+            written = timeout_at(deadline, self.write(batch)) => written,
             // The followers may commit the entry, but this node may never apply it.
             _ = resigned.changed() => return Err(ProposeFailure::Unknown),
         };
@@ -179,13 +176,12 @@ impl Shared {
             Err(_) => return Err(ProposeFailure::Unknown),
         };
         let index = done.log_id.index;
-        let Outcomes { outcomes, needs_marker } = done.response;
-        let reached = match self.acknowledge_here(index, needs_marker, deadline).await {
+        let reached = match self.acknowledge_here(index, deadline).await {
             Ok(reached) => Some(reached),
             Err(GateError::NotLeader) => None,
             Err(GateError::Late) => return Err(ProposeFailure::Unknown),
         };
-        Ok(Written { index, outcomes, needs_marker, reached })
+        Ok(Written { index, outcomes: done.response, reached })
     }
 
     /// Forwards the batch to the leader.
@@ -209,7 +205,11 @@ impl Shared {
         };
         use pb::propose_response::Result as Reply;
         match response {
-            Some(Reply::Applied(applied)) => written(&applied).ok_or(ProposeFailure::Unknown),
+            Some(Reply::Applied(applied)) => Ok(Written {
+                index: applied.index,
+                outcomes: minicbor::decode(&applied.outcomes).or(Err(ProposeFailure::Unknown))?,
+                reached: applied.reached.map(|reached| self.take_reached(leader, &reached)),
+            }),
             Some(Reply::NotLeader(other)) => {
                 Err(ProposeFailure::NotLeader(Some(other.leader).filter(|leader| *leader != 0)))
             }
@@ -255,15 +255,6 @@ fn declined(error: WriteError) -> ProposeFailure {
     }
 }
 
-fn written(applied: &pb::Applied) -> Option<Written> {
-    Some(Written {
-        index: applied.index,
-        outcomes: minicbor::decode(&applied.outcomes).ok()?,
-        needs_marker: applied.needs_marker,
-        reached: applied.reached.as_ref().map(reached_in),
-    })
-}
-
 /// Returns whether a call certainly never reached the handler: the connection failed, or the peer
 /// refused the message before it read the batch.
 fn was_never_sent(status: &tonic::Status) -> bool {
@@ -274,7 +265,10 @@ fn was_never_sent(status: &tonic::Status) -> bool {
 }
 
 /// Builds the response for a peer that forwarded a batch.
-pub(crate) fn propose_response(result: Result<Written, ProposeFailure>) -> pb::ProposeResponse {
+pub(crate) fn propose_response(
+    result: Result<Written, ProposeFailure>,
+    watermark: Option<pb::Watermark>,
+) -> pb::ProposeResponse {
     use pb::propose_response::Result as Reply;
     let response = match result {
         Ok(done) => {
@@ -282,8 +276,8 @@ pub(crate) fn propose_response(result: Result<Written, ProposeFailure>) -> pb::P
             Reply::Applied(pb::Applied {
                 index: done.index,
                 outcomes: outcomes.into(),
-                reached: done.reached.map(reached_out),
-                needs_marker: done.needs_marker,
+                reached: done.reached.map(|reached| reached_out(reached, watermark)),
+                needs_marker: true,
             })
         }
         Err(ProposeFailure::NotLeader(leader)) => {

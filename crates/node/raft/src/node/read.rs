@@ -2,6 +2,7 @@
 //! until this node has applied it.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -132,9 +133,18 @@ impl Shared {
 
     /// Waits until key versions that an entry created may be used here; `false` after the deadline.
     pub(super) async fn wait_usable(&self, index: u64, deadline: Instant) -> bool {
-        let mut applied = self.replication.applied();
-        let usable = applied.wait_for(|applied| applied.usable_up_to >= index);
-        matches!(self.with_flush_requests(deadline, usable).await, Ok(Ok(_)))
+        // The watermark can move without an entry, and would then arrive only with a heartbeat.
+        let ask = async {
+            let _ = self.acknowledge(index, deadline).await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            usable = self.with_flush_requests(deadline, self.replication.until_usable(index)) => {
+                usable.is_ok()
+            }
+            never = ask => never,
+        }
     }
 
     /// Waits for a condition that depends on the leader's entries. The leader delays entries for a

@@ -108,8 +108,8 @@ impl Shared {
 
     /// Returns the leader that a peer hears from, or 0; `None` if the peer does not respond.
     async fn leader_of(&self, node: u64) -> Result<Option<u64>, QuorumNotLost> {
-        let client = self.peer(node).client(Purpose::Votes);
-        let Ok((mut client, header)) = client else { return Ok(None) };
+        let peer = self.peer(node);
+        let Ok((mut client, header)) = peer.client(Purpose::Votes) else { return Ok(None) };
         let request = pb::HelloRequest { header: Some(header), ..Default::default() };
         let Ok(response) = timeout(LOST_AFTER, client.hello(request)).await else {
             return Ok(None);
@@ -123,7 +123,7 @@ impl Shared {
                 | Code::Internal
                 | Code::Cancelled
                 | Code::DeadlineExceeded,
-            ) => Ok(None),
+            ) if timeout(LOST_AFTER, peer.is_refused_in_handshake()).await != Ok(true) => Ok(None),
             Err(_) => Err(QuorumNotLost::Refused(node)),
         }
     }
@@ -195,14 +195,15 @@ impl Shared {
         }
         // Record this before the round starts: whatever index it yields, the sender's lease runs
         // from an earlier moment.
-        self.granted.note(node);
-        let term = self.led_term()?;
+        let leader = self.leading()?;
+        leader.freshness_leases.note(node);
+        let term = leader.led.term;
         if !self.links.returned_leases.note_request(term, node) {
             return None;
         }
         let index = self.read_index_here(round).await?;
-        // A later term has no record of this request.
-        (self.led_term() == Some(term)).then_some(index)
+        // A later leadership has no record of this request.
+        self.leading().is_some_and(|now| Arc::ptr_eq(&now, &leader)).then_some(index)
     }
 
     /// Ends this node's lease and grace periods, and returns whether the leader has recorded that.
@@ -225,7 +226,7 @@ impl Shared {
         timeout(self.config.timing.failover, attempts).await == Ok(true)
     }
 
-    /// Returns whether the erasure is on disk.
+    /// Returns whether the erasure is on disk. Also saves the last watermark.
     async fn erase_stamp(&self) -> bool {
         // A full queue would block this thread.
         while !self.disk.has_room() {
@@ -234,8 +235,12 @@ impl Shared {
         let (done, synced) = oneshot::channel();
         let queued = {
             let _turn = self.fresh.persisting.lock();
-            let notes = vec![(Note::Freshness, Bytes::from_static(Stamp::ERASED))];
-            self.disk.save_notes_then(notes, Box::new(move |result| drop(done.send(result))))
+            let mut notes = vec![(Note::Freshness, Bytes::from_static(Stamp::ERASED))];
+            notes.extend(self.watermark_note().map(|note| (Note::Watermark, note)));
+            // Notes wait for another change, whose sync they share. An empty list does not.
+            let done = Box::new(move |result| drop(done.send(result)));
+            let erased = self.disk.save_notes_then(notes, Box::new(drop));
+            erased.and_then(|()| self.disk.save_notes_then(Vec::new(), done))
         };
         queued.is_ok() && matches!(synced.await, Ok(Ok(())))
     }

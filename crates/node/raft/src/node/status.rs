@@ -115,7 +115,7 @@ impl Shared {
         let peer_infos = self.links.peer_infos();
         let leader = self.leader();
         let led = self.led_term();
-        let assessments = led.map(|term| self.assessments(term)).unwrap_or_default();
+        let assessments = self.assessments();
         let own = Own { led, leader, is_on_probation: self.links.resignation.is_on_probation() };
         observe(&self.raft, |metrics| build_status(metrics, &peer_infos, &assessments, own))
     }

@@ -4,6 +4,7 @@
 //! syncs nothing. Nodes that do not confirm in time are reported.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -29,6 +30,10 @@ impl Shared {
         let deadline = (deadline - self.config.timing.exchange).min(Instant::now() + WAIT_MAX);
         self.applied_by.request(index);
         let (records, term) = (self.roster.records(), self.led_term());
+        // The write has already waited for the other zone in vain.
+        let was_late = index <= self.single_zone_index.load(Ordering::Relaxed)
+            && self.replication.applied().borrow().mode == Mode::Sync;
+        let home = self.leader().and_then(|leader| self.zone_of(leader)).filter(|_| was_late);
         let mut waits = Vec::new();
         for record in records.values() {
             if !self.is_data_peer(record) {
@@ -36,12 +41,17 @@ impl Shared {
             }
             let node = record.id.get();
             let has_stopped = term.is_some_and(|term| self.links.returned_leases.has(term, node));
+            let zone = &record.placement.zone;
+            let votes_there =
+                |of: &NodeRecord| of.standing == Standing::Voter && of.placement.zone == *zone;
+            let is_late = home.as_ref().is_some_and(|home| home != zone)
+                && records.values().any(|of| self.is_data_peer(of) && votes_there(of));
             waits.push(async move {
                 let confirmed = self.applied_by.until_confirmed_or_silent(node, index, WAIT_MAX);
                 let has_applied = tokio::select! {
                     biased;
                     confirmed = timeout_at(deadline, confirmed) => confirmed == Ok(true),
-                    () = std::future::ready(()), if has_stopped => false,
+                    () = std::future::ready(()), if has_stopped || is_late => false,
                     () = self.until_zone_is_lost(&record.placement.zone) => false,
                 };
                 (!has_applied).then_some(record.id)
@@ -77,10 +87,10 @@ impl Shared {
         let (mut client, header) = self.peer(node).client(Purpose::Entries).ok()?;
         self.links.flush(node);
         let without_sync = stored == Stored::InMemory;
-        let request = pb::AwaitAppliedRequest { header: Some(header), index, without_sync };
+        let (header, watermark) = (Some(header), self.links.watermark());
+        let request = pb::AwaitAppliedRequest { header, index, without_sync, watermark };
         let response = client.await_applied(request).await.ok()?;
-        // Older releases report no index.
-        Some(response.into_inner().index.max(index))
+        Some(response.into_inner().index)
     }
 
     fn data_peers(&self) -> Vec<u64> {

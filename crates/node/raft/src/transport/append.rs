@@ -49,7 +49,7 @@ impl PeerServer {
             return Err(stopping());
         }
         let from = self.admission.admit(connection, message.header.as_ref())?;
-        let lease = message.sync_lease;
+        let (lease, watermark) = (message.sync_lease, message.watermark);
         let header = message.header.take();
         let acknowledged = std::mem::take(&mut message.acknowledged);
         let mut request = wire::append_in(message).map_err(|e| malformed(e.to_string()))?;
@@ -68,6 +68,7 @@ impl PeerServer {
         if let Some(lease) = lease.filter(|_| self.shared.roster.is_data(from)) {
             self.shared.take_lease(wire::lease_in(lease));
         }
+        self.shared.links.take_watermark(from, watermark);
         Ok(Admitted { request, is_truncated, starts_generation, below })
     }
 

@@ -1,5 +1,6 @@
 //! What the transport needs from the network: authenticated channels to peers.
 
+use futures::future::BoxFuture;
 use tonic::Extensions;
 use tonic::body::Body;
 use tower::BoxError;
@@ -30,6 +31,11 @@ pub trait Transport: Send + Sync + 'static {
     /// # Errors
     /// [`InvalidAddress`] when the address is malformed.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress>;
+
+    /// Returns whether the node runs at the address, and refuses this node's certificate.
+    fn is_refused(&self, _node: NodeId, _address: &str) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(false))
+    }
 
     /// Returns the node at the other end of an incoming connection; `None` if it is not
     /// authenticated.

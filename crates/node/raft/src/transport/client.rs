@@ -123,7 +123,11 @@ impl Client {
     ) -> Result<VoteResponse<TypeConfig>, Error> {
         let (mut client, _) = self.peer.client(Purpose::Votes)?;
         let header = self.peer.raft_header()?;
-        let call = client.request_vote(wire::vote_request_out(header, kind, &request));
+        let mut message = wire::vote_request_out(header, kind, &request);
+        if kind == pb::VoteKind::PreVote {
+            message.padding = self.peer.padding();
+        }
+        let call = client.request_vote(message);
         let response = self.within(RPCTypes::Vote, limit, call).await?.into_inner();
         let start = response.start;
         self.peer.count(start, &request.vote, None)?;
@@ -185,10 +189,9 @@ impl Client {
         let requests = input.scan((), move |(), mut request| {
             counter.fetch_add(1, Ordering::Relaxed);
             peer.raise_leader_commit(&mut request);
-            let header = peer.raft_header().ok().filter(|_| !peer.is_silent(&vote));
-            let lease = peer.grant();
-            let message = header.map(|h| wire::append_out(h, &request, lease, Vec::new()));
-            std::future::ready(message)
+            std::future::ready(
+                peer.append_message(&request).ok().filter(|_| !peer.is_silent(&vote)),
+            )
         });
         let (requests, guard) = Cancellable::new(requests);
         let call = client.stream_append(requests);
@@ -266,11 +269,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         self.peer.raise_leader_commit(&mut request);
         let sent = Instant::now();
         let (mut client, _) = self.peer.client(self.purpose)?;
-        let header = self.peer.raft_header()?;
-        let is_heartbeat = request.entries.is_empty();
-        let acknowledged =
-            if is_heartbeat { self.peer.acknowledged(&request.vote) } else { Vec::new() };
-        let message = wire::append_out(header, &request, self.peer.grant(), acknowledged);
+        let mut message = self.peer.append_message(&request)?;
+        if request.entries.is_empty() {
+            message.acknowledged = self.peer.acknowledged(&request.vote);
+            message.padding = self.peer.padding();
+        }
         let call = client.append_entries(message);
         let response = self.within(RPCTypes::AppendEntries, SILENCE_MAX, call).await?;
         let response = self.accept_response(&request.vote, response.into_inner())?;

@@ -86,6 +86,7 @@ impl Peer {
         let response = timeout(links.timing.connect, call).await??.into_inner();
         let (at, now_ms) = (Instant::now(), links.clock.unix_ms());
         links.roster.pin(self.node, &wire::pins_in(response.pins)?);
+        links.take_watermark(self.node, response.watermark);
         let travelled = u64::try_from((at - sent).as_millis() / 2).unwrap_or(u64::MAX);
         let theirs = response.unix_ms.saturating_add(travelled);
         let round_trip = self.round_trips.lock().add(at - sent);

@@ -1,23 +1,30 @@
 //! The links to every peer. Those that are needed without delay are opened early and kept warm.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::health::LinkFault;
+use twinkeep_peer_proto::v1 as pb;
 
 use super::hello::keep_warm;
-use super::{NodeIdentity, Peer, PeerInfo, Transport, probe};
+use super::{NodeIdentity, Peer, PeerInfo, Transport, probe, wire};
 use crate::boot::Boot;
 use crate::lease::{Grant, LastResponse};
+use crate::replication::Replication;
 use crate::resignation::Resignation;
 use crate::returned_leases::ReturnedLeases;
 use crate::roster::Roster;
 use crate::timing::Timing;
 use crate::types::Contact;
+
+/// More than one TCP segment of a peer connection.
+const PADDING_BYTES: usize = 1_400;
 
 /// The links to all peers of this node.
 pub(crate) struct PeerLinks {
@@ -26,7 +33,9 @@ pub(crate) struct PeerLinks {
     pub(super) roster: Arc<Roster>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) boot: Arc<Boot>,
+    replication: Arc<Replication>,
     pub(super) timing: Timing,
+    is_padding: AtomicBool,
     peers: Mutex<BTreeMap<u64, Arc<Peer>>>,
     /// Computes the sync lease for a peer's next message. Unset until the node is assembled.
     pub(super) grants: OnceLock<Grants>,
@@ -46,6 +55,7 @@ impl PeerLinks {
         roster: Arc<Roster>,
         clock: Arc<dyn Clock>,
         boot: Arc<Boot>,
+        replication: Arc<Replication>,
         timing: Timing,
     ) -> Arc<Self> {
         let (peers, grants) = (Mutex::default(), OnceLock::new());
@@ -55,7 +65,9 @@ impl PeerLinks {
             roster,
             clock,
             boot,
+            replication,
             timing,
+            is_padding: AtomicBool::new(false),
             peers,
             grants,
             returned_leases: ReturnedLeases::new(),
@@ -70,6 +82,29 @@ impl PeerLinks {
     ) {
         let is_first = self.grants.set(Box::new(grants)).is_ok();
         assert!(is_first, "a node is assembled once");
+    }
+
+    /// Returns the watermark for an outgoing message.
+    pub(crate) fn watermark(&self) -> Option<pb::Watermark> {
+        self.replication.watermark().map(wire::watermark_out)
+    }
+
+    /// Accepts the watermark in a peer's message. The witness does not know what is durable.
+    pub(crate) fn take_watermark(&self, from: u64, watermark: Option<pb::Watermark>) {
+        if let Some(watermark) = watermark.filter(|_| self.roster.is_data(from)) {
+            self.replication.change_usable(|usable| usable.announce(wire::watermark_in(watermark)));
+        }
+    }
+
+    /// Sets whether heartbeats and pre-votes are padded. A link that drops large packets then fails
+    /// for elections as it does for entries.
+    pub(crate) fn set_padding(&self, is_on: bool) {
+        self.is_padding.store(is_on, Ordering::Relaxed);
+    }
+
+    pub(super) fn padding(&self) -> Bytes {
+        let len = if self.is_padding.load(Ordering::Relaxed) { PADDING_BYTES } else { 0 };
+        Bytes::from_static(&probe::PADDING[..len])
     }
 
     /// Sends further messages over new connections, which present this node's newest certificate.

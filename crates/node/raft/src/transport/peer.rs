@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use super::{Channel, InvalidAddress, PeerInfo, PeerLinks, Purpose, wire};
 use crate::boot::RejectedResponse;
 use crate::codec::Malformed;
 use crate::config::MESSAGE_BYTES_MAX;
-use crate::lease::{Grant, LastResponse};
+use crate::lease::LastResponse;
 use crate::timing::LEARNER_HEARTBEAT;
 use crate::types::{Contact, LogId, TypeConfig, Vote};
 
@@ -198,10 +199,29 @@ impl Peer {
         *self.heartbeat.lock() = Some(sent);
     }
 
-    /// Returns the lease that goes with the next message.
-    pub(super) fn grant(&self) -> Option<Grant> {
-        let response = (*self.response.lock())?;
-        self.links.upgrade()?.grants.get()?(self.node, &response)
+    /// Encodes entries or a heartbeat, with the sync lease and the watermark.
+    pub(super) fn append_message(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<pb::AppendEntriesRequest, NoChannel> {
+        let links = self.links.upgrade().ok_or(NoChannel::Stopping)?;
+        let response = *self.response.lock();
+        let lease = links.grants.get().zip(response).and_then(|(grant, r)| grant(self.node, &r));
+        Ok(wire::append_out(self.raft_header()?, request, lease, links.watermark()))
+    }
+
+    /// Returns the padding for a heartbeat or a pre-vote.
+    pub(super) fn padding(&self) -> Bytes {
+        self.links.upgrade().map(|links| links.padding()).unwrap_or_default()
+    }
+
+    /// Returns whether the peer refuses this node's certificate.
+    pub(crate) async fn is_refused_in_handshake(&self) -> bool {
+        let Some(links) = self.links.upgrade() else { return false };
+        match NodeId::new(self.node).ok().zip(links.address(self)) {
+            Some((node, address)) => links.wire.is_refused(node, &address).await,
+            None => false,
+        }
     }
 
     fn channel(

@@ -74,8 +74,10 @@ impl PeerServer {
         let health = Some(wire::health_out(&self.shared.health_report()));
         let padding = &probe::PADDING[..request.padding.len().min(probe::PADDING.len())];
         let leader = self.shared.leader().unwrap_or(0);
+        let watermark = self.shared.links.watermark();
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
             leader,
+            watermark,
             report,
             health,
             padding: bytes::Bytes::from_static(padding),
@@ -265,7 +267,7 @@ impl PeerService for PeerServer {
                 let proposed = self.shared.propose_here(message.batch, deadline).await;
                 // The sender waits until it has applied the batch itself.
                 self.shared.links.flush(from);
-                propose_response(proposed)
+                propose_response(proposed, self.shared.links.watermark())
             }
         };
         Ok(Response::new(response))
@@ -279,12 +281,13 @@ impl PeerService for PeerServer {
         let from = self.admission.admit(&connection, message.header.as_ref())?;
         use pb::await_durable_response::Result as Reply;
         let deadline = Instant::now() + FORWARDED_PROPOSAL_TIMEOUT;
-        let (index, needs_marker) = (message.index, message.needs_marker);
-        let acknowledged = self.shared.acknowledge_here(index, needs_marker, deadline).await;
+        let acknowledged = self.shared.acknowledge_here(message.index, deadline).await;
         // The sender waits until it has applied the entry itself.
         self.shared.links.flush(from);
         let response = match acknowledged {
-            Ok(reached) => Reply::Reached(wire::reached_out(reached)),
+            Ok(reached) => {
+                Reply::Reached(wire::reached_out(reached, self.shared.links.watermark()))
+            }
             Err(GateError::NotLeader) => {
                 Reply::NotLeader(pb::NotLeader { leader: self.shared.leader().unwrap_or(0) })
             }
@@ -329,12 +332,17 @@ impl PeerService for PeerServer {
         request: Request<pb::AwaitAppliedRequest>,
     ) -> Result<Response<pb::AwaitAppliedResponse>, Status> {
         let (connection, message) = parts(request);
-        self.admission.admit(&connection, message.header.as_ref())?;
+        let from = self.admission.admit(&connection, message.header.as_ref())?;
+        self.shared.links.take_watermark(from, message.watermark);
         let deadline = Instant::now() + AWAIT_APPLIED_TIMEOUT;
         match self.shared.wait_applied(message.index, deadline).await {
             Ok(()) => {
                 let index = match message.without_sync {
-                    true => self.shared.applied_index().unwrap_or(message.index),
+                    // A later caller must not take an entry as visible whose keys are unusable.
+                    true => {
+                        let usable = self.shared.links.watermark().map(|mark| mark.index);
+                        usable.or(self.shared.applied_index()).unwrap_or(0).max(message.index)
+                    }
                     false => self.shared.sync_applied(message.index).await?,
                 };
                 Ok(Response::new(pb::AwaitAppliedResponse { index }))

@@ -1,7 +1,10 @@
 //! [`Transport`] over mutual TLS.
 
+use std::io;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use tokio::io::AsyncReadExt as _;
 use tonic::Extensions;
 use tonic::transport::Endpoint;
 use tower::ServiceExt;
@@ -67,6 +70,20 @@ impl Transport for TlsTransport {
             .on_sent(count);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(BoxCloneService::new(channel.map_err(|error| CallError(error.into()))))
+    }
+
+    fn is_refused(&self, node: NodeId, address: &str) -> BoxFuture<'static, bool> {
+        let connector =
+            self.tls.client(Some(node)).map(|tls| Connector::new(tls, self.timing.connect));
+        let target = connector.ok().zip(format!("http://{address}").parse().ok());
+        Box::pin(async move {
+            let Some((connector, uri)) = target else { return false };
+            // Another process may have the address now, and fails here.
+            let Ok(connection) = connector.oneshot(uri).await else { return false };
+            // In TLS 1.3, a client learns of the refusal of its certificate at its first read.
+            let read = connection.into_inner().read_u8().await;
+            read.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
+        })
     }
 
     // The TLS handshake checked trust, and the caller checks whether the node was removed since.

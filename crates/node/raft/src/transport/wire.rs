@@ -28,6 +28,7 @@ use crate::lease::{Grant, millis};
 use crate::node::Reached;
 use crate::roster::Pin;
 use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
+use crate::watermark::Watermark;
 
 /// Most log ids in a conflict hint. Without a hint, the leader finds the match by binary search.
 const HINT_IDS_MAX: usize = 64;
@@ -188,7 +189,7 @@ pub(super) fn append_out(
     header: pb::Header,
     request: &AppendEntriesRequest<TypeConfig>,
     lease: Option<Grant>,
-    acknowledged: Vec<pb::Acknowledged>,
+    watermark: Option<pb::Watermark>,
 ) -> pb::AppendEntriesRequest {
     pb::AppendEntriesRequest {
         header: Some(header),
@@ -200,8 +201,17 @@ pub(super) fn append_out(
             from_ms: millis(lease.from),
             remaining_ms: millis(lease.remaining),
         }),
-        acknowledged,
+        watermark,
+        ..Default::default()
     }
+}
+
+pub(super) fn watermark_out(Watermark { leader, index }: Watermark) -> pb::Watermark {
+    pb::Watermark { term: leader.term, node_id: leader.node_id, index }
+}
+
+pub(super) fn watermark_in(pb::Watermark { term, node_id, index }: pb::Watermark) -> Watermark {
+    Watermark { leader: crate::types::LeaderId { term, node_id }, index }
 }
 
 /// Decodes a sync lease. The holder validates its times.
@@ -272,6 +282,7 @@ pub(super) fn vote_request_out(
         vote: Some(vote_out(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_out),
         leadership_transfer: request.leadership_transfer_from.is_some(),
+        padding: Bytes::new(),
     }
 }
 
@@ -368,14 +379,14 @@ pub(super) fn transfer_response_in(
 }
 
 /// Encodes the index and durability that an entry has reached.
-pub(crate) fn reached_out(reached: Reached) -> pb::Reached {
+pub(crate) fn reached_out(reached: Reached, watermark: Option<pb::Watermark>) -> pb::Reached {
     let durability = match reached.durability {
         None => pb::Durability::Unspecified,
         Some(Durability::EveryZone) => pb::Durability::EveryZone,
         Some(Durability::SingleCopyOutside) => pb::Durability::SingleCopyOutside,
         Some(Durability::SingleZone) => pb::Durability::SingleZone,
     };
-    pb::Reached { index: reached.index, durability: durability.into() }
+    pb::Reached { index: reached.index, durability: durability.into(), watermark }
 }
 
 /// Decodes the index and durability that an entry has reached. An unknown value from a newer
@@ -394,6 +405,7 @@ pub(super) fn health_out(report: &Report) -> pb::Health {
     pb::Health {
         disk_slow: report.disk == Disk::Slow,
         disk_hung: report.disk == Disk::Hung,
+        disk_full: report.is_disk_full,
         abstains: report.abstains,
         starting: report.is_starting,
         down_peers: report.peers_with(LinkFault::Down),
@@ -404,6 +416,7 @@ pub(super) fn health_out(report: &Report) -> pb::Health {
 pub(super) fn health_in(health: pb::Health) -> Report {
     Report {
         disk: Disk::of(health.disk_slow, health.disk_hung),
+        is_disk_full: health.disk_full,
         abstains: health.abstains,
         is_starting: health.starting,
         links: Report::links_of(&health.unstable_peers, &health.down_peers),

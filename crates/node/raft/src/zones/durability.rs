@@ -1,104 +1,118 @@
-//! Computes which entries are as durable as the replication mode requires, and so may be
-//! acknowledged.
+//! Computes which entries may be acknowledged, and how durable each of them is.
+
+use std::cmp::Reverse;
+use std::time::Duration;
 
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Revision;
+use twinkeep_core::name::ZoneName;
 use twinkeep_core::replication::{Durability, Mode};
 
-use super::View;
+use super::{View, Voter};
 use crate::replication::Applied;
+use crate::timing::SYNC_LEASE;
 
 /// Replicas outside the leader's zone that an acknowledgement waits for, while that many voters
-/// respond there. With two, losing that zone together with one rolled-back disk loses no write.
+/// keep up there. With two, losing that zone together with one rolled-back disk loses no write.
 const COPIES_OUTSIDE: usize = 2;
 
-/// What the leader may acknowledge now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the leader may acknowledge now. The default is nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DurabilityStatus {
-    /// The last entry that is durable enough; `None` while none is.
-    pub durable: Option<u64>,
-    /// The durability of entries up to `durable`.
-    pub durability: Durability,
+    /// The last entry that waits for no further copy.
+    pub released: Option<u64>,
+    /// The last entries that are in every zone, with one and with two copies outside the leader's.
+    in_every_zone: [Option<u64>; COPIES_OUTSIDE],
     /// The revision of the mode under which this was computed.
     pub revision: Option<Revision>,
-    /// Whether every zone holds every write ever acknowledged, and will until the mode changes.
-    /// This is what a sync lease promises.
-    pub is_complete: bool,
 }
 
 impl DurabilityStatus {
-    /// The status of a leader that has not yet applied its voters' records.
-    pub(crate) const UNKNOWN: Self = Self {
-        durable: None,
-        durability: Durability::SingleZone,
-        revision: None,
-        is_complete: false,
-    };
+    /// Returns the durability with which an entry is acknowledged; `None` while it must wait.
+    #[must_use]
+    pub fn of(&self, index: u64) -> Option<Durability> {
+        let durability = match self.in_every_zone.map(|last| last >= Some(index)) {
+            [_, true] => Durability::EveryZone,
+            [true, false] => Durability::SingleCopyOutside,
+            [false, false] => Durability::SingleZone,
+        };
+        (self.released >= Some(index)).then_some(durability)
+    }
 }
 
 /// Computes the status from the mode and the voters' match indexes.
 ///
 /// Entries after the leader's applied index are excluded, since they may not be committed.
+#[must_use]
 pub fn evaluate_durability(view: &View, applied: &Applied) -> DurabilityStatus {
     let revision = applied.revision;
     if is_off(Guarantee::Gate) {
-        let durability = Durability::EveryZone;
-        return DurabilityStatus { durable: view.applied, durability, revision, is_complete: true };
+        let in_every_zone = [view.applied; COPIES_OUTSIDE];
+        return DurabilityStatus { released: view.applied, in_every_zone, revision };
     }
-    // A lease binds this leader even after the zone's last voter was demoted.
-    let leased = view.leased.iter().map(|zone| view.held_in(zone)).fold(view.applied, Ord::min);
+    let held_in_all = |zones: &mut dyn Iterator<Item = &ZoneName>| {
+        zones.map(|zone| view.held_in(zone)).fold(view.applied, Ord::min)
+    };
+    // A lease binds this leader in any mode, and even after the zone's last voter was demoted.
+    let leased = held_in_all(&mut view.leased.iter());
     if applied.mode != Mode::Sync {
-        let durability = Durability::SingleZone;
-        return DurabilityStatus { durable: leased, durability, revision, is_complete: false };
+        return DurabilityStatus { released: leased, revision, ..DurabilityStatus::default() };
     }
-    let every_zone = view.other_zones().into_iter().map(|zone| view.held_in(zone)).min();
+    let zones = view.other_zones();
     let mut outside: Vec<_> =
         view.others.iter().filter(|voter| voter.zone != view.own_zone).collect();
-    outside.sort_unstable_by_key(|voter| std::cmp::Reverse(voter.matched));
-    let responsive = outside.iter().filter(|voter| voter.is_responsive(view)).count();
-    let copies = COPIES_OUTSIDE.min(responsive);
-    let durability = match copies {
-        COPIES_OUTSIDE => Durability::EveryZone,
-        0 => Durability::SingleZone,
-        _ => Durability::SingleCopyOutside,
+    outside.sort_unstable_by_key(|voter| Reverse(voter.matched));
+    let with_copies = |count: usize| match count.checked_sub(1) {
+        Some(last) => outside.get(last).and_then(|voter| voter.matched),
+        None => view.applied,
     };
-    let outside = copies.checked_sub(1).map(|last| outside[last].matched);
-    // Writes acknowledged while a zone was not required, or had no voter, precede the entry that
-    // made it required. A previous leader may also have marked a zone unavailable in an entry that
-    // is not applied here yet.
-    let required_since = applied.mode_index.max(view.membership_index);
-    let is_complete =
-        view.has_applied_own_term && every_zone.is_none_or(|held| held >= Some(required_since));
-    let durable = [every_zone, outside].into_iter().flatten().fold(leased, Ord::min);
-    DurabilityStatus { durable, durability, revision, is_complete }
+    let is_awaited = |voter: &Voter| !applied.has_watermark || !voter.wait_left.is_zero();
+    let mut awaited_zones = zones.iter().copied().filter(|zone| view.data_in(zone).any(is_awaited));
+    let awaited = outside.iter().filter(|v| v.is_responsive(view) && is_awaited(v)).count();
+    // Only a change of the mode gives up the last copy outside.
+    let copies = awaited.clamp(usize::from(!zones.is_empty()), COPIES_OUTSIDE);
+    let released = leased.min(held_in_all(&mut awaited_zones)).min(with_copies(copies));
+    let held = held_in_all(&mut zones.iter().copied());
+    let in_every_zone = [1, COPIES_OUTSIDE].map(|count| held.min(with_copies(count)));
+    DurabilityStatus { released, in_every_zone, revision }
+}
+
+/// Returns the zones that may get a sync lease, each with the time that writes would still wait for
+/// it. `acknowledged` must cover every write that any leader has acknowledged.
+pub fn complete_zones<'a>(
+    view: &'a View,
+    mode: &Mode,
+    acknowledged: u64,
+) -> impl Iterator<Item = (&'a ZoneName, Duration)> {
+    let wait_left = |zone| view.data_in(zone).map(|voter| voter.wait_left).max();
+    let others = view.other_zones().into_iter();
+    let others = others.filter_map(move |zone| Some((zone, wait_left(zone)?)));
+    let is_sync = *mode == Mode::Sync;
+    others.chain([(&view.own_zone, SYNC_LEASE)]).filter(move |(zone, _)| {
+        is_sync && (view.held_in(zone) >= Some(acknowledged) || is_off(Guarantee::Gate))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+    use crate::Replication;
     use crate::zones::testing::{NOW, view, voter};
     use crate::zones::{Progress, SILENCE_MAX};
 
     fn applied(mode: Mode) -> Applied {
-        Applied {
-            is_initialized: true,
-            mode,
-            revision: None,
-            since_ms: 0,
-            mode_index: 0,
-            usable_up_to: 0,
-            freshness_lease: Duration::ZERO,
-            leadership: Default::default(),
-            leadership_revision: None,
-            as_of: 0,
-        }
+        Applied { mode, has_watermark: true, ..Replication::default().applied().borrow().clone() }
+    }
+
+    /// Returns the last released entry and its durability.
+    fn status_in(mode: Mode, view: &View) -> (Option<u64>, Durability) {
+        let status = evaluate_durability(view, &applied(mode));
+        let durability = status.released.and_then(|last| status.of(last));
+        (status.released, durability.unwrap_or(Durability::SingleZone))
     }
 
     fn status(view: &View) -> (Option<u64>, Durability) {
-        let status = evaluate_durability(view, &applied(Mode::Sync));
-        (status.durable, status.durability)
+        status_in(Mode::Sync, view)
     }
 
     #[test]
@@ -119,7 +133,7 @@ mod tests {
         let mut view = view([100, 100, 50, 60]);
         view.others[2].silent_for = Some(SILENCE_MAX);
         assert_eq!(status(&view), (Some(60), Durability::EveryZone));
-        view.others[3].silent_for = Some(SILENCE_MAX);
+        view.others[3].wait_left = Duration::ZERO;
         assert_eq!(status(&view), (Some(100), Durability::SingleCopyOutside));
     }
 
@@ -142,41 +156,44 @@ mod tests {
     }
 
     #[test]
-    fn silent_zone_blocks_acks_until_the_mode_changes() {
+    fn overdue_zone_is_not_waited_for_and_each_entry_has_its_own_label() {
         let mut view = view([100, 40, 30, 100]);
-        for voter in &mut view.others[1..3] {
-            voter.silent_for = Some(2 * SILENCE_MAX);
-        }
+        view.others[1].wait_left = Duration::ZERO;
+        assert_eq!(status(&view).0, Some(40), "the zone's other voter may still respond");
+        view.others[2].wait_left = Duration::ZERO;
+        let status = evaluate_durability(&view, &applied(Mode::Sync));
+        let labels = [40, 41, 100, 101].map(|index| status.of(index));
+        let single_zone = Some(Durability::SingleZone);
+        assert_eq!(labels, [Some(Durability::EveryZone), single_zone, single_zone, None]);
+        let older = Applied { has_watermark: false, ..applied(Mode::Sync) };
+        assert_eq!(evaluate_durability(&view, &older).released, Some(40));
+    }
+
+    #[test]
+    fn last_copy_outside_is_waited_for_until_the_mode_changes() {
+        let mut view = view([0; 4]);
+        view.others = vec![voter("a", 100, NOW), voter("b", 40, NOW)];
+        view.others[1].wait_left = Duration::ZERO;
         assert_eq!(status(&view).0, Some(40));
         let mode = Mode::Degraded { zone: "b".parse().unwrap() };
-        let status = evaluate_durability(&view, &applied(mode));
-        assert_eq!((status.durable, status.durability), (Some(100), Durability::SingleZone));
+        assert_eq!(status_in(mode, &view), (Some(100), Durability::SingleZone));
     }
 
     #[test]
     fn recovering_zone_is_not_required_yet() {
         let mode = Mode::Recovering { zone: "b".parse().unwrap(), target: 100 };
-        let status = evaluate_durability(&view([100, 100, 100, 100]), &applied(mode));
-        assert_eq!(status.durability, Durability::SingleZone);
+        assert_eq!(status_in(mode, &view([100; 4])), (Some(100), Durability::SingleZone));
     }
 
     #[test]
-    fn zones_are_complete_once_they_hold_the_entry_that_requires_them() {
-        let complete = |mode, mode_index| {
-            let applied = Applied { mode_index, ..applied(mode) };
-            evaluate_durability(&view([100, 70, 60, 100]), &applied).is_complete
+    fn zone_is_complete_while_it_holds_every_acknowledged_entry() {
+        let view = view([100, 70, 60, 100]);
+        let complete = |mode, acknowledged| {
+            let zones = complete_zones(&view, &mode, acknowledged);
+            zones.map(|(zone, _)| zone.as_str()).collect::<String>()
         };
-        assert!(complete(Mode::Sync, 0));
-        assert!(complete(Mode::Sync, 70));
-        assert!(!complete(Mode::Sync, 71));
-        let new_voters = View { membership_index: 71, ..view([100, 70, 60, 100]) };
-        assert!(!evaluate_durability(&new_voters, &applied(Mode::Sync)).is_complete);
-        assert!(!complete(Mode::Recovering { zone: "b".parse().unwrap(), target: 1 }, 0));
-        let fresh = View { has_applied_own_term: false, ..view([100, 70, 60, 100]) };
-        assert!(
-            !evaluate_durability(&fresh, &applied(Mode::Sync)).is_complete,
-            "a zone may have been marked unavailable"
-        );
+        assert_eq!([complete(Mode::Sync, 70), complete(Mode::Sync, 71)], ["ba", "a"]);
+        assert_eq!(complete(Mode::Recovering { zone: "b".parse().unwrap(), target: 1 }, 0), "");
     }
 
     #[test]

@@ -12,10 +12,9 @@ mod mode;
 mod probation;
 mod progress;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod timeline;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -24,18 +23,20 @@ use tokio::time::Instant;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
 
-pub use durability::{DurabilityStatus, evaluate_durability};
+pub use durability::{DurabilityStatus, complete_zones, evaluate_durability};
 pub(crate) use leadership::{Candidate, FailBack, Observation, ready, successor};
 pub(crate) use mode::{Change, ModeMonitor};
 pub(crate) use probation::Probation;
 pub use progress::Progress;
-pub(crate) use progress::{Assessment, BEHIND_MAX, ProgressMonitor, Sample, Stall, VoterSample};
+pub(crate) use progress::{Assessment, LEADER_GRACE, ProgressMonitor, Sample, Stall, VoterSample};
 pub(crate) use timeline::Timeline;
 
 use crate::roster::Roster;
-use crate::timing::SILENCE_MAX;
+use crate::timing::{SILENCE_MAX, SYNC_LEASE};
 use crate::types::TypeConfig;
 
+/// How often a leader acts on the passage of time.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A gap between two polls that means this process was paused. The voters' silence then proves
 /// nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -58,18 +59,15 @@ pub struct View {
     pub others: Vec<Voter>,
     /// The last entry that the leader has applied, and so has on disk itself.
     pub applied: Option<u64>,
-    /// Whether the leader has applied an entry of its own term, and so everything committed before
-    /// it.
-    pub has_applied_own_term: bool,
+    /// An applied entry of the leader's own term. It follows everything that earlier leaders have
+    /// acknowledged.
+    pub applied_in_term: Option<u64>,
     /// The last entry of its log.
     pub last_index: u64,
     /// How long it has led.
     pub led_for: Duration,
     /// How long it waits for a voter's first response.
     pub first_response_timeout: Duration,
-    /// The index of the current membership. A voter that it promoted may lack writes that were
-    /// acknowledged before.
-    pub membership_index: u64,
     /// Whether a majority has responded before, but not recently.
     pub has_lost_quorum: bool,
     /// The zones that hold a sync lease from this leader.
@@ -89,6 +87,8 @@ pub struct Voter {
     pub silent_for: Option<Duration>,
     /// How well it follows the commit.
     pub progress: Progress,
+    /// How much longer writes wait for the entries that it lacks.
+    pub wait_left: Duration,
 }
 
 impl Voter {
@@ -111,34 +111,35 @@ impl View {
         roster: &Roster,
         applied: Option<u64>,
         led: &LeaderTerm,
-        assessments: &BTreeMap<u64, Assessment>,
+        monitor: &ProgressMonitor,
     ) -> Option<Self> {
         let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
-        let records = roster.records();
+        // A longer time since the last poll is a pause of this process, which does not count.
+        let (records, age) = (roster.records(), monitor.last_poll.elapsed().min(POLL_INTERVAL));
         let own_zone = records.get(&metrics.id)?.placement.zone.clone();
         let others = metrics.membership_config.voter_ids().filter(|node| *node != metrics.id);
         let others = others.map(|node| {
             let record = records.get(&node)?;
-            let assessment = assessments.get(&node).copied().unwrap_or_default();
+            let assessment = monitor.voters.get(&node).copied().unwrap_or_default();
             Some(Voter {
                 zone: record.placement.zone.clone(),
                 is_data: record.role == NodeRole::Data,
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
                 silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
                 progress: assessment.progress,
+                wait_left: assessment.wait_left.map_or(SYNC_LEASE, |left| left.saturating_sub(age)),
             })
         });
         Some(Self {
             own_zone,
             others: others.collect::<Option<_>>()?,
             applied,
-            has_applied_own_term: metrics
+            applied_in_term: metrics
                 .last_applied
-                .is_some_and(|last| last.leader_id.term == metrics.current_term),
+                .and_then(|last| (last.leader_id == metrics.vote.leader_id).then_some(last.index)),
             last_index: metrics.last_log_index.unwrap_or(0),
             led_for: led.since.elapsed(),
             first_response_timeout: led.first_response_timeout,
-            membership_index: metrics.membership_config.log_id().map_or(0, |id| id.index),
             has_lost_quorum: has_quorum(metrics) == Some(false),
             leased: Vec::new(),
         })

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::PAUSE_MIN;
 use super::timeline::Timeline;
-use crate::config::ENTRY_BYTES_PER_MESSAGE;
+use crate::config::{Config, ENTRY_BYTES_PER_MESSAGE};
 use crate::timing::{SILENCE_MAX, Timing};
 
 /// A node keeps up while it is less than this far behind the commit.
-pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
+const BEHIND_MAX: Duration = Duration::from_secs(1);
 /// How long a node that was further behind must keep up to count as keeping up. Otherwise a slow
 /// disk would seem fine whenever writes pause.
 const LAG_MEMORY: Duration = Duration::from_secs(3);
@@ -28,6 +28,10 @@ const COMMIT_GRACE: Duration = Duration::from_secs(3);
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// The most that slow commits add to a limit: two syncs of the slowest supported disk.
 const PACE_MAX: Duration = Duration::from_secs(4);
+/// How much longer than a voter the leader's own disk may stall: replacing it costs an election.
+pub(crate) const LEADER_GRACE: Duration = Duration::from_millis(150);
+/// How much later than usual a commit must be before the links are suspected.
+const SUSPECT_LINKS_AFTER: Duration = Duration::from_millis(100);
 /// Entries that take longer than this, plus a round trip, to reach a disk are late.
 const LATE_AFTER: Duration = Duration::from_millis(250);
 /// A node is reported as slow once it was late for this long. Time in which it is not late counts
@@ -75,6 +79,8 @@ impl Stall {
 pub(crate) struct Sample {
     /// Whether a majority has recently responded.
     pub(crate) has_quorum: bool,
+    /// How much later than usual other processes may be, because this one is starved.
+    pub(crate) slack: Duration,
     pub(crate) appended: Option<u64>,
     /// A running total of the appended entries' sizes.
     pub(crate) appended_bytes: u64,
@@ -102,6 +108,12 @@ pub(crate) struct VoterSample {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Assessment {
     pub(crate) progress: Progress,
+    /// How much longer writes wait for the entries that it lacks; `None` before the first poll.
+    pub(crate) wait_left: Option<Duration>,
+    /// Its match index at the previous poll.
+    matched: Option<u64>,
+    /// How long after their commit it stored the latest entries.
+    lag: Duration,
     /// Since when it responds. Older entries were not late through its own fault.
     responds_since: Duration,
     /// When it was last [`BEHIND_MAX`] behind while it responded.
@@ -131,7 +143,8 @@ impl Assessment {
 #[derive(Debug)]
 pub(crate) struct ProgressMonitor {
     timing: Timing,
-    last_poll: Instant,
+    stall_timeout: Duration,
+    pub(super) last_poll: Instant,
     /// The clock of all ages.
     clock: Duration,
     appends: Timeline,
@@ -150,16 +163,20 @@ pub(crate) struct ProgressMonitor {
     overdue_for: Duration,
     /// Whether an entry has been uncommitted for longer than a voter may lack one.
     pub(crate) is_commit_late: bool,
+    /// Whether a commit is late for a reason that may be a link that drops large packets.
+    pub(crate) suspects_links: bool,
+    suspected_since: Option<Instant>,
     pub(crate) own: Assessment,
     pub(crate) voters: BTreeMap<u64, Assessment>,
 }
 
 impl ProgressMonitor {
-    pub(crate) fn new(timing: Timing, now: Instant) -> Self {
+    pub(crate) fn new(config: &Config, now: Instant) -> Self {
         let (clock, appends, syncs, commits, pace, first_commit, applying, overdue_for, own) =
             Default::default();
         Self {
-            timing,
+            timing: config.timing,
+            stall_timeout: config.stall_timeout.max(2 * config.timing.profile.round_trip_max()),
             last_poll: now,
             clock,
             appends,
@@ -171,6 +188,8 @@ impl ProgressMonitor {
             applying,
             overdue_for,
             is_commit_late: false,
+            suspects_links: false,
+            suspected_since: None,
             own,
             voters: BTreeMap::new(),
         }
@@ -198,6 +217,7 @@ impl ProgressMonitor {
         for (node, voter) in &sample.voters {
             let mut assessment = self.voters.get(node).copied().unwrap_or_default();
             self.assess(&mut assessment, voter, gap);
+            self.bound_wait(&mut assessment, voter.matched, sample.slack);
             self.voters.insert(*node, assessment);
         }
         let is_late = self.appends.age_after(sample.synced, self.clock) >= self.late_after();
@@ -229,10 +249,30 @@ impl ProgressMonitor {
         };
     }
 
+    /// Gives a surprise the stall timeout, and a voter that is steadily slow the time that it needs.
+    fn bound_wait(&self, of: &mut Assessment, matched: Option<u64>, slack: Duration) {
+        let before = std::mem::replace(&mut of.matched, matched);
+        if before.is_some() && matched > before {
+            let took = self.commits.age_after(before, self.clock);
+            let was_an_outage = took >= self.limit(before);
+            of.lag = if was_an_outage { Duration::ZERO } else { took.max(of.lag * 3 / 4) };
+        }
+        let usual = 3 * self.pace.max(of.lag);
+        of.wait_left = Some(self.time_left(matched, self.stall_timeout.max(usual) + slack));
+    }
+
+    /// Returns for how much longer a node may lack the committed entries after `held`, if a small
+    /// entry may take `patience`.
+    fn time_left(&self, held: Option<u64>, patience: Duration) -> Duration {
+        let patience = self.limit(held).min(patience + self.transfer_time(held));
+        patience.saturating_sub(self.commits.age_after(held, self.clock))
+    }
+
     fn stall(&mut self, sample: &Sample, gap: Duration) -> Option<Stall> {
         let (is_apply_stuck, is_commit_stuck) =
             (self.is_apply_stuck(sample), self.is_commit_stuck(sample, gap));
-        if self.commits.age_after(sample.synced, self.clock) >= self.limit(sample.synced) {
+        let patience = (self.stall_timeout + LEADER_GRACE).max(4 * self.pace) + sample.slack;
+        if self.time_left(sample.synced, patience).is_zero() {
             Some(Stall::Sync)
         } else if is_apply_stuck {
             Some(Stall::Apply)
@@ -255,6 +295,7 @@ impl ProgressMonitor {
         let waited = self.appends.age_after(sample.committed, self.clock);
         let unchanged_for = self.commits.unchanged_for(self.clock);
         self.is_commit_late = waited >= self.limit(sample.committed);
+        self.suspect_links(waited);
         let limit = self.limit(sample.committed) + COMMIT_GRACE;
         // Counts the voters that hold the pending entry, or will once they have caught up. A new
         // leader would have to start that over.
@@ -279,10 +320,24 @@ impl ProgressMonitor {
         2 * hopeful <= sample.voters.len() + 1 || self.overdue_for >= CATCH_UP_MAX
     }
 
+    /// Suspects the links once for each late commit. If no other leader is elected soon, small
+    /// heartbeats must at least keep the keys usable. Padding can cost the quorum, which stops
+    /// `clock`, so this counts real time.
+    fn suspect_links(&mut self, waited: Duration) {
+        let (now, is_late) = (self.last_poll, waited >= SUSPECT_LINKS_AFTER + 2 * self.pace);
+        self.suspected_since = self.suspected_since.or(Some(now)).filter(|_| is_late);
+        self.suspects_links =
+            self.suspected_since.is_some_and(|since| now - since < self.timing.progress_limit);
+    }
+
     /// Returns for how long a node may lack the entries after `held`.
     fn limit(&self, held: Option<u64>) -> Duration {
+        self.timing.progress_limit + self.pace + self.transfer_time(held)
+    }
+
+    fn transfer_time(&self, held: Option<u64>) -> Duration {
         let bytes = self.appends.bytes_after(held).min(ENTRY_BYTES_PER_MESSAGE as u64);
-        self.timing.progress_limit + self.pace + Duration::from_secs(bytes) / BYTES_PER_SECOND
+        Duration::from_secs(bytes) / BYTES_PER_SECOND
     }
 
     fn late_after(&self) -> Duration {

@@ -40,9 +40,7 @@ fn claim(
         vote: Some(pb::Vote { term, node_id: from, committed: true }),
         prev_log_id: Some(pb::LogId { term: status.term, node_id: leader, index: last }),
         entries: entries.collect(),
-        leader_commit: None,
-        sync_lease: None,
-        acknowledged: Vec::new(),
+        ..Default::default()
     }
 }
 
@@ -129,8 +127,8 @@ async fn malformed_entries_and_votes_are_refused_without_harm() {
         header: Some(header(5, to)),
         kind,
         vote: Some(pb::Vote { term: 99, node_id, committed }),
-        last_log_id: None,
         leadership_transfer: true,
+        ..Default::default()
     };
     for request in [ask(2, 1, false), ask(2, 5, true), ask(0, 5, false), ask(7, 5, false)] {
         let status = client.request_vote(request).await.unwrap_err();
@@ -305,9 +303,6 @@ async fn a_replayed_batch_changes_nothing() {
 async fn a_batch_over_the_limit_is_refused_before_it_is_proposed() {
     let mut cluster = Cluster::new(config());
     cluster.bootstrap().await;
-    // A new leader proposes one marker, and nothing more on its own.
-    let mut applied = cluster.node(1).replication().applied();
-    applied.wait_for(|applied| applied.usable_up_to > 0).await.unwrap();
     let before = cluster.node(1).status().last_index;
     let batch = Bytes::from(vec![0; 2 << 20]);
     let refused = cluster.node(1).propose(batch, soon()).await;

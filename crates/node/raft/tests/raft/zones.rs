@@ -80,22 +80,25 @@ async fn a_response_reports_that_every_zone_holds_the_write() {
 /// Zone b is cut off from zone a and not from the witness: Raft commits with zone a and the
 /// witness.
 #[tokio::test(start_paused = true)]
-async fn a_write_waits_until_the_zone_that_lacks_it_is_marked_unavailable() {
+async fn a_write_waits_a_quarter_of_a_second_for_a_zone_that_lacks_it() {
     let cluster = in_sync().await;
     let (near, far) = zones(&cluster).await;
     cluster.partitions.between(&near, &far);
     let begun = Instant::now();
     let done = write(&cluster, near[0]).await;
     assert_eq!(done.durability, Some(Durability::SingleZone));
-    let waited = begun.elapsed();
-    assert!(waited >= Duration::from_millis(800), "marked unavailable after {waited:?}");
-    assert!(matches!(mode(&cluster, near[0]), Mode::Degraded { .. }));
+    let waited = begun.elapsed().as_millis();
+    assert!((250..=350).contains(&waited), "acknowledged after {waited} ms");
+    assert_eq!(mode(&cluster, near[0]), Mode::Sync);
     let held = cluster.node(far[0]).status().last_index;
     assert!(held < Some(done.index), "the zone that was cut off has the entry after all");
-    // From now on, writes do not wait for the zone.
+    // From now on, writes do not wait for the zone, nor for its nodes to show them.
     let begun = Instant::now();
-    write(&cluster, near[0]).await;
-    assert!(begun.elapsed() < Duration::from_millis(800), "{:?}", begun.elapsed());
+    let done = write(&cluster, near[0]).await;
+    let pending = cluster.node(near[0]).await_visible(done.index, soon()).await;
+    assert_eq!(pending.iter().map(|node| node.get()).collect::<Vec<_>>(), far);
+    assert!(begun.elapsed() < Duration::from_millis(50), "{:?}", begun.elapsed());
+    until_mode(&cluster, near[0], |mode| matches!(mode, Mode::Degraded { .. })).await;
     // The zone returns, catches up, and is required again.
     cluster.partitions.heal();
     until_mode(&cluster, near[0], |mode| matches!(mode, Mode::Recovering { .. })).await;
@@ -143,24 +146,39 @@ async fn a_single_voter_outside_the_leaders_zone_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_key_is_usable_at_the_index_in_the_response_and_not_before() {
+async fn a_new_key_takes_one_entry_and_is_usable_everywhere_before_the_next_heartbeat() {
     let cluster = in_sync().await;
     propose_as_caller(&cluster, 1, create_instance("main", INSTANCE)).await;
     for (id, through) in [(1, 1), (2, 4), (3, 2)] {
-        let mut watched = cluster.node(3).replication().applied();
         let done = propose_as_caller(&cluster, through, create_key(id)).await;
         assert_eq!(done.durability, Some(Durability::EveryZone));
-        for node in [1, 2, 3, 4, 5] {
-            cluster.node(node).wait_applied(done.index, soon()).await.unwrap();
-            let key = KeyId::from_bytes([id; 16]);
-            let version = cluster.version(node, key);
-            let usable = cluster.node(node).replication().usable_up_to();
-            assert!(version.created_index <= usable, "node {node}: {version:?}, {usable}");
-            // The response names the marker or a later entry, never the one that created the key.
-            assert!(done.index > version.created_index);
+        let deadline = Instant::now() + Duration::from_millis(10);
+        for node in [1, 2, 3, 4] {
+            assert!(cluster.node(node).wait_usable(done.index, deadline).await, "node {node}");
+            assert_eq!(
+                cluster.version(node, KeyId::from_bytes([id; 16])).created_index,
+                done.index
+            );
+            assert_eq!(cluster.node(node).status().last_index, Some(done.index));
         }
-        watched.wait_for(|applied| applied.usable_up_to > 0).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_without_a_leader_remembers_or_learns_the_watermark() {
+    let mut cluster = in_sync().await;
+    propose_as_caller(&cluster, 1, create_instance("main", INSTANCE)).await;
+    let (near, far) = zones(&cluster).await;
+    let first = propose_as_caller(&cluster, far[0], create_key(1)).await.index;
+    sleep(Duration::from_secs(3)).await;
+    let second = propose_as_caller(&cluster, far[0], create_key(2)).await.index;
+    cluster.all_applied(second).await;
+    [near[0], near[1], 5, far[1]].into_iter().for_each(|node| cluster.kill(node));
+    cluster.partitions.between(&far[..1], &far[1..]);
+    cluster.start(far[1]).await;
+    assert!(cluster.node(far[1]).replication().usable_up_to() >= first);
+    cluster.partitions.heal();
+    assert!(cluster.node(far[1]).wait_usable(second, soon()).await);
 }
 
 /// Zone a and the witness hold the key, and zone b does not. If zone a used the key now and was
@@ -184,17 +202,13 @@ async fn a_new_key_waits_while_a_zone_lacks_it() {
         sleep(Duration::from_millis(1)).await;
     }
     let version = cluster.version(near[0], key);
-    let mut applied = leader.replication().applied();
-    let unlocked = applied
-        .wait_for(|applied| applied.usable_up_to >= version.created_index)
-        .await
-        .unwrap()
-        .clone();
-    assert!(matches!(unlocked.mode, Mode::Degraded { .. }), "usable in mode {:?}", unlocked.mode);
+    let brief = Instant::now() + Duration::from_millis(200);
+    assert!(!leader.wait_usable(version.created_index, brief).await);
+    assert!(!cluster.node(near[1]).wait_usable(version.created_index, brief).await);
+    assert!(cluster.node(near[1]).wait_usable(version.created_index, soon()).await);
     assert_eq!(call.await.unwrap().unwrap().durability, Some(Durability::SingleZone));
 }
 
-/// Markers go with the batches that follow, and the last one goes alone.
 #[tokio::test(start_paused = true)]
 async fn overlapping_writes_get_their_own_outcomes_and_usable_keys() {
     let cluster = &in_sync().await;
@@ -205,7 +219,7 @@ async fn overlapping_writes_get_their_own_outcomes_and_usable_keys() {
             let batch =
                 signed_as(&KEY, node, "admin", vec![create_key(number), create_key(number + 100)]);
             let done = cluster.node(node).propose(batch, soon()).await.unwrap();
-            assert_eq!(done.outcomes.len(), 2, "a marker has one outcome");
+            assert_eq!(done.outcomes.len(), 2);
             cluster.all_applied(done.index).await;
             let version = cluster.version(node, KeyId::from_bytes([number; 16]));
             assert!(cluster.node(node).replication().usable_up_to() >= version.created_index);
@@ -249,10 +263,7 @@ async fn a_sealed_leader_hands_over_to_one_that_can_sign() {
         .test_signer
         .is_sealed
         .store(true, std::sync::atomic::Ordering::Relaxed);
-    propose_as_caller(&cluster, near[1], create_instance("main", INSTANCE)).await;
-    // A new key needs a marker, which the leader cannot sign.
-    let done = propose_as_caller(&cluster, near[1], create_key(1)).await;
-    assert_eq!(done.durability, Some(Durability::EveryZone));
+    sleep(Duration::from_secs(1)).await;
     assert_ne!(cluster.leader_among(&[1, 2, 3, 4]).await, near[0]);
 }
 
@@ -313,6 +324,7 @@ async fn each_zone_knows_until_when_it_is_complete_and_the_witness_knows_nothing
     }
 
     // A restart loses at most the second since the lease was persisted.
+    sleep(Duration::from_secs(1)).await;
     let before_ms = complete_until_ms(&cluster, far[0]);
     cluster.kill(far[0]);
     cluster.start(far[0]).await;

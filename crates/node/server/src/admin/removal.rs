@@ -18,13 +18,20 @@ use super::voters::Voters;
 
 /// How long the other nodes have to respond. Nodes exchange hellos once a second.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the test entry may take to commit, on the slowest supported disks.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often their responses are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Refuses to remove a voter if too few other voters respond, if their links or disks allow no
+/// Refuses to remove a voter if too few other voters store a new entry, if their links or disks allow no
 /// majority, or while Raft does not yet count a promoted node as a voter. Responses from before
 /// this call are ignored, because their senders may have failed since.
 pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
+    let is_voter =
+        raft.roster().active(node.get()).is_some_and(|it| it.standing == Standing::Voter);
+    // The probes of a disk take seconds to notice a fault.
+    let deadline = (Instant::now() + PROBE_TIMEOUT).into();
+    let written = if is_voter { raft.write_probe(deadline).await } else { None };
     let asked = Instant::now();
     loop {
         // No peer responds to a removed node, which would therefore report them all as lost.
@@ -37,8 +44,14 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
         // here, because it could have the same effect by staying silent.
         let hangs = |node| reports.get(&node).is_some_and(|report| report.disk == Disk::Hung);
         let responds = |member: &Member| {
-            let is_heard = member.peer_status.is_some_and(|read| read.ago < waited);
-            (member.node == me.get() || is_heard) && !hangs(member.node)
+            let works = match member.node == me.get() {
+                true => raft.applied_index() >= written,
+                false => {
+                    let is_heard = member.peer_status.is_some_and(|read| read.ago < waited);
+                    is_heard && member.applied_index >= written
+                }
+            };
+            works && !hangs(member.node)
         };
         let members = raft.status().members;
         let voters = members.iter().filter(|member| member.is_voter);
@@ -51,6 +64,7 @@ pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), C
                 ClusterError::WouldStop { node, left, silent }
             }
             (Ok(()), Some(awaited)) if votes => ClusterError::Awaited { node, awaited },
+            (Ok(()), _) if votes && written.is_none() => ControlError::NoLeader.into(),
             (Ok(()), _) => {
                 let faults = Voters::of(raft).faults_after_removing(node);
                 let Some(faults) = faults else { return Ok(()) };

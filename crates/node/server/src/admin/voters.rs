@@ -34,7 +34,12 @@ impl Voters {
                 view.reports.entry(voter.id).or_default();
             }
         }
-        Self { records, survey: Survey::trusted(&[view], &all) }
+        // A witness that lies about its disk could as well stop it.
+        let hung = view.reports.iter().filter(|(_, report)| report.disk == Disk::Hung);
+        let hung: Vec<_> = hung.map(|(node, report)| (*node, report.disk)).collect();
+        let mut survey = Survey::trusted(&[view], &all);
+        survey.disks.extend(hung);
+        Self { records, survey }
     }
 
     pub(super) fn count(&self) -> usize {

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::{
     ApiConfig, AuditConfig, CertificatesConfig, Config, HsmConfig, HttpsConfig, JoinConfig,
-    LeadershipConfig, LogConfig, MetricsConfig, NodeConfig, Role, SnapshotConfig, TracingConfig,
-    UnsealConfig,
+    LeadershipConfig, LogConfig, MetricsConfig, NodeConfig, ReplicationConfig, Role,
+    SnapshotConfig, TracingConfig, UnsealConfig,
 };
 
 /// The values that the example shows.
@@ -41,6 +41,7 @@ pub(super) fn example_values() -> Config {
         path: None,
         snapshot: SnapshotConfig::default(),
         leadership: LeadershipConfig::default(),
+        replication: ReplicationConfig::default(),
         log: LogConfig::default(),
         metrics: MetricsConfig::default(),
         tracing: TracingConfig::default(),

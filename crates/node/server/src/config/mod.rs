@@ -15,6 +15,7 @@ mod reference;
 mod unseal;
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -77,6 +78,9 @@ pub(crate) struct Config {
     /// on all nodes.
     #[serde(default)]
     pub(crate) leadership: LeadershipConfig,
+    /// How long writes wait for slow nodes. Use the same settings on all nodes.
+    #[serde(default)]
+    pub(crate) replication: ReplicationConfig,
     /// Logging to standard error.
     #[serde(default)]
     pub(crate) log: LogConfig,
@@ -327,6 +331,29 @@ impl Default for LeadershipConfig {
     }
 }
 
+/// How long writes wait for slow nodes. Use the same settings on all nodes.
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub(crate) struct ReplicationConfig {
+    /// How long writes wait for a zone that suddenly stores no entries, before they succeed as
+    /// `SINGLE_ZONE`. A leader whose own disk stalls resigns 150 ms later than that. From `250ms`,
+    /// the default, to `2s`.
+    #[serde(with = "humantime_serde")]
+    #[schemars(with = "String")]
+    pub(crate) stall_timeout: Duration,
+}
+
+impl ReplicationConfig {
+    const STALL_TIMEOUTS: RangeInclusive<Duration> =
+        Duration::from_millis(250)..=Duration::from_secs(2);
+}
+
+impl Default for ReplicationConfig {
+    fn default() -> Self {
+        Self { stall_timeout: twinkeep_raft::Config::default().stall_timeout }
+    }
+}
+
 /// Logging to standard error.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
@@ -473,6 +500,9 @@ impl Config {
         if self.leadership.fail_back_after < LeadershipConfig::FAIL_BACK_AFTER_MIN {
             problems.push("leadership.fail-back-after must be at least 500ms".to_owned());
         }
+        if !ReplicationConfig::STALL_TIMEOUTS.contains(&self.replication.stall_timeout) {
+            problems.push("replication.stall-timeout must be from 250ms to 2s".to_owned());
+        }
         if cfg!(twinkeep_controls) && !is_test_address(peer.ip()) {
             problems.push(
                 "node.peer-address: this is a test build that can disable guarantees, and runs \
@@ -555,11 +585,13 @@ mod tests {
         let text = EXAMPLE
             .replacen("client-address = \"10.66.1.11", "client-address = \"10.66.2.11", 1)
             .replacen("fail-back-after = \"30s\"", "fail-back-after = \"499ms\"", 1)
+            .replacen("stall-timeout = \"250ms\"", "stall-timeout = \"3s\"", 1)
             .replacen("every-entries = 20000", "every-entries = 0", 1);
         let problem = problem(&text);
         assert!(problem.contains("is not in the CIDR 10.66.1.0/24"), "{problem}");
         assert!(problem.contains("snapshot.every-entries"), "{problem}");
         assert!(problem.contains("leadership.fail-back-after"), "{problem}");
+        assert!(problem.contains("replication.stall-timeout"), "{problem}");
     }
 
     #[test]

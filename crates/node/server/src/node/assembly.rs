@@ -288,6 +288,7 @@ fn raft_config(
         snapshot_every: config.snapshot.every_entries,
         log_kept: config.snapshot.kept_entries,
         fail_back_after: config.leadership.fail_back_after,
+        stall_timeout: config.replication.stall_timeout,
         keeps_snapshots: has_threads,
         backlog: (has_threads && config.node.role != Role::Witness).then(|| data.path("backlog")),
         ..twinkeep_raft::Config::default()

@@ -84,10 +84,11 @@ pub(super) async fn report_health(
         };
         if reported != Some(condition) {
             health::report(&reporter, condition).await;
-            readiness.set(condition == Condition::Serving);
             operations.set_serving(condition == Condition::Serving);
             reported = Some(condition);
         }
+        // An idle node writes no audit record that would show a hung disk.
+        readiness.set(condition == Condition::Serving && !assembly.node().is_disk_hung());
         let is_fresh =
             condition == Condition::Serving && assembly.node().freshness() == Freshness::Fresh;
         if reported_fresh.replace(is_fresh) != Some(is_fresh) {

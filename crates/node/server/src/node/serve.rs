@@ -81,16 +81,20 @@ pub(crate) async fn serve(
     let node = assembly.node().clone();
     let stop = Shutdown::default();
     let work = async {
-        match config.node.role {
-            Role::Data => serve_callers(config, data, &assembly, root, scrape, &stop).await,
-            // A witness has no callers.
-            Role::Witness => {
-                migration::ask_and_wait(&assembly).await;
-                scrape.readiness.set(true);
-                let disk = Disk(config.node.data_dir.clone());
-                report_machine_stats(assembly.node(), &assembly.log, &disk, &assembly.credential)
-                    .await
+        let serve = async {
+            if config.node.role == Role::Data {
+                return serve_callers(config, data, &assembly, root, scrape, &stop).await;
             }
+            // A witness has no callers.
+            migration::ask_and_wait(&assembly).await;
+            scrape.readiness.set(true);
+            std::future::pending().await
+        };
+        let disk = Disk(config.node.data_dir.clone());
+        tokio::select! {
+            biased;
+            served = serve => served,
+            never = report_machine_stats(&node, &assembly.log, &disk, &assembly.credential) => never,
         }
     };
     tokio::pin!(work);
@@ -485,10 +489,8 @@ impl DataNode<'_> {
         // The metrics endpoint outlives the node, and must not keep its stores open.
         let node = Arc::downgrade(assembly);
         readiness.require_lease(move || {
-            // An idle node keeps its lease while its disk hangs.
-            node.upgrade().map(|node| node.node().health()).is_some_and(|view| {
-                !view.is_stale && view.reports[&view.node].disk != twinkeep_core::health::Disk::Hung
-            })
+            node.upgrade()
+                .is_some_and(|node| node.node().freshness() == twinkeep_raft::Freshness::Fresh)
         });
         let hsm_reporter = reporter.clone();
         let watched = (Arc::clone(assembly), Arc::clone(audit), Arc::clone(operations));

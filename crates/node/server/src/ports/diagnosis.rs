@@ -143,11 +143,12 @@ pub(crate) fn comparable_settings(config: &Config) -> Vec<(&'static str, Vec<Str
         ("unseal.credential", flag(config.unseal.credential.is_some())),
         ("hsm.seal-endpoint", flag(config.hsm.seal_endpoint.is_some())),
         ("leadership.fail-back-after", vec![format!("{:?}", config.leadership.fail_back_after)]),
+        ("replication.stall-timeout", vec![format!("{:?}", config.replication.stall_timeout)]),
     ]
 }
 
-/// Reports a witness's machine statistics to its peers, because `twinkeep doctor` cannot call a
-/// witness.
+/// Reports the machine's statistics to Raft, for the node's health and for its peers:
+/// `twinkeep doctor` cannot call a witness.
 pub(crate) async fn report_machine_stats(
     node: &Node,
     log: &Weak<LogDb>,

@@ -11,6 +11,7 @@
 //! | 0x07 | –             | sync lease, opaque                                                |
 //! | 0x08 | –             | freshness stamp, opaque                                           |
 //! | 0x09 | –             | what other nodes acknowledged, opaque                             |
+//! | 0x0a | –             | watermark: index (8, big-endian)                                  |
 //! | 0x10 | index (8)     | entry, opaque; the index is big-endian, so keys sort numerically  |
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ pub(super) const SNAPSHOT: &[u8] = &[0x06];
 pub(super) const SYNC_LEASE: &[u8] = &[0x07];
 pub(super) const FRESHNESS: &[u8] = &[0x08];
 pub(super) const ACKNOWLEDGED: &[u8] = &[0x09];
+pub(super) const WATERMARK: &[u8] = &[0x0a];
 
 const ENTRY_KIND: u8 = 0x10;
 const ENTRY_KEY_BYTES: usize = 9;

@@ -74,17 +74,21 @@ pub enum Note {
     Freshness,
     /// What other nodes are known to have acknowledged.
     Acknowledged,
+    /// The last entry whose key versions may be used.
+    Watermark,
 }
 
 impl Note {
     /// All kinds, indexed by their discriminant.
-    pub(crate) const ALL: [Self; 3] = [Self::SyncLease, Self::Freshness, Self::Acknowledged];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::SyncLease, Self::Freshness, Self::Acknowledged, Self::Watermark];
 
     const fn key(self) -> &'static [u8] {
         match self {
             Self::SyncLease => keys::SYNC_LEASE,
             Self::Freshness => keys::FRESHNESS,
             Self::Acknowledged => keys::ACKNOWLEDGED,
+            Self::Watermark => keys::WATERMARK,
         }
     }
 }

@@ -22,12 +22,11 @@ use crate::record;
 /// entry. Every range tombstone slows reads until it is compacted away.
 const RANGE_DELETE_FROM: u64 = 64;
 
-/// One write is often followed by another: a key's marker, or its caller's next request. A sync of
-/// notes alone would make that one wait, so notes are held for this many times the last write's
-/// duration, counted from its start.
-const NOTE_HOLD_WRITES: u32 = 3;
+/// One write is often followed by another. A sync of notes alone would make that one wait, so notes
+/// are held for this many times the last write's duration, counted from its start.
+const NOTE_HOLD_WRITES: u32 = 10;
 /// Bounds how outdated the stored notes are.
-const NOTE_HOLD_MAX: Duration = Duration::from_millis(1200);
+const NOTE_HOLD_MAX: Duration = Duration::from_secs(4);
 
 pub(super) struct Writer {
     rows: Arc<dyn Engine>,

@@ -87,6 +87,8 @@ impl Health {
         let lags =
             |node: &Node| survey.lagging.contains(&node.node_id) && node.is_up() != Some(false);
         wrong.extend(ids(&lags).map(|ids| format!("slow disk or link: {ids}")));
+        let full = ids(&|node| survey.full.contains(&node.node_id));
+        wrong.extend(full.map(|ids| format!("disk full: {ids}")));
         wrong.extend(ids(&sealed).map(|ids| format!("sealed: {ids}")));
         let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
         let helps = if unconfirmed.is_none() && all().any(sealed) { "unseal" } else { "doctor" };

@@ -27,7 +27,7 @@ impl Replication {
         }
     }
 
-    /// Describes the problem; `None` while every zone has all acknowledged writes.
+    /// Describes the problem; `None` while writes wait for every zone.
     pub(super) fn problem(&self) -> Option<String> {
         let Self { mode, zone, since } = self;
         let since = since.as_ref().map(|since| format!(" since {since}")).unwrap_or_default();

@@ -68,9 +68,8 @@ impl Statement {
         let at = time(until);
         let says = format!(
             "Every change that was acknowledged up to {at} is kept. If {lost_zones} was lost by \
-             then, nothing is lost. Otherwise, exactly the changes acknowledged between {at} and \
-             the loss are lost: {lost_zones} had marked this zone unavailable and continued \
-             without it."
+             then, nothing is lost. Otherwise, the changes acknowledged between {at} and the loss \
+             may be lost: {lost_zones} may have continued without this zone."
         );
         Some(Self { state_from: newest.node, complete_until_ms: until, says })
     }

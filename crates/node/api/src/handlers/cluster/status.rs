@@ -73,6 +73,7 @@ fn observations(view: &View, audit_blocked: bool) -> v1::Observations {
         node_id: *node,
         disk_slow: report.disk == Disk::Slow,
         disk_hung: report.disk == Disk::Hung,
+        disk_full: report.is_disk_full,
         abstains: report.abstains,
         starting: report.is_starting,
         down_node_ids: report.peers_with(LinkFault::Down),

@@ -15,6 +15,10 @@ use twinkeep_pipeline::state::records::Cached;
 use super::Crypto;
 use crate::handlers::objects::may_exist_elsewhere;
 
+/// How long a call waits for its turn to wait for a version. A node learns that a version is
+/// durable about one round trip after it has applied it, and a burst of calls must not fail then.
+const PERMIT_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// Which version of a key a call wants.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version<'a> {
@@ -151,7 +155,7 @@ impl Crypto {
         Ok(version)
     }
 
-    /// Refuses a version that is not yet durable in every zone: a zone loss could still destroy it,
+    /// Refuses a version that is not yet durable: a zone loss could still destroy it,
     /// while its ciphertexts and signatures would remain. Waits first, because another node may
     /// already allow the version, and results from that node must be usable here immediately.
     pub(super) async fn durable(
@@ -164,7 +168,9 @@ impl Crypto {
             return Ok(());
         }
         let deadline = call.wait_deadline(DURABLE_WAIT_MAX);
-        if let Ok(_permit) = self.durable_waits.try_acquire()
+        let permit =
+            timeout_at(call.wait_deadline(PERMIT_WAIT_MAX).into(), self.durable_waits.acquire());
+        if let Ok(Ok(_permit)) = permit.await
             && call.wait_for_state(control.wait_usable(index, deadline)).await?
         {
             return Ok(());

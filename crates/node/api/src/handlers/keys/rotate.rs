@@ -64,6 +64,8 @@ impl Handle<op::RotateKey> for Keys {
             let index = call.records().primary(&key)?.created_index;
             self.ports.control.wait_usable(index, call.wait_deadline(DURABLE_WAIT_MAX)).await;
         }
+        // Other nodes encrypt under the previous version until they know that this one is durable.
+        self.ports.control.visible(reached.index, call.deadline()).await;
         call.audit_record().annotate(|fields| fields.version(key.id, key.primary));
         let (key, durability) = (Some(shown(call, &key)?), convert::durability(reached));
         Ok(v1::RotateKeyResponse { key, durability, state_index: reached.index })

@@ -185,11 +185,12 @@ impl Handle<op::PutSecretValue> for Secrets {
         let stages = Some(field::list("stages", &request.stages, CUSTOM_STAGES_MAX + 2)?)
             .filter(|stages| !stages.is_empty())
             .unwrap_or_else(|| vec![Stage::current()]);
-        let put = async move {
+        let put = || async {
+            let (id, precondition, stages) = (id.clone(), precondition.clone(), stages.clone());
             // Not by the name alone: another instance's admin could create that secret and be sent
             // the value.
-            let instance = call.instance_for_secrets(named.instance)?;
-            let named = Named { instance: Some(instance.id.into()), name: named.name };
+            let instance = call.instance_for_secrets(named.instance.clone())?;
+            let named = Named { instance: Some(instance.id.into()), name: named.name.clone() };
             let is_blind = history.is_none() && precondition == Precondition::default();
             let authorized = named.authorize(call).map_err(|error| match error {
                 // A writer that creates missing secrets must learn of the rule at its first write.
@@ -221,7 +222,11 @@ impl Handle<op::PutSecretValue> for Secrets {
             };
             Ok(Write::Edit(named, precondition, edit))
         };
-        let (secret, reached) = self.write(call, request, put).await?;
+        let (secret, reached) = match request.refuse_expiry {
+            // The secret's revision does not cover the instance's defaults.
+            true => self.write(call, request, put()).await?,
+            false => self.write_from_local_state(call, request, put).await?,
+        };
         let Propagation { effective_everywhere, pending_in, pending_node_ids } =
             self.propagate(call, &secret, reached, false).await?;
         let new = secret.versions.last();

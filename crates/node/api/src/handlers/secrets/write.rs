@@ -144,6 +144,12 @@ impl Write {
     }
 }
 
+fn written(call: &AdmittedCall, applied: Applied, reached: Reached) -> Result<Written, CallError> {
+    let Applied::Secret(secret) = applied else { return Err(unexpected_outcome(applied)) };
+    call.audit_record().annotate(|fields| fields.instance = Some(secret.instance));
+    Ok((secret, reached))
+}
+
 impl Secrets {
     /// Runs a write once for its idempotency token. `prepare` runs on current state, and not for a
     /// repeated request. Returns once this node has applied the write.
@@ -168,9 +174,28 @@ impl Secrets {
                 self.changes.propose_with_retries(call, token, &|| write.command(call)).await?
             }
         };
-        let Applied::Secret(secret) = applied else { return Err(unexpected_outcome(applied)) };
-        call.audit_record().annotate(|fields| fields.instance = Some(secret.instance));
-        Ok((secret, reached))
+        written(call, applied, reached)
+    }
+
+    /// As [`Self::write`], but catches up with the leader only if this node's state refuses the
+    /// write or knows its token. The command names a revision, so it fails if that state is old.
+    pub(super) async fn write_from_local_state<F: Future<Output = Result<Write, CallError>>>(
+        &self,
+        call: &AdmittedCall,
+        request: &impl Tokened,
+        prepare: impl Fn() -> F,
+    ) -> Result<Written, CallError> {
+        let token = self.changes.token(call, request)?;
+        if matches!(self.changes.earlier(call, token.as_ref()).await, Ok(None))
+            && let Ok(write) = Box::pin(prepare()).await
+            && write.command(call).is_ok()
+        {
+            let command = || write.command(call);
+            let (applied, reached) =
+                self.changes.propose_with_retries(call, token, &command).await?;
+            return written(call, applied, reached);
+        }
+        Box::pin(self.write(call, request, prepare())).await
     }
 
     /// Waits for the other nodes after a write to an existing secret, so that another process reads

@@ -88,6 +88,8 @@ pub(crate) struct MemoryControl {
     /// waits.
     pub(crate) hides_effect: AtomicBool,
     pub(crate) is_disk_confirmed: AtomicBool,
+    /// Whether entries are acknowledged before the other zone has them.
+    pub(crate) is_zone_late: AtomicBool,
     /// What is left of an operator's override for a lost quorum.
     pub(crate) keep_serving: Mutex<Duration>,
 }
@@ -103,6 +105,7 @@ impl MemoryControl {
             exact_rows: Mutex::default(),
             unchanged: Mutex::default(),
             no_leader: AtomicBool::new(false),
+            is_zone_late: AtomicBool::new(false),
             usable_up_to: AtomicU64::new(u64::MAX),
             freshness: Mutex::new(Freshness::Fresh),
             laggards: Mutex::default(),
@@ -417,7 +420,9 @@ impl ControlPlane for MemoryControl {
     }
 
     async fn acknowledged(&self, _: Instant) -> Result<Reached, ControlError> {
-        Ok(Reached { index: self.applied_index(), durability: Some(Durability::EveryZone) })
+        let is_late = self.is_zone_late.load(Ordering::Relaxed);
+        let durability = if is_late { Durability::SingleZone } else { Durability::EveryZone };
+        Ok(Reached { index: self.applied_index(), durability: Some(durability) })
     }
 
     fn leader(&self) -> Option<Leader> {

@@ -196,6 +196,20 @@ async fn lost_zone_pauses_a_rotation_unless_its_password_is_set() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn password_is_not_set_before_a_late_zone_has_it() {
+    let node = start_rotating(json!({})).await;
+    let mut other = twinkeep_testkit::records::node_record(9);
+    other.placement.zone = "zone-z".parse().unwrap();
+    node.control.write(|state| other.store(state));
+    node.control.is_zone_late.store(true, Ordering::Relaxed);
+    take_log(&node);
+    assert_ne!(rotate(&node, json!({})).await["completed"], true);
+    assert!(!take_log(&node).contains(&"set app".to_owned()));
+    node.control.is_zone_late.store(false, Ordering::Relaxed);
+    until(&node, |rotation| rotation.completed == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn previous_account_outlasts_a_stale_node_and_the_minimum_interval() {
     let node = start_rotating(json!({"twoAccounts": true, "minIntervalSeconds": 100})).await;
     // The lease has expired, but the grace period has not.

@@ -15,10 +15,13 @@ use twinkeep_api::maintenance::{
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{NodeRecord, Record as _};
+use twinkeep_core::replication::Durability;
 use twinkeep_core::secret::{
     AccountName, DatabaseConnection, Phase, RotationChange, RotationDue, RotationRefusal,
     RotationStep, RotationTask, Secret, SecretRotation,
 };
+use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_database::{Check, Error as DatabaseError};
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
 use twinkeep_pipeline::error::reason::Coded as _;
@@ -253,9 +256,7 @@ impl<'a> Attempt<'a> {
         // First, because this node may fail before it learns the outcome.
         self.audit(ATTEMPTED, None).await?;
         self.step(RotationStep::Confirm(self.connection.revision)).await?;
-        // The step may have been acknowledged only because a zone was marked unavailable meanwhile.
-        self.node.ports.control.catch_up(deadline::after(DEADLINE_DEFAULT)).await?;
-        self.check_zones()?;
+        self.check_every_zone_has_it().await?;
         self.is_undone = false;
         self.set(session, current, pending).await?;
         self.finish().await
@@ -420,6 +421,24 @@ impl<'a> Attempt<'a> {
             .control
             .missing_zone()
             .map_or(Ok(()), |zone| Err(CallError::RotationNeedsZone(zone)))
+    }
+
+    /// Fails unless every zone has the pending password. A step also succeeds without a zone that is
+    /// late, or was marked unavailable meanwhile.
+    async fn check_every_zone_has_it(&self) -> Result<(), CallError> {
+        let (control, deadline) = (&self.node.ports.control, deadline::after(DEADLINE_DEFAULT));
+        control.catch_up(deadline).await?;
+        let reached = control.acknowledged(deadline).await?;
+        self.check_zones()?;
+        let nodes = NodeRecord::all(&*control.view())?;
+        let votes =
+            |node: &&NodeRecord| node.role == NodeRole::Data && node.standing == Standing::Voter;
+        let mut zones = nodes.iter().filter(votes).map(|node| &node.placement.zone);
+        let has_several = zones.next().is_some_and(|first| zones.any(|zone| zone != first));
+        match has_several && reached.durability == Some(Durability::SingleZone) {
+            true => Err(DEFERRED),
+            false => Ok(()),
+        }
     }
 
     pub(super) async fn audit(

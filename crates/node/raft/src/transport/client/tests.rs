@@ -57,6 +57,7 @@ fn client_with(
         roster,
         Arc::new(ManualClock::at(0, 0)),
         boot,
+        Arc::default(),
         crate::Timing::DEFAULT,
     );
     let client = Client::new(&links, 2, &Contact::new("127.0.1.2:7401"), purpose);

@@ -20,7 +20,8 @@ impl Leader {
         let (now, voter) = (Instant::now(), VoterSample::default());
         let voters = BTreeMap::from([(ZONE, voter), (WITNESS, voter)]);
         let sample = Sample { has_committed_own: true, voters, ..Sample::default() };
-        let mut leader = Self { monitor: ProgressMonitor::new(Timing::DEFAULT, now), sample, now };
+        let monitor = ProgressMonitor::new(&Config::default(), now);
+        let mut leader = Self { monitor, sample, now };
         assert_eq!(leader.run(SECOND, |_, _| {}), None);
         leader
     }
@@ -32,6 +33,7 @@ impl Leader {
         let voter = VoterSample { matched: index, silent_for: Some(TICK), gets_snapshot: false };
         let mut next = Sample {
             has_quorum: true,
+            slack: Duration::ZERO,
             appended: index,
             appended_bytes: self.sample.appended_bytes + 100,
             committed: index,
@@ -53,6 +55,10 @@ impl Leader {
 
     fn zone(&self) -> Progress {
         self.monitor.voters[&ZONE].progress
+    }
+
+    fn waits_for_zone(&self) -> bool {
+        self.monitor.voters[&ZONE].wait_left > Some(Duration::ZERO)
     }
 }
 
@@ -190,8 +196,46 @@ fn time_in_a_pause_or_without_a_quorum_does_not_count() {
 #[test]
 fn leader_stalls_when_its_disk_lacks_a_committed_entry() {
     let mut leader = Leader::new();
-    assert_eq!(leader.run(LIMIT, own_disk_hangs), None);
+    assert_eq!(leader.run(16 * TICK, own_disk_hangs), None);
     assert_eq!(leader.run(2 * TICK, own_disk_hangs), Some(Stall::Sync));
+}
+
+#[test]
+fn surprise_is_waited_for_briefly_also_after_an_outage() {
+    let mut leader = Leader::new();
+    for _ in 0..2 {
+        leader.run(10 * TICK, zone_is_stuck);
+        assert!(leader.waits_for_zone());
+        leader.run(2 * TICK, zone_is_stuck);
+        assert!(!leader.waits_for_zone());
+        leader.run(2 * LIMIT, zone_is_stuck);
+        leader.poll(|_, _| {});
+    }
+}
+
+#[test]
+fn steadily_slow_voter_is_waited_for_again() {
+    for ms in [400, 1_400] {
+        let mut leader = Leader::new();
+        leader.run(2 * SECOND, zone_is_behind_by(ms));
+        for _ in 0..200 {
+            leader.poll(zone_is_behind_by(ms));
+            assert!(leader.waits_for_zone(), "{ms} ms");
+        }
+    }
+}
+
+#[test]
+fn links_are_suspected_only_briefly_even_if_that_costs_the_quorum() {
+    let mut leader = Leader::new();
+    let suspicions = [4 * TICK, 2 * TICK, LIMIT].map(|time| {
+        leader.run(time, |before, next| {
+            nothing_commits(before, next);
+            next.has_quorum = time != LIMIT;
+        });
+        leader.monitor.suspects_links
+    });
+    assert_eq!(suspicions, [false, true, false]);
 }
 
 #[test]
