@@ -278,8 +278,9 @@ impl Search {
                 require(state.requests < REQUESTS_MAX)?;
                 state.requests += 1;
                 leader.request_age = Some(0);
-                if leader.returned.note_request(term as u64, NODE) && has_quorum {
-                    process.read_index = Some(state.revocation != Revocation::None);
+                let is_confirmed = has_quorum || !self.has(Safeguard::VoteOrder);
+                if leader.returned.note_request(term as u64, NODE) && is_confirmed {
+                    process.read_index = Some(has_quorum && state.revocation != Revocation::None);
                 }
             }
             LeaderStep::IssueTicket => {

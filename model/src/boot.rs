@@ -42,7 +42,7 @@ impl Boot {
         let applied = Replication::default().applied().borrow().clone();
         let sufficient = Nodes::ALL.subsets().filter(|copies| {
             let view = LEADER.view(Nodes::ALL, Nodes::NONE, |node| copies.has(node).into());
-            let passes_gate = evaluate_durability(&view, &applied).durable >= Some(1);
+            let passes_gate = evaluate_durability(&view, &applied).of(1).is_some();
             copies.is_majority_of(Nodes::ALL) && (passes_gate || self.outage == Outage::None)
         });
         Report::of(Search { bounds: self, sufficient: sufficient.collect() })

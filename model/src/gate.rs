@@ -1,14 +1,13 @@
 //! The zone gate: one key is created while the leader and either the mode or the voters change.
 //!
-//! The model has no clock. Any voter may count as silent or be left out at any step, and the leader
-//! may propose any legal mode. A sync lease lasts until the next election, or until the leader
-//! proposes to continue without the zone; [`crate::sync_lease`] checks that it has expired by then.
-//! The lease of a zone without voters may expire at any step.
+//! The model has no clock. The wait for any voter may be over at any step, and the leader may
+//! propose any legal mode. A sync lease may expire at any step, and does so before the next
+//! election; [`crate::sync_lease`] checks that.
 
 use stateright::{Model, Property};
 use twinkeep_core::id::Revision;
 use twinkeep_core::replication::{Durability, Mode as ProductMode};
-use twinkeep_raft::decisions::{DurabilityStatus, View, evaluate_durability};
+use twinkeep_raft::decisions::{DurabilityStatus, View, complete_zones, evaluate_durability};
 use twinkeep_raft::{AppliedReplication, Replication};
 
 use crate::log::{Entry, Log, Mode, Voters};
@@ -20,7 +19,7 @@ use crate::{Report, Safeguard, require, voters};
 pub struct Gate {
     /// The first voters.
     pub voters: Nodes,
-    /// The voters that an operator may ask for. With `None`, the leader proposes modes and markers.
+    /// The voters that an operator may ask for. With `None`, the leader proposes modes.
     pub change_to: Option<Nodes>,
     /// The longest log.
     pub entries: u8,
@@ -49,10 +48,10 @@ struct Search {
 struct State {
     log: Log,
     response: Option<Durability>,
+    /// Whether the current leader sent it.
+    is_own_response: bool,
     /// Whether each data zone has a sync lease.
     leased: [bool; 2],
-    /// The revision under which this leader proposed to continue without the other zone.
-    refused_under: Option<u8>,
     fault: Option<Fault>,
 }
 
@@ -75,7 +74,6 @@ enum Action {
     },
     GrantLeases,
     ExpireLease,
-    ProposeMarker,
     ProposeMode(Mode),
     RequestVoters(Nodes),
     Reconcile,
@@ -92,7 +90,8 @@ impl Model for Search {
 
     fn init_states(&self) -> Vec<State> {
         let log = Log::new(self.bounds.voters);
-        vec![State { log, response: None, leased: [false; 2], refused_under: None, fault: None }]
+        let (response, is_own_response, leased, fault) = Default::default();
+        vec![State { log, response, is_own_response, leased, fault }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -126,7 +125,7 @@ impl Model for Search {
             None => {
                 let modes = [Mode::Degraded(leader.zone().other()), Mode::Sync];
                 let modes = modes.into_iter().chain(Zone::DATA.map(Mode::Recovering));
-                actions.extend([Action::CreateKey, Action::ProposeMarker]);
+                actions.push(Action::CreateKey);
                 actions.extend(modes.map(Action::ProposeMode));
             }
         }
@@ -148,27 +147,16 @@ impl Model for Search {
             Action::Elect(node) => {
                 state.log.elect(node)?;
                 state.fault = (log.held(node) < log.committed).then_some(Fault::LostCommit);
-                (state.leased, state.refused_under) = ([false; 2], None);
+                (state.leased, state.is_own_response) = ([false; 2], false);
             }
             Action::CreateKey => state.append_once(Entry::CreateKey)?,
             Action::Acknowledge { silent } => {
                 let durability = self.key_durability(before, silent)?;
-                state.response = Some(durability);
+                (state.response, state.is_own_response) = (Some(durability), true);
                 state.fault = (!state.has_reached(durability)).then_some(Fault::FalseDurability);
             }
             Action::GrantLeases => self.grant_leases(&mut state)?,
-            Action::ExpireLease => {
-                let other = log.leader.node.zone().other();
-                require(!log.latest().voters.all().has_zone(other))?;
-                state.leased[other as usize] = false;
-            }
-            Action::ProposeMarker => {
-                let applied = log.applied();
-                require(applied.marked_in.is_none())?;
-                // The leader waits for the fewest copies when all voters are silent.
-                self.key_durability(before, Nodes::ALL)?;
-                state.append_once(Entry::Marker { revision: applied.revision })?;
-            }
+            Action::ExpireLease => state.leased[log.leader.node.zone().other() as usize] = false,
             Action::ProposeMode(mode) => state.propose_mode(mode)?,
             Action::RequestVoters(voters) => state.append_once(Entry::SetStandings(voters))?,
             Action::Reconcile => state.log.append(match voters::next_entry(log)? {
@@ -218,20 +206,13 @@ impl Model for Search {
 }
 
 fn mode_properties() -> Vec<Property<Search>> {
-    let (always, sometimes) = (Property::<Search>::always, Property::<Search>::sometimes);
+    let sometimes = Property::<Search>::sometimes;
     vec![
-        always("a key that became usable in sync mode is in both zones", |search, s| {
-            let applied = s.log.applied();
-            let created_in = applied.key.map(|(_, mode)| mode);
-            let usable_in =
-                if search.has(Safeguard::Marker) { applied.marked_in } else { created_in };
-            usable_in != Some(Mode::Sync) || s.is_in_every_zone()
+        sometimes("a write succeeds without a zone before any change of the mode", |_, s| {
+            s.response.is_some() && s.log.latest().revision == 0 && !s.is_in_every_zone()
         }),
-        sometimes("a key becomes usable in sync mode", |_, s| {
-            s.log.applied().marked_in == Some(Mode::Sync)
-        }),
-        sometimes("sync mode resumes while a zone lacks an acknowledged write", |_, s| {
-            s.response.is_some() && s.log.applied().mode == Mode::Sync && !s.is_in_every_zone()
+        sometimes("a write succeeds in another mode", |_, s| {
+            s.response.is_some() && s.log.applied().mode != Mode::Sync
         }),
     ]
 }
@@ -267,7 +248,7 @@ impl Search {
         let applied = log.applied();
         let applied = AppliedReplication {
             mode: applied.mode.into(),
-            mode_index: applied.mode_index.into(),
+            has_watermark: true,
             revision: Revision::new(applied.revision.into()).ok(),
             ..self.initial.clone()
         };
@@ -278,19 +259,23 @@ impl Search {
 
     /// Returns the durability with which the key passes the gate, if it does.
     fn key_durability(&self, state: &State, silent: Nodes) -> Option<Durability> {
-        let (index, _) = state.log.applied().key?;
-        let status = self.status(state, silent);
-        (status.durable >= Some(index.into()) || !self.has(Safeguard::Gate))
-            .then_some(status.durability)
+        let index = state.log.applied().key?;
+        let durability = self.status(state, silent).of(index.into());
+        durability.or((!self.has(Safeguard::Gate)).then_some(Durability::EveryZone))
     }
 
     fn grant_leases(&self, state: &mut State) -> Option<()> {
-        require(self.status(state, Nodes::NONE).is_complete)?;
-        let (applied, own) = (state.log.applied(), state.log.leader.node.zone());
-        let voters = state.log.latest().voters.all().filter(|node| applied.recorded.has(node));
-        state.leased[own as usize] = true;
-        state.leased[own.other() as usize] |=
-            voters.has_zone(own.other()) && state.refused_under != Some(applied.revision);
+        let (view, applied) = (state.log.view(Nodes::NONE), state.log.applied());
+        let first = view.applied_in_term.filter(|_| self.has(Safeguard::FirstEntry));
+        require(first.is_some() || !self.has(Safeguard::FirstEntry))?;
+        // A leader knows only of the acknowledgements in its own term.
+        let own = state.response.and(applied.key).filter(|_| state.is_own_response);
+        let own = own.map(u64::from).filter(|_| self.has(Safeguard::CompleteZone));
+        let (acknowledged, mode) = (first.max(own).unwrap_or(0), applied.mode.into());
+        for (name, _) in complete_zones(&view, &mode, acknowledged) {
+            let zone = Zone::DATA.into_iter().find(|zone| zone.name() == *name)?;
+            state.leased[zone as usize] = true;
+        }
         Some(())
     }
 }
@@ -303,16 +288,12 @@ impl State {
     fn propose_mode(&mut self, mode: Mode) -> Option<()> {
         let applied = self.log.applied();
         require(ProductMode::from(applied.mode).may_become(&mode.into()))?;
-        if let Mode::Degraded(zone) = mode {
-            self.leased[zone as usize] = false;
-            self.refused_under = Some(applied.revision);
-        }
         self.append_once(Entry::SetMode { mode, revision: applied.revision })
     }
 
     /// Returns the nodes that have the committed key on disk.
     fn copies(&self) -> Nodes {
-        self.log.applied().key.map_or(Nodes::NONE, |(index, _)| self.log.holders(index))
+        self.log.applied().key.map_or(Nodes::NONE, |index| self.log.holders(index))
     }
 
     /// Returns whether a voter has the key in each data zone that has voters.

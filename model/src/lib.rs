@@ -15,6 +15,7 @@ mod peer_confirmation;
 mod report;
 mod sync_lease;
 mod voters;
+mod watermark;
 
 pub use barrier::{Barrier, KeyPolicy};
 pub use boot::{Boot, Outage};
@@ -22,7 +23,8 @@ pub use gate::Gate;
 pub use nodes::{Node, Nodes, Zone};
 pub use peer_confirmation::LostZone;
 pub use report::Report;
-pub use sync_lease::{SyncLease, Transfers};
+pub use sync_lease::SyncLease;
+pub use watermark::Watermark;
 
 /// A rule that a negative control leaves out of a model. The first nine match the switches of
 /// [`twinkeep_core::control`], which exist only in special builds.
@@ -30,7 +32,7 @@ pub use sync_lease::{SyncLease, Transfers};
 pub enum Safeguard {
     /// Responses wait for both zones.
     Gate,
-    /// A new key is unusable until a durability marker covers it.
+    /// A new key is unusable until a watermark covers it.
     Marker,
     /// A sync lease ends when the leader expects it to.
     SyncLease,
@@ -50,6 +52,20 @@ pub enum Safeguard {
     TransferWait,
     /// Responses wait for a zone with a sync lease, even if it has no voter left.
     LeasedZone,
+    /// A lease counts from a heartbeat that a majority has acknowledged.
+    ConfirmedLeader,
+    /// A zone gets a lease only if it has everything that this leader has acknowledged.
+    CompleteZone,
+    /// A zone gets a lease only if it has an entry of this leader.
+    FirstEntry,
+    /// A watermark counts only from a data node.
+    WatermarkSender,
+    /// A watermark counts only for entries that its sender has too.
+    WatermarkLog,
+    /// The witness's acknowledgement is no copy for a data zone.
+    DataCopies,
+    /// A voter acknowledges no heartbeat after a higher vote.
+    VoteOrder,
     /// A node syncs its state before it confirms a revocation.
     BarrierSync,
     /// The return of a freshness lease must repeat a current ticket.

@@ -15,11 +15,6 @@ pub(crate) enum Entry {
     /// A leader's first entry.
     Blank,
     CreateKey,
-    /// A durability marker that covers the key, with the revision of the mode that it was judged
-    /// under.
-    Marker {
-        revision: u8,
-    },
     /// A replication mode, with the revision that it expects.
     SetMode {
         mode: Mode,
@@ -84,18 +79,14 @@ impl From<Mode> for ProductMode {
 /// The replicated state after a prefix of the log.
 pub(crate) struct Applied {
     pub(crate) mode: Mode,
-    pub(crate) mode_index: u8,
     /// How often the mode has changed.
     pub(crate) revision: u8,
-    /// The key's index, and the mode in which it was created.
-    pub(crate) key: Option<(u8, Mode)>,
-    /// The mode in which a marker first covered the key.
-    pub(crate) marked_in: Option<Mode>,
+    /// The index of the entry that created the key.
+    pub(crate) key: Option<u8>,
     /// The voters according to the node records.
     pub(crate) recorded: Nodes,
     pub(crate) approval: Option<(Leader, Nodes)>,
     pub(crate) voters: Voters,
-    pub(crate) membership_index: u8,
 }
 
 /// Indexes count from 1.
@@ -172,8 +163,7 @@ impl Log {
         let latest = self.latest();
         View {
             applied: Some(self.committed.into()),
-            has_applied_own_term: self.has_applied_own_term(),
-            membership_index: latest.membership_index.into(),
+            applied_in_term: self.has_applied_own_term().then_some(self.term_start.into()),
             ..self.leader.node.view(latest.voters.all(), silent, |node| self.held(node).into())
         }
     }
@@ -191,30 +181,22 @@ impl Log {
     pub(crate) fn state_at(&self, last: u8) -> Applied {
         let mut state = Applied {
             mode: Mode::Sync,
-            mode_index: 0,
             revision: 0,
             key: None,
-            marked_in: None,
             recorded: self.first_voters,
             approval: None,
             voters: Voters::only(self.first_voters),
-            membership_index: 0,
         };
         for (index, entry) in (1..=last).zip(&self.entries) {
             match *entry {
-                Entry::CreateKey => state.key = Some((index, state.mode)),
-                Entry::Marker { revision } if revision == state.revision => {
-                    state.marked_in = state.marked_in.or(Some(state.mode));
-                }
+                Entry::CreateKey => state.key = Some(index),
                 Entry::SetMode { mode, revision } if revision == state.revision => {
-                    (state.mode, state.mode_index, state.revision) = (mode, index, revision + 1);
+                    (state.mode, state.revision) = (mode, revision + 1);
                 }
                 Entry::SetStandings(voters) => state.recorded = voters,
                 Entry::ApproveMembership(leader, voters) => state.approval = Some((leader, voters)),
-                Entry::Membership(_, voters) => {
-                    (state.voters, state.membership_index) = (voters, index)
-                }
-                Entry::Blank | Entry::Marker { .. } | Entry::SetMode { .. } => {}
+                Entry::Membership(_, voters) => state.voters = voters,
+                Entry::Blank | Entry::SetMode { .. } => {}
             }
         }
         state

@@ -8,7 +8,7 @@ use std::time::Duration;
 use twinkeep_core::name::ZoneName;
 use twinkeep_raft::Timing;
 use twinkeep_raft::decisions::{Progress, View, Voter};
-use twinkeep_raft::timing::SILENCE_MAX;
+use twinkeep_raft::timing::{SILENCE_MAX, SYNC_LEASE};
 
 /// A zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Returns this node's view as an established leader that has applied its whole log. `held`
-    /// returns a node's last index.
+    /// returns a node's last index. The wait for the `silent` nodes is over.
     pub(crate) fn view(self, voters: Nodes, silent: Nodes, held: impl Fn(Self) -> u64) -> View {
         let others = voters.iter().filter(|node| *node != self).map(|node| Voter {
             zone: node.zone().name(),
@@ -75,16 +75,16 @@ impl Node {
             matched: Some(held(node)),
             silent_for: Some(if silent.has(node) { SILENCE_MAX } else { Duration::ZERO }),
             progress: Progress::KeepingUp,
+            wait_left: if silent.has(node) { Duration::ZERO } else { SYNC_LEASE },
         });
         View {
             own_zone: self.zone().name(),
             others: others.collect(),
             applied: Some(held(self)),
-            has_applied_own_term: true,
+            applied_in_term: Some(held(self)),
             last_index: held(self),
             led_for: SILENCE_MAX,
             first_response_timeout: Timing::DEFAULT.first_response_timeout(false),
-            membership_index: 0,
             has_lost_quorum: false,
             leased: Vec::new(),
         }

@@ -4,14 +4,13 @@ use twinkeep_core::timing::TimingProfile;
 use twinkeep_model::Node::{A1, A2, B1, B2, W};
 use twinkeep_model::{
     Barrier, Boot, Gate, KeyPolicy, LostZone, Node, Nodes, Outage, Report, Safeguard, SyncLease,
-    Transfers, Zone,
+    Watermark, Zone,
 };
 use twinkeep_raft::Timing;
 
 const GATE: Gate =
     Gate { voters: Nodes::ALL, change_to: None, entries: 4, elections: 1, without: None };
-const SYNC_LEASE: SyncLease =
-    SyncLease { timing: Timing::DEFAULT, transfers: Transfers::Any, without: None };
+const SYNC_LEASE: SyncLease = SyncLease { timing: Timing::DEFAULT, without: None };
 
 const LEASE_KEPT: &str = "writes wait for a zone that has a sync lease";
 const WRITE_KEPT: &str = "the next leader has every acknowledged write";
@@ -71,12 +70,9 @@ fn sync_leases_expire_in_time() {
     }
 }
 
-/// Leaders of release 0.4.0 transfer leadership without waiting.
 #[test]
-fn successor_waits_out_the_sync_leases_of_an_older_release() {
-    let (transfers, without) = (Transfers::InSync, Some(Safeguard::TransferWait));
-    let report = SyncLease { transfers, without, ..SYNC_LEASE }.check();
-    assert!(report.violations.is_empty(), "{report}");
+fn lying_witness_makes_no_key_usable() {
+    assert_holds(Watermark { without: None }.check());
 }
 
 #[test]
@@ -105,14 +101,13 @@ mod negative_controls {
     fn gate_needs_each_safeguard() {
         let replace = change(&[A1, B1, W], &[A1, B2, W]);
         let remove = change(&[A1, B1, W], &[A1]);
+        let complete = "a zone with a sync lease has every acknowledged write";
         for (gate, safeguard, invariant) in [
-            (
-                remove,
-                Safeguard::LeasedZone,
-                "a zone with a sync lease has every acknowledged write",
-            ),
+            (GATE, Safeguard::LeasedZone, complete),
+            (remove, Safeguard::LeasedZone, complete),
+            (GATE, Safeguard::CompleteZone, complete),
+            (GATE, Safeguard::FirstEntry, complete),
             (GATE, Safeguard::Gate, "a write is as durable as its response says"),
-            (GATE, Safeguard::Marker, "a key that became usable in sync mode is in both zones"),
             (replace, Safeguard::JointMembership, "a leader has every committed entry"),
             (replace, Safeguard::MembershipApproval, "followers refuse the witness's membership"),
         ] {
@@ -123,10 +118,25 @@ mod negative_controls {
 
     #[test]
     fn sync_lease_needs_each_safeguard() {
-        for safeguard in [Safeguard::SyncLease, Safeguard::TransferWait] {
+        for safeguard in [Safeguard::SyncLease, Safeguard::TransferWait, Safeguard::ConfirmedLeader]
+        {
             println!("without {safeguard:?}:");
             let report = SyncLease { without: Some(safeguard), ..SYNC_LEASE }.check();
             assert_violates(report, LEASE_KEPT);
+        }
+    }
+
+    #[test]
+    fn watermark_needs_each_safeguard() {
+        let released = "a usable key was released by a data leader";
+        for (safeguard, invariant) in [
+            (Safeguard::Marker, released),
+            (Safeguard::WatermarkSender, released),
+            (Safeguard::WatermarkLog, released),
+            (Safeguard::DataCopies, "only SINGLE_ZONE relies on the witness"),
+        ] {
+            println!("without {safeguard:?}:");
+            assert_violates(Watermark { without: Some(safeguard) }.check(), invariant);
         }
     }
 
@@ -136,6 +146,7 @@ mod negative_controls {
             (KeyPolicy::FailClosed, Safeguard::FreshnessLease),
             (KeyPolicy::FailClosed, Safeguard::NewLeadersWait),
             (KeyPolicy::FailClosed, Safeguard::SecondCheck),
+            (KeyPolicy::FailClosed, Safeguard::VoteOrder),
             (KeyPolicy::FailClosed, Safeguard::ReturnTicket),
             (KeyPolicy::Grace, Safeguard::DiskConfirmation),
             (KeyPolicy::Grace, Safeguard::BarrierSync),
