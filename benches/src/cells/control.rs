@@ -1,7 +1,7 @@
-//! CreateKey, replicated to five nodes and synced, beside etcd's put to three on the same disk.
+//! CreateKey, replicated to five nodes and synced, beside etcd's put to three and to five members on
+//! the same disk.
 //!
-//! Five nodes, or three of etcd, and the load share both cores: what replication costs all of them
-//! counts.
+//! The nodes or members and the load share both cores: what replication costs all of them counts.
 
 use twinkeep_client::v1;
 use twinkeep_report::Target;
@@ -22,27 +22,24 @@ const IN_FLIGHT: Load = Load::Unary(64);
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let at_leader = create_at(&bench.nodes, &bench.leader).await?;
     let at_follower = create_at(&bench.nodes, &bench.follower).await?;
-    let title = "replicated write × 64";
-    let (leader, follower) = if Etcd::is_installed() {
-        let etcd = Etcd::start(bench.folder.path())?;
-        let put = Subject {
-            server: etcd.leader().await?,
-            call: etcd::put(),
-            load: IN_FLIGHT,
-            spread: etcd.processes()?,
-        };
-        let subjects = [&at_leader, &at_follower, &put];
-        let [leader, follower, put] = bench.compare(title, Effort::Gate, subjects).await?;
-        let ratio = leader.rate / put.rate;
-        bench.report.add("CreateKey × 64, to etcd's put", ratio, "×", Target::AtLeast(0.7));
-        bench.show("etcd put 256 B × 64", put.rate, "/s");
-        (leader, follower)
-    } else {
-        println!("etcd is not installed (scripts/setup bench): the comparison is a miss");
-        bench.report.add("CreateKey × 64, to etcd's put", f64::NAN, "×", Target::AtLeast(0.7));
-        let subjects = [&at_leader, &at_follower];
-        bench.compare(title, Effort::Gate, subjects).await?.into()
-    };
+    for (members, target) in [(3, 0.7), (5, 1.2)] {
+        let name = format!("CreateKey × 64, to the put of {members} etcd members");
+        let target = Target::AtLeast(target);
+        if !Etcd::is_installed() {
+            println!("etcd is not installed (scripts/setup bench): the comparison is a miss");
+            bench.report.add(name, f64::NAN, "×", target);
+            continue;
+        }
+        let etcd = Etcd::start(bench.folder.path(), members)?;
+        let (server, spread) = (etcd.leader().await?, etcd.processes()?);
+        let put = Subject { server, call: etcd::put(), load: IN_FLIGHT, spread };
+        let title = format!("replicated write × 64, {members} etcd members");
+        let [ours, put] = bench.compare(&title, Effort::Gate, [&at_leader, &put]).await?;
+        bench.report.add(name, ours.rate / put.rate, "×", target);
+        bench.show(&format!("etcd put 256 B × 64, {members} members"), put.rate, "/s");
+    }
+    let subjects = [&at_leader, &at_follower];
+    let [leader, follower] = bench.compare("CreateKey × 64", Effort::Gate, subjects).await?;
     bench.show("CreateKey × 64 at the leader", leader.rate, "/s");
     bench.show("CreateKey × 64, follower to leader", follower.rate / leader.rate, "×");
     Ok(())

@@ -85,7 +85,7 @@ cells! {
     "library" "Encrypt through the client library" library::run;
     "peers" "other key management on the same core" peers::run;
     "vault" "Encrypt beside Vault's transit engine, with and without its file audit" vault::run;
-    "createkey" "CreateKey on five nodes beside etcd's put on three" control::run;
+    "createkey" "CreateKey on five nodes beside etcd's put on three and five" control::run;
     "overload" "three times the capacity, in an open loop" overload::run;
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
     "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster"

@@ -87,11 +87,6 @@ impl PartialFault {
         }
     }
 
-    /// Whether the fault stops the progress of a disk or a link, and does not just slow it.
-    pub(crate) fn stops_progress(self) -> bool {
-        !matches!(self, Self::LeaderSyncSlow | Self::PacketLoss | Self::Throttle)
-    }
-
     /// Injects the fault, calls `start_large_write`, and lifts the fault after [`HOLD`].
     pub(crate) async fn hold(
         self,

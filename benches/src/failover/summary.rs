@@ -4,6 +4,7 @@ use twinkeep_report::{Report, Target};
 use twinkeep_tests::writes::WriteKind;
 
 use super::deployment::LEASE_MS;
+use super::faults::PartialFault;
 use super::load::latencies::Latencies;
 use super::records::{
     Calls, DisableRun, EtcdRun, Kind, LossRun, Outcome, PartialRun, Record, RollingRun, Writes,
@@ -12,12 +13,12 @@ use crate::ledger::Ledger;
 
 /// Longest time without control writes after the leader's zone is lost, in milliseconds: half of
 /// the losses, and nearly all.
-const LEADER_P50_MS: f64 = 600.0;
+const LEADER_P50_MS: f64 = 550.0;
 const LEADER_P99_MS: f64 = 1000.0;
-/// The same after the other zone is lost, always.
-const OTHER_MAX_MS: f64 = 1100.0;
-/// The longest write pause when a disk or a link stops making progress.
-const PARTIAL_MAX_MS: f64 = 3000.0;
+/// The longest write pause after a fault of the other zone, its link or the witness.
+const OTHER_MAX_MS: f64 = 350.0;
+/// The same after a fault of the leader's disk.
+const LEADER_DISK_MAX_MS: f64 = 1000.0;
 /// 99.9 % of the crypto calls that are sent during an event.
 const CALLS_P999_MS: f64 = 60.0;
 /// From here on a standstill of the disk is told with a run: calls wait for it.
@@ -173,7 +174,10 @@ fn partial(report: &mut Report, kind: Kind, runs: &[&PartialRun]) {
     }
     report.add(format!("{kind}: runs"), count(runs.len()), "runs", Target::None);
     let target = match kind {
-        Kind::Partial(fault) if fault.stops_progress() => Target::AtMost(PARTIAL_MAX_MS),
+        Kind::Partial(PartialFault::LeaderSyncHang | PartialFault::LeaderSyncSlow) => {
+            Target::AtMost(LEADER_DISK_MAX_MS)
+        }
+        Kind::Partial(_) => Target::AtMost(OTHER_MAX_MS),
         _ => Target::None,
     };
     let pauses = Sorted::of(runs.iter().map(|run| run.pause_ms));

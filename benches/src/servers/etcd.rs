@@ -1,4 +1,4 @@
-//! Three etcd processes on this machine and disk, as a baseline for replicated writes.
+//! An etcd cluster on this machine and disk, as a baseline for replicated writes.
 //!
 //! They speak without TLS, to clients and to each other, and are asked for a plain value: both in
 //! their favour.
@@ -18,8 +18,6 @@ use crate::load::wire::{Connection, frame};
 use crate::proto::etcd::{PutRequest, StatusRequest, StatusResponse};
 use crate::system::cores;
 
-/// The members.
-const MEMBERS: usize = 3;
 /// Length of a written value.
 const VALUE_BYTES: usize = 256;
 /// Keys that are written in turn.
@@ -41,9 +39,11 @@ impl Etcd {
         version.is_ok_and(|status| status.success())
     }
 
-    /// Starts three members with their data in a folder.
-    pub(crate) fn start(folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports()?;
+    /// Starts a cluster with its data in a new subfolder.
+    pub(crate) fn start(folder: &Path, members: usize) -> anyhow::Result<Self> {
+        let folder = folder.join(format!("etcd-of-{members}"));
+        std::fs::create_dir_all(&folder)?;
+        let ports = free_ports(members)?;
         let cluster: Vec<_> = ports
             .iter()
             .enumerate()
@@ -129,8 +129,8 @@ pub(crate) fn put() -> Call {
 }
 
 /// Finds two free ports for each member, by holding all of them at once for a moment.
-fn free_ports() -> anyhow::Result<Vec<[u16; 2]>> {
-    let held: Vec<_> = (0..MEMBERS * 2)
+fn free_ports(members: usize) -> anyhow::Result<Vec<[u16; 2]>> {
+    let held: Vec<_> = (0..members * 2)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()
         .context("no free ports on 127.0.0.1")?;
