@@ -23,8 +23,40 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 fn links(facts: &Facts) -> Option<Finding> {
     let only_links = Survey { links: facts.survey.links.clone(), ..Survey::default() };
     let faults = only_links.faults(|_| true, |node| facts.label(node));
-    let action = "check the firewall rules for the peer port, packet loss and the MTU between \
-                  these hosts";
+    let network = "check the firewall rules for the peer port, packet loss and the MTU between \
+                   these hosts";
+    let links = &facts.survey.links;
+    let is_common = |node: &u64| links.len() > 1 && links.iter().all(|link| link.touches(*node));
+    // To its peers, a paused process looks like a host that is cut off.
+    let action = match facts.nodes.iter().map(|node| node.id).find(is_common) {
+        Some(node) => format!(
+            "check whether node {} is or was paused or short of CPU; otherwise {network}",
+            facts.label(node)
+        ),
+        None => network.to_owned(),
+    };
     let remedy = Remedy::from(action).see("runbook.md", "link-broken");
     (!faults.is_empty()).then(|| warning("link-broken", faults.join("; "), remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_core::health::{BrokenLink, LinkFault};
+
+    use super::super::tests::healthy;
+    use super::*;
+
+    #[test]
+    fn node_at_the_end_of_every_broken_link_may_be_paused() {
+        let remedy = |ends: &[(u64, u64)]| {
+            let link =
+                |&(from, to)| BrokenLink { from, to, is_mutual: false, fault: LinkFault::Down };
+            let mut facts = healthy();
+            facts.survey.links = ends.iter().map(link).collect();
+            format!("{:?}", links(&facts).unwrap())
+        };
+        assert!(remedy(&[(1, 3), (2, 3)]).contains("check whether node 3"));
+        assert!(!remedy(&[(1, 3), (2, 4)]).contains("paused"));
+        assert!(!remedy(&[(1, 3)]).contains("paused"));
+    }
 }

@@ -131,7 +131,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     }
 }
 
-fn healthy() -> Facts {
+pub(super) fn healthy() -> Facts {
     facts(two_two_one())
 }
 
