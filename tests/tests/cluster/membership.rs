@@ -182,6 +182,38 @@ async fn zone_can_be_lost_right_after_a_node_has_removed_itself() -> anyhow::Res
     until(async || Ok(app.create_key(cluster.new_key()?).await?)).await.map(drop)
 }
 
+/// A node demotes itself before it removes itself, and used to stay a learner.
+#[tokio::test(flavor = "multi_thread")]
+async fn own_removal_ends_although_its_caller_disconnects() -> anyhow::Result<()> {
+    let mut cluster = Cluster::small().await?;
+    let node_id = cluster.add_node("a2", "a")?;
+    cluster.until_caught_up().await?;
+    cluster.succeeds(&format!("twinkeep --as admin cluster promote {node_id}"))?;
+    cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    let other = cluster.client_at("admin", cluster.node("a1")?)?;
+    let standing = async || {
+        let members = other.list_members(v1::ListMembersRequest::default()).await?.members;
+        anyhow::Ok(members.iter().find(|one| one.node_id == node_id).map(v1::Member::standing))
+    };
+    let demoted = async {
+        while standing().await? == Some(v1::Standing::Voter) {}
+        anyhow::Ok(())
+    };
+    let own = cluster.client_at("admin", cluster.node("a2")?)?;
+    tokio::select! {
+        removed = own.remove_node(v1::RemoveNodeRequest { node_id, ..Default::default() }) => {
+            removed?;
+        }
+        demoted = demoted => demoted?,
+    }
+    until(async || {
+        let standing = standing().await?;
+        ensure!(standing.is_none(), "the node is still {standing:?}");
+        Ok(())
+    })
+    .await
+}
+
 /// `dev start-zone` must not treat the exit of a removed node as a failure.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_zone_starts_again_without_the_learner_that_was_removed() -> anyhow::Result<()> {

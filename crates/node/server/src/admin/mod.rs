@@ -7,6 +7,7 @@ pub(crate) mod leadership;
 pub(crate) mod removal;
 pub(crate) mod root_rotation;
 pub(crate) mod seal_files;
+pub(crate) mod standings;
 pub(crate) mod unseal;
 pub(crate) mod version;
 pub(crate) mod voters;

@@ -26,7 +26,7 @@ use twinkeep_pipeline::ports::{
 };
 use twinkeep_pki::{Nodes, pem, trusted_roots};
 use twinkeep_raft::{Member, Node};
-use twinkeep_state::command::{Command, StandingChange};
+use twinkeep_state::command::Command;
 use twinkeep_storage::StateDb;
 
 use super::control::Control;
@@ -36,6 +36,7 @@ use super::log_reader::LogReader;
 use super::snapshot_saver::SnapshotSaver;
 use crate::admin::removal;
 use crate::admin::root_rotation::RootRotation;
+use crate::admin::standings::{self, Standings};
 use crate::admin::unseal::{SealCause, Unsealer};
 use crate::admin::version::Raise;
 use crate::identity::{Identity, JoinPass, PinnedPeer};
@@ -78,30 +79,9 @@ impl Cluster {
         Ok(self.control.epoch()?)
     }
 
-    /// Changes the nodes' membership state, and waits until the Raft membership matches.
-    async fn set_standings(
-        &self,
-        epoch: Epoch,
-        actor: &CallerName,
-        nodes: &[NodeId],
-        to: Standing,
-        deadline: Instant,
-    ) -> Result<Committed, ClusterError> {
-        let changes = nodes.iter().map(|node| {
-            let record = self.record(*node)?;
-            Ok(StandingChange { node: *node, to, expected: record.revision })
-        });
-        let changes = changes.collect::<Result<_, ClusterError>>()?;
-        let (applied, reached) =
-            self.control.command(epoch, actor, Command::SetStandings { changes }, deadline).await?;
-        if to == Standing::Removed && nodes.contains(&self.me) {
-            // A removed node receives no more log entries. It is no longer a voter by now.
-            return Ok(Committed { outcome: Outcome::Applied(applied), reached });
-        }
-        self.control.wait_applied(reached.index, deadline).await?;
-        let followed = self.node().wait_membership_reconciled(deadline.into()).await;
-        followed.map_err(|_| ControlError::Unknown)?;
-        Ok(Committed { outcome: Outcome::Applied(applied), reached })
+    fn standings(&self, epoch: Epoch, actor: &CallerName, deadline: Instant) -> Standings {
+        let (control, actor) = (Arc::clone(&self.control), actor.clone());
+        Standings { me: self.me, control, epoch, actor, deadline }
     }
 
     /// Transfers leadership away from a node before it is removed. Members ignore a removed leader,
@@ -126,13 +106,6 @@ impl Cluster {
             self.node().step_down("it is being removed").await;
             sleep(TRANSFER_RETRY_INTERVAL).await;
         }
-    }
-
-    fn record(&self, node: NodeId) -> Result<NodeRecord, ClusterError> {
-        let record = NodeRecord::load(&self.state.latest(), &node).map_err(ControlError::Fault)?;
-        record
-            .filter(|record| record.standing != Standing::Removed)
-            .ok_or(ClusterError::Refused(Refusal::NoNode(node)))
     }
 
     /// Rejects early an admission that every node would refuse at apply time.
@@ -264,7 +237,7 @@ impl ClusterControl for Cluster {
     ) -> Result<Committed, ClusterError> {
         let epoch = self.epoch()?;
         for node in nodes {
-            let record = self.record(*node)?;
+            let record = standings::record(&self.control, *node)?;
             let reports = self.node().health().reports;
             if reports.get(&node.get()).is_some_and(|report| report.disk == Disk::Hung) {
                 let why = "its disk hangs; fix the disk, or remove the node".into();
@@ -275,7 +248,7 @@ impl ClusterControl for Cluster {
                 self.possession.check(&record).await?;
             }
         }
-        self.set_standings(epoch, actor, nodes, Standing::Voter, deadline).await
+        self.standings(epoch, actor, deadline).set(nodes, Standing::Voter).await
     }
 
     async fn remove(
@@ -299,14 +272,9 @@ impl ClusterControl for Cluster {
         }
         removal::check(self.node(), self.me, node).await?;
         self.transfer_leadership_before_removal(node).await?;
-        let voters = self.node().status().members.into_iter().filter(|member| member.is_voter);
-        let voters: Vec<_> = voters.map(|member| member.node).collect();
-        if voters.contains(&node.get()) && (voters.len() == 2 || node == self.me) {
-            // A removed node exits before the change of voters is complete. So it could neither
-            // give the second of two votes, nor tell its caller when quorums no longer count it.
-            self.set_standings(epoch, actor, &[node], Standing::Learner, deadline).await?;
-        }
-        self.set_standings(epoch, actor, &[node], Standing::Removed, deadline).await
+        // A caller that disconnects must not leave the node demoted, but still serving.
+        let removal = tokio::spawn(self.standings(epoch, actor, deadline).remove(node));
+        removal.await.map_err(|_| ControlError::Unknown)?
     }
 
     async fn change_leadership(
